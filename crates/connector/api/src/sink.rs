@@ -13,12 +13,14 @@
 //! - Which sink and which cluster may write to it: `ownership`
 //! - Sinks with several tables: `group`, `separate`
 //! - The targets that a connection allows: `target_names`
+//! - Renamed and replaced columns: `column_ids`
 //! - Rows as text: `row_text`
 
 pub mod row_text;
 pub mod target_names;
 
 mod batch;
+mod column_ids;
 mod error;
 mod group;
 mod options;
@@ -37,6 +39,7 @@ use futures::future::BoxFuture;
 use uuid::Uuid;
 
 pub use batch::{Origin, RefusedRow, SinkBatch, record_schema};
+pub use column_ids::{ColumnIds, ColumnRename};
 pub use daybook_connector_statements::options::{TLS_OPTIONS, is_loopback};
 pub use daybook_connector_statements::sink::{ColumnDescription, SinkTableName, TableDescription};
 pub use daybook_net::http::{exchange, with_causes};
@@ -170,6 +173,12 @@ pub trait Target: Send {
     /// Returns the interface that reads the target's rows, for loads and verifications, or `None` if the rows cannot be
     /// read back.
     fn contents(&mut self) -> Option<&mut dyn Contents> {
+        None
+    }
+
+    /// What the target stores about its columns, if it has renamed them like those of the input when it connected. With
+    /// `None`, the runtime loads all rows again after a rename.
+    fn column_ids(&self) -> Option<ColumnIds> {
         None
     }
 

@@ -135,6 +135,7 @@ impl<'a> ColumnFollower<'a> {
     }
 
     async fn create_tables(&mut self) -> Result<(), CaptureError> {
+        tables_for_sinks::bind_options(&self.context, &self.source, &self.catalog.current()).await?;
         let wanted = tables_for_sinks::wanted(&self.context, &self.source, &self.catalog.current());
         if wanted.is_subset(&self.attempted) {
             return Ok(());

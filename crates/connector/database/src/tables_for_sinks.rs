@@ -4,14 +4,47 @@
 
 use std::collections::BTreeSet;
 
-use daybook_command::{ChangeDefinitions, CreateDefinition, DefinitionChange};
+use daybook_command::{AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange};
 use daybook_connector_api::source::{CaptureError, SourceContext, ensure_table_topic, register_tables};
+use daybook_connector_statements::sink::SinkInput;
 use daybook_connector_statements::source::{CapturedTable, DatabaseSource, TableName, UpstreamTable};
 use daybook_handle::{DefinitionKind, ShardClient};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_table::TableDefinition;
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, quoted, stored_name};
 use tracing::info;
+
+/// Binds the options of sinks to the tables that have appeared since, so that they keep their meaning after a rename.
+pub(crate) async fn bind_options(
+    context: &SourceContext,
+    source: &DatabaseSource,
+    definitions: &SqlCatalog,
+) -> Result<(), CaptureError> {
+    for item in definitions.of_kind(DefinitionKind::Sink) {
+        let Ok(sink) = item.sink() else { continue };
+        if sink.excluded_tables.is_empty() && sink.partition_columns().next().is_none() {
+            continue;
+        }
+        let bound = match &sink.input {
+            SinkInput::Source(name) if *name == source.name => {
+                definitions.with_bound_options(sink, &context.status.borrow().tables)
+            }
+            SinkInput::Schema(_) => definitions.with_bound_options(sink, &[]),
+            _ => continue,
+        };
+        if bound == *sink {
+            continue;
+        }
+
+        let text = item.text_with(&bound.text(), &sink.scope);
+        let alter = AlterDefinition { kind: item.kind, name: item.name.clone(), text, uses: item.uses.clone() };
+        let changes = vec![DefinitionChange::Alter(alter)];
+        let expected = vec![(item.name.clone(), item.altered)];
+        // If a statement has changed the sink meanwhile, it has also bound the options.
+        let _ = context.shard().propose(ChangeDefinitions { expected, changes }).await?;
+    }
+    Ok(())
+}
 
 /// The tables that a sink includes, and that no SQL table follows.
 pub(crate) fn wanted(

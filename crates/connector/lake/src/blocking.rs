@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use daybook_connector_api::sink::{
-    Connecting, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkPosition, Target, TargetError, TargetGroup,
-    TargetSpec, WriteVersion,
+    ColumnIds, Connecting, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkPosition, Target, TargetError,
+    TargetGroup, TargetSpec, WriteVersion,
 };
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -26,6 +26,10 @@ pub(crate) trait BlockingTarget: Sized + Send + 'static {
     /// Makes the load keep the earlier rows of these keys. There is at least one.
     fn keep(&mut self, keys: &SinkBatch) -> Result<()>;
     fn commit(&mut self, position: &SinkPosition) -> Result<()>;
+
+    fn column_ids(&self) -> Option<ColumnIds> {
+        None
+    }
 
     /// Checks that an idle target still has its data. Called once per commit interval while there is nothing to write.
     fn check_idle(&mut self) -> Result<()> {
@@ -143,6 +147,10 @@ impl<T: BlockingTarget> Target for Adapter<T> {
 
     async fn check_idle(&mut self) -> Result<()> {
         if self.last_call.elapsed() < self.commit_interval { Ok(()) } else { self.call(T::check_idle).await }
+    }
+
+    fn column_ids(&self) -> Option<ColumnIds> {
+        self.target.as_ref()?.column_ids()
     }
 
     fn commit_interval(&self) -> Duration {

@@ -27,8 +27,8 @@ use std::time::Duration;
 
 use daybook_connector_api::sink::target_names::fill_template;
 use daybook_connector_api::sink::{
-    Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, SinkTableName, TargetError, TargetKind, TargetOptions,
-    TargetSpec, WriteVersion,
+    ColumnIds, Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, SinkTableName, TargetError, TargetKind,
+    TargetOptions, TargetSpec, WriteVersion,
 };
 
 use self::data_file::{DataFile, FileId};
@@ -216,6 +216,10 @@ impl BlockingTarget for Iceberg {
 
         merge_files::merge_files(&mut self.table, self.index.as_mut())?;
         expire_snapshots::expire_snapshots(&mut self.table, self.snapshot_retention)
+    }
+
+    fn column_ids(&self) -> Option<ColumnIds> {
+        ColumnIds::of(&self.table.spec).map(|_| create_and_alter_table::stored_ids(&self.table.metadata))
     }
 
     fn check_idle(&mut self) -> Result<()> {

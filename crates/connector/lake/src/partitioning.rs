@@ -18,6 +18,8 @@ pub(crate) type Partition = Option<i32>;
 pub(crate) struct Partitioning {
     pub period: Period,
     pub column: String,
+    /// The name of the column in the option. Directories keep it after a rename, because readers need one name in all.
+    pub written: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,13 +44,17 @@ impl Partitioning {
         let period = Period::named(period).ok_or_else(invalid)?;
         match find_column(spec, column)? {
             Some(field) if !period.accepts(field.data_type()) => Err(invalid()),
-            field => Ok(field.map(|field| Self { period, column: field.name().clone() })),
+            field => Ok(field.map(|field| Self {
+                period,
+                column: field.name().clone(),
+                written: unquoted(column).to_owned(),
+            })),
         }
     }
 
     /// Valid as a name in a path.
     fn name(&self) -> String {
-        let column = self.column.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+        let column = self.written.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
         // Readers ignore directories whose names begin with an underscore.
         let name = format!("{column}_{}", self.period.name());
         name.trim_start_matches(|character: char| !character.is_ascii_alphabetic()).to_owned()
@@ -141,14 +147,18 @@ pub(crate) fn split_call(text: &str) -> Option<(&str, &str)> {
 /// The column that `partition_by` names, also after it was renamed. The tables of a sink with several share the option, so
 /// for one of them that lacks the column, the result is `None`.
 pub(crate) fn find_column<'a>(spec: &'a TargetSpec, written: &str) -> Result<Option<&'a Field>> {
-    let name = written.trim_ascii().trim_matches('"').to_owned();
-    let renamed = spec.table.columns.iter().position(|column| column.former_names.contains(&name));
-    let index = spec.schema.index_of(&name).ok().or(renamed);
+    let name = unquoted(written);
+    let present = spec.table.partition_columns.get(name).map_or(Some(name), Option::as_deref);
+    let index = present.and_then(|present| spec.schema.index_of(present).ok());
 
     if index.is_none() && spec.table.name.is_none() {
         return Err(TargetError::Invalid(format!("partition_by names the column {name}, which does not exist")));
     }
     Ok(index.map(|index| spec.schema.field(index)))
+}
+
+fn unquoted(name: &str) -> &str {
+    name.trim_ascii().trim_matches('"')
 }
 
 /// The indexes of the wanted rows in each partition.

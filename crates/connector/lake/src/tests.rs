@@ -22,7 +22,7 @@ fn a_time_before_1970_belongs_to_the_period_that_began_before_it() {
         (Period::Day, "at_day=1969-12-31"),
         (Period::Hour, "at_hour=1969-12-31-23"),
     ] {
-        let by = Partitioning { period, column: "_at".to_owned() };
+        let by = Partitioning { period, column: "_at".to_owned(), written: "_at".to_owned() };
         let expected = [(None, vec![1, 3]), (Some(-1), vec![0]), (Some(0), vec![2])];
         assert_eq!(split(Some(&by), &rows, |_| true).unwrap(), expected.into());
         assert_eq!(by.directory(Some(-1)), directory);

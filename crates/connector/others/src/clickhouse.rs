@@ -4,6 +4,7 @@
 //! stored after the rows, and in the same way.
 
 mod client;
+mod renamed_key;
 mod table;
 mod types_and_row_binary;
 mod widening;
@@ -14,7 +15,7 @@ use async_trait::async_trait;
 use bytes::{BufMut, BytesMut};
 use daybook_connector_api::sink::target_names::{fill_template, qualified_table};
 use daybook_connector_api::sink::{
-    Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkMode, SinkPosition, Target, TargetError, TargetGroup,
+    ColumnIds, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkMode, SinkPosition, Target, TargetError, TargetGroup,
     TargetKind, TargetSpec, WriteVersion,
 };
 use daybook_value::Cells;
@@ -115,6 +116,10 @@ impl Target for ClickHouse {
             "INSERT INTO {table} ({key}{VERSION}, {DELETED}) SELECT {key}{before}, 1 FROM {table} FINAL WHERE {VERSION} <= {before}"
         );
         self.client.execute_long(statement).await
+    }
+
+    fn column_ids(&self) -> Option<ColumnIds> {
+        self.table.column_ids.clone()
     }
 
     fn commit_interval(&self) -> Duration {

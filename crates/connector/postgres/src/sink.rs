@@ -27,13 +27,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use daybook_connector_api::sink::{
-    Contents, Epoch, LOAD_COMMIT_INTERVAL, RefusedRows, SinkBatch, SinkMode, SinkPosition, TargetError, TargetGroup,
-    TargetKind, TargetSpec, WriteVersion,
+    ColumnIds, Contents, Epoch, LOAD_COMMIT_INTERVAL, RefusedRows, SinkBatch, SinkMode, SinkPosition, TargetError,
+    TargetGroup, TargetKind, TargetSpec, WriteVersion,
 };
 use futures::future::try_join_all;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
 
+use self::migrate::Mark;
 use self::session::Session;
 use self::table::Table;
 use self::write::Encoded;
@@ -180,6 +181,14 @@ impl TargetGroup for PostgresTarget {
     fn contents(&mut self, table: usize) -> Option<&mut dyn Contents> {
         self.selected = table;
         if self.tables[table].spec.mode == SinkMode::Upsert { Some(self) } else { None }
+    }
+
+    fn column_ids(&self, table: usize) -> Option<ColumnIds> {
+        Mark::on(&self.tables[table].definition)?.columns
+    }
+
+    fn renames_table(&self, table: usize) -> bool {
+        Mark::on(&self.tables[table].definition).is_some()
     }
 
     async fn finish(&mut self) -> Result<Vec<String>, TargetError> {

@@ -18,7 +18,8 @@ pub(crate) enum Fault {
     Target(TargetError),
     /// The view no longer has the changes that the target lacks.
     Gap(String),
-    /// A source has begun to copy a table of the input, or the rights of the owner are not known yet.
+    /// A source has begun to copy a table of the input, the rights of the owner are not known yet, or a definition has
+    /// just changed.
     Incomplete,
 }
 
@@ -59,7 +60,11 @@ impl From<TargetError> for Fault {
 impl From<SqlError> for Fault {
     fn from(error: SqlError) -> Self {
         let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-        TargetError::Invalid(error.message + &hint).into()
+        let message = error.message + &hint;
+        match error.sqlstate {
+            sqlstate::SERIALIZATION_FAILURE => TargetError::Unavailable(message).into(),
+            _ => TargetError::Invalid(message).into(),
+        }
     }
 }
 

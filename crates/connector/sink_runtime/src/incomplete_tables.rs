@@ -32,6 +32,12 @@ impl CapturedTopics {
         Self { view: view.view.clone(), is_combined: has_other_inputs || tables.len() > 1, tables }
     }
 
+    /// Whether the first copies of all tables had ended at `lsn`. A later migration does not change the answer.
+    pub fn were_copied_at(&self, shard: &ShardClient, lsn: Lsn) -> bool {
+        let topics = Vec::from_iter(self.tables.iter().map(|table| table.topic.clone()));
+        topics.is_empty() || !shard.are_complete(topics, lsn).contains(&false)
+    }
+
     /// Fails if `table` is still incomplete, and no source will complete it.
     fn check_captured(&self, table: &CapturedTable, shard: &ShardClient) -> Result<(), Fault> {
         let now = shard.applied();

@@ -1,11 +1,12 @@
 //! What the log stores about a sink (`docs/formats/sinks.md`), and where a new connection continues.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_command::{SinkChange, UpdateSink};
 use daybook_connector_api::sink::{
-    Epoch, Origin, ParkedAppend, ParkedAppends, SinkPosition, TargetError, WriteVersion,
+    Epoch, Origin, ParkedAppend, ParkedAppends, SinkPosition, TargetError, TargetGroup, WriteVersion,
 };
 use daybook_connector_statements::sink::{SinkOptions, SinkState, WrittenLocations, without_credentials};
 use daybook_handle::{Definition, DefinitionKind, ShardClient, StoredSink};
@@ -120,14 +121,19 @@ impl SinkLog {
     }
 
     /// Records the target and the columns of a connection. Call it before the first write.
-    pub async fn note_target(&self, options: &SinkOptions, plans: &[SinkPlan]) -> Result<(), Fault> {
+    pub async fn note_target(
+        &self,
+        options: &SinkOptions,
+        plans: &[SinkPlan],
+        dropped: BTreeMap<String, Vec<String>>,
+    ) -> Result<(), Fault> {
         // A new password does not change the target, and its hash must not be stored.
         let location = LOCATION_OPTIONS.map(|name| options.text(name).map(|value| without_credentials(name, value)));
         let schema = options.text("schema").unwrap_or_default();
         let location = xxhash_rust::xxh3::xxh3_64(&[&to_json(&location)[..], schema.as_bytes()].concat());
 
         let note = |Report { written, .. }: &mut Report| {
-            written.begin(location, plans.iter().flat_map(written_columns).collect(), self.shard.applied());
+            written.begin(location, plans.iter().flat_map(written_columns).collect(), &dropped, self.shard.applied());
             for plan in plans {
                 plan.table.name.iter().for_each(|name| written.note_table(name.to_string(), &plan.topics));
             }
@@ -224,8 +230,20 @@ impl Progress {
     }
 }
 
+/// The columns that the inputs have lost, for [`WrittenLocations::begin`].
+pub(crate) fn dropped_columns(target: &dyn TargetGroup, plans: &[SinkPlan]) -> BTreeMap<String, Vec<String>> {
+    let tables = plans.iter().enumerate();
+    tables
+        .filter_map(|(table, plan)| Some((prefix_of(plan), target.column_ids(table)?.dropped_from(&plan.table))))
+        .collect()
+}
+
+fn prefix_of(plan: &SinkPlan) -> String {
+    plan.table.name.as_ref().map(|table| format!("{table}.")).unwrap_or_default()
+}
+
 fn written_columns(plan: &SinkPlan) -> impl Iterator<Item = String> {
-    let prefix = plan.table.name.as_ref().map(|table| format!("{table}.")).unwrap_or_default();
+    let prefix = prefix_of(plan);
     plan.keys.schema().fields().iter().map(move |field| format!("{prefix}{}", field.name()))
 }
 

@@ -20,7 +20,7 @@ pub(crate) use self::planning::connect;
 use crate::fault::{Fault, INCOMPLETE, check_owner_rights};
 use crate::incomplete_tables::{CapturedTopics, check_complete};
 use crate::parking::shortened;
-use crate::progress::SinkLog;
+use crate::progress::{SinkLog, dropped_columns};
 use crate::table_progress::{ONLY_TABLE, StoredTables};
 use crate::topic_target::TopicTarget;
 use crate::upserts::VerifyRequest;
@@ -145,7 +145,8 @@ impl Runner {
             let mut options = None;
             let attempt = Box::pin(self.connect_and_write(fenced_by, &mut options));
             let Err(fault) = attempts.run(attempt, |cause| TargetError::invalid(cause).into()).await;
-            if matches!(fault, Fault::Incomplete) || self.log.shard.has_lost_lease() || self.waits_for_own_view() {
+            let is_ending = self.log.shard.has_lost_lease() || self.is_outdated();
+            if matches!(fault, Fault::Incomplete) || is_ending || self.waits_for_own_view() {
                 attempts.pause(Duration::ZERO).await;
                 continue;
             }
@@ -175,6 +176,11 @@ impl Runner {
 
             attempts.pause(pause_min).await;
         }
+    }
+
+    /// Whether the sink or an input has another definition now, so that the supervisor is about to start the next run.
+    fn is_outdated(&self) -> bool {
+        self.environment.versions_of(&self.log.name, &self.log.shard.definitions()) != self.versions
     }
 
     /// Whether the sink is the changelog of a view that cannot feed it. The view reports the reason.
@@ -223,6 +229,10 @@ impl Runner {
         self.wait_for_inputs(&plans).await?;
         // The plans can have a table that was created after the first check.
         check_owner_rights(environment.views.owner_verdict(self.definition))?;
+        // Connecting alters the target, and the name of the input can belong to another table by now.
+        if self.is_outdated() {
+            return Err(Fault::Incomplete);
+        }
 
         let (kind, mut specs) = environment.targets_of(&self.sink, &plans, &options)?;
         let target = match kind {
@@ -266,6 +276,11 @@ impl Runner {
                 self.report(SinkState::Waiting, format!("{prefix}{INCOMPLETE}"), false).await;
                 tokio::time::sleep(COPY_INTERVAL).await;
             }
+            // A changelog does not wait for a copy, but it must not show NULLs that the database never had.
+            if view.awaits_values() {
+                self.report(SinkState::Waiting, format!("{prefix}{INCOMPLETE}"), false).await;
+                return Err(Fault::Incomplete);
+            }
             upserts::check_view(view, shard.applied()).await?;
         }
         Ok(())
@@ -286,14 +301,17 @@ impl Runner {
             return Err(TargetError::Fenced(used).into());
         }
 
-        self.log.note_target(&options, plans).await?;
+        let dropped = dropped_columns(&*target, plans);
+        self.log.note_target(&options, plans, dropped).await?;
 
-        let claimed = |(plan, found): (&SinkPlan, Option<SinkPosition>)| ClaimedTable {
+        let claimed = |(table, (plan, found)): (usize, (&SinkPlan, Option<SinkPosition>))| ClaimedTable {
             id: id_of(plan).to_owned(),
             keys: plan.keys.clone(),
+            labels: labels_of(plan, &*target, table),
             had_position: found.is_some(),
             found: found.filter(|found| found.sink == self.sink.id),
         };
+        let tables = plans.iter().zip(found).enumerate().map(claimed).collect();
         Ok(Connection {
             target,
             log: self.log.clone(),
@@ -302,7 +320,7 @@ impl Runner {
             sink: self.sink.id,
             reloads: self.sink.reloads,
             versions: self.versions.clone(),
-            tables: plans.iter().zip(found).map(claimed).collect(),
+            tables,
             options,
             epoch,
         })
@@ -380,6 +398,18 @@ impl Runner {
         );
         Ok(Epoch(epoch as u32))
     }
+}
+
+/// Computes [`ClaimedTable::labels`]. A name that the target changes by itself is omitted, so its rename needs no load.
+fn labels_of(plan: &SinkPlan, target: &dyn TargetGroup, table: usize) -> String {
+    let renames_columns = target.column_ids(table).is_some();
+    let columns = plan.table.columns.iter().zip(plan.keys.schema().fields()).filter_map(|(column, field)| {
+        let name = if renames_columns { "" } else { field.name().as_str() };
+        Some(format!("\0{} {name}", column.id?))
+    });
+
+    let name = plan.table.name.iter().filter(|_| !target.renames_table(table));
+    name.map(ToString::to_string).chain(columns).collect()
 }
 
 /// The id under which the log knows a table of a sink.

@@ -106,7 +106,7 @@ pub(crate) async fn run(
 
 impl Upserts {
     async fn resume(connection: Connection, views: Vec<KeyedView>, scratch: PathBuf) -> Result<Self, Fault> {
-        let bases = Vec::from_iter(views.iter().map(|view| basis_of(view, &connection)));
+        let bases = Vec::from_iter(views.iter().enumerate().map(|(table, view)| basis_of(view, &connection, table)));
         let writer = TargetWriter::resume_upserts(connection, &bases).await?;
         let TargetWriter { connection, progress, position, .. } = &writer;
 
@@ -234,10 +234,11 @@ fn write_order(target: &dyn TargetGroup, tables: usize) -> Vec<usize> {
     order
 }
 
-/// Includes the option `format`, because unchanged rows would otherwise keep the earlier one.
-fn basis_of(view: &KeyedView, connection: &Connection) -> Basis {
+/// Includes the option `format` and the labels, because unchanged rows would otherwise keep the earlier ones.
+fn basis_of(view: &KeyedView, connection: &Connection, table: usize) -> Basis {
     let format = connection.options.text("format").unwrap_or_default();
-    let input = xxhash_rust::xxh3::xxh3_64_with_seed(format.as_bytes(), view.identity());
+    let notation = format!("{format}{}", connection.tables[table].labels);
+    let input = xxhash_rust::xxh3::xxh3_64_with_seed(notation.as_bytes(), view.identity());
     Basis { input, reloads: connection.reloads }
 }
 

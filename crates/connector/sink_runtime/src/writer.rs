@@ -53,6 +53,8 @@ pub(crate) struct ClaimedTable {
     /// Identifies the table in the progress and in parked rows.
     pub id: String,
     pub keys: RowKeys,
+    /// The ids and names by which the target knows the table and its columns. If they change, its rows need a load.
+    pub labels: String,
     /// What the target had committed.
     pub found: Option<SinkPosition>,
     /// Whether the target had a position, even one of another sink.

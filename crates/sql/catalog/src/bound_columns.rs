@@ -107,7 +107,7 @@ impl SqlCatalog {
             SinkInput::Query(select) => SinkInput::Query(self.spelled_text(select, &sink.scope)),
             other => other.clone(),
         };
-        SinkDefinition { input, scope: Scope::default(), ..sink.clone() }
+        SinkDefinition { input, scope: Scope::default(), ..self.with_present_names(sink) }
     }
 
     /// Like [`CatalogItem::shown`], for the present columns. Running it creates a definition with the same meaning.

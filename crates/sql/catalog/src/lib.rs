@@ -15,7 +15,7 @@
 //! - What a materialized view reads, and so which changes affect it: `binding` and `input_topics`.
 //! - Which columns a definition reads, and how it is shown after a migration: `bound_columns`.
 //! - The functions that the defaults of a table call: `defaults`.
-//! - The tables of a sink: `sink_tables`.
+//! - The tables of a sink: `sink_tables`. The names in its options: `sink_options`.
 
 mod attributes;
 mod binding;
@@ -29,6 +29,7 @@ mod input_topics;
 mod item;
 mod members_option;
 mod policies;
+mod sink_options;
 mod sink_tables;
 mod table_retain;
 

@@ -90,14 +90,15 @@ impl SqlCatalog {
         self.tables_of_input(&sink.input).into_iter().filter(|table| !self.is_excluded(sink, table))
     }
 
-    /// A captured table keeps its name here when it is renamed in its database, and so stays excluded.
+    /// A captured table stays excluded when it is renamed in its database.
     fn is_excluded(&self, sink: &SinkDefinition, item: &CatalogItem) -> bool {
         if sink.excluded_tables.is_empty() {
             return false;
         }
         let (schema, table) = self.split_name(&item.name);
         let in_sink = self.name_in_sink(sink, item);
-        sink.excludes(schema, table) || sink.excludes(&in_sink.schema, &in_sink.table)
+        let was_excluded = item.id_in_exclusions(sink).is_some_and(|id| sink.bound.excluded.contains_key(&id));
+        was_excluded || sink.excludes(schema, table) || sink.excludes(&in_sink.schema, &in_sink.table)
     }
 
     fn tables_of_input(&self, input: &SinkInput) -> Vec<&Arc<CatalogItem>> {

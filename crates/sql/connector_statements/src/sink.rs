@@ -2,10 +2,11 @@
 //!
 //! No connection is made here, and the options of a target are not interpreted.
 //!
-//! - Statements, and what the log stores: `statement`, `definition`
+//! - Statements, and what the log stores: `statement`, `definition`, `bound_options`
 //! - Running sinks and their inputs: `control`, `table`
 //! - Data that a sink no longer updates: `written`
 
+mod bound_options;
 mod control;
 mod definition;
 mod statement;
@@ -16,6 +17,7 @@ pub use crate::options::{
     ConnectionAction, ConnectionDefinition, ConnectionKind, ConnectionStatement, ConnectorOptions as SinkOptions,
     ConnectorPolicy, SecretReference, secret_names, secrets_in_files, unknown_connection, without_credentials,
 };
+pub use bound_options::{BoundColumns, BoundExclusion, BoundOptions};
 pub use control::{ParkedRow, SinkControl, SinkState, SinkStatus, Verification};
 pub use definition::{ExcludedTable, SinkDefinition, SinkInput, SinkMode, sink_of_view};
 pub use statement::{SinkAction, SinkAlteration, SinkStatement, WaitToken};

@@ -55,6 +55,7 @@ pub fn changelog_of(view: &CatalogItem) -> Option<SinkDefinition> {
         mode: Some(SinkMode::Changelog),
         key: given.get("key").map(|key| parse_identifiers(key)).transpose().ok()?,
         excluded_tables: Vec::new(),
+        bound: Default::default(),
         members: view.label().map(str::to_owned),
         paused: false,
         reloads: 0,

@@ -11,20 +11,21 @@ pub(crate) mod relations;
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::Schema;
 use daybook_command::{AlterDefinition, ChangeDefinitions};
-use daybook_connector_statements::sink::{SinkDefinition, SinkInput, TableDescription};
+use daybook_connector_statements::sink::{SinkDefinition, SinkInput, SinkOptions, TableDescription};
 use daybook_query::{SqlError, StoredQuery};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 use daybook_types::TopicId;
 
+use self::description::{described, with_present_names};
 pub use self::growing_view::{GrowingView, NextBatch};
 use self::key_choice::{append_keys, upsert_keys};
 pub use self::keyed_view::{ChangedKeys, KeyRows, KeyedView, LaterKeys};
 pub use self::keys::{RowKey, RowKeys};
 pub use self::record_query::{RecordQuery, RecordRows};
 use self::relations::{stored_inputs, view_of};
+use crate::columns::nullable;
 use crate::compiled::Shape;
 use crate::planner::Planner;
 use crate::{Draft, DraftError, ViewHandle, Views};
@@ -53,6 +54,7 @@ impl Views {
     /// Plans a sink whose input has the query `select`. The sink need not be in the log.
     pub fn plan_sink(&self, sink: &SinkDefinition, select: String) -> Result<SinkPlan, SqlError> {
         let planner = self.planner(self.definitions());
+        let sink = &SinkDefinition { key: planner.definitions.present_key(sink), ..sink.clone() };
         let stored = view_of(sink, &planner.definitions).and_then(|name| planner.definitions.get(&name));
         // Appends need their own view, also if they name a materialized view.
         let stored = stored.filter(|stored| !sink.requires_appends() || stored.name == sink.view_name());
@@ -61,10 +63,8 @@ impl Views {
             None => self.plan_sink_query(sink, select, &planner)?,
         };
 
-        if let SinkInput::Relation(name) = &sink.input
-            && let Some(named) = planner.definitions.get(name)
-        {
-            plan.table = described(named, plan.keys.schema());
+        if let Some(named) = planner.definitions.named_input(sink) {
+            plan.table = described(sink, named, plan.keys.schema());
         }
         Ok(plan)
     }
@@ -81,7 +81,7 @@ impl Views {
             let with_name = |error: SqlError| SqlError { message: format!("table {name}: {}", error.message), ..error };
 
             let mut plan = self.plan_stored_rows(sink, &table, &planner).map_err(with_name)?;
-            plan.table = TableDescription { name: Some(name), ..described(&table, plan.keys.schema()) };
+            plan.table = TableDescription { name: Some(name), ..described(sink, &table, plan.keys.schema()) };
             plans.push(plan);
         }
         Ok(plans)
@@ -109,8 +109,19 @@ impl Views {
         }
 
         // A table keeps running, with its earlier schema, if only the labels of an enum change.
-        let keys = upsert_keys(sink, &shape, if view.is_table() { &view.shared.schema } else { &shape.schema })?;
-        let feed = SinkFeed::View(Box::new(KeyedView::new(view, keys.clone())?));
+        let planned = if view.is_table() { &view.shared.schema } else { &shape.schema };
+        let has_planned_columns = match stored.table() {
+            Ok(table) => {
+                planned.fields().iter().map(|field| field.name()).eq(table.columns.iter().map(|column| &column.name))
+            }
+            Err(_) => nullable(&view.schema()) == nullable(planned),
+        };
+        if !has_planned_columns {
+            return Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, "the input of the sink was changed; try again"));
+        }
+
+        let keys = upsert_keys(sink, &shape, &with_present_names(planned, planner.definitions.named_input(sink)))?;
+        let feed = SinkFeed::View(Box::new(KeyedView::new(view, keys.clone(), stored)?));
         Ok(SinkPlan { table: TableDescription::default(), keys, topics: self.topics_of(&shape)?, feed })
     }
 
@@ -133,7 +144,9 @@ impl Views {
 
     /// If upserts have their own view of a relation that has gained columns, the change that builds it again with them.
     pub fn add_sink_columns(&self, sink: &SinkDefinition) -> Result<Option<ChangeDefinitions>, DraftError> {
-        if sink.requires_appends() {
+        // A new view would lack the changes that the sink has not sent, and only a load could replace them.
+        let loads = SinkOptions::from_iter(&sink.options).flag("load", true)?;
+        if sink.requires_appends() || !loads {
             return Ok(None);
         }
         let definitions = self.definitions();
@@ -191,9 +204,4 @@ impl Views {
             .map_err(|error| SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string()))?
             .concat())
     }
-}
-
-fn described(item: &CatalogItem, schema: &Schema) -> TableDescription {
-    let id = format!("{:x}_{:x}", item.id.created.0, item.id.number);
-    TableDescription { name: None, id, columns: description::columns_of(item, schema) }
 }

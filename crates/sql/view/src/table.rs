@@ -142,7 +142,9 @@ impl TableIdentity {
 
 /// Columns with the same names and types can make other rows. For example, DROP NOT NULL adds those that were omitted.
 fn decoding_of(table: &TableDefinition) -> u64 {
-    let columns = Vec::from_iter(table.columns.iter().map(|column| (&column.origin, column.nullable, &column.unit)));
+    let columns = Vec::from_iter(
+        table.columns.iter().map(|column| (&column.origin, column.nullable, &column.unit, &column.missing_value)),
+    );
     xxhash_rust::xxh3::xxh3_64(format!("{columns:?} {:?}", table.primary_key).as_bytes())
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use crate::sink::{Contents, Epoch, RefusedRow, SinkBatch, SinkPosition, TargetError, WriteVersion};
+use crate::sink::{ColumnIds, Contents, Epoch, RefusedRow, SinkBatch, SinkPosition, TargetError, WriteVersion};
 
 /// One connection of a sink to the targets of all its tables.
 ///
@@ -50,6 +50,15 @@ pub trait TargetGroup: Send {
     async fn check_idle(&mut self) -> Result<(), TargetError>;
 
     fn contents(&mut self, table: usize) -> Option<&mut dyn Contents>;
+
+    fn column_ids(&self, _table: usize) -> Option<ColumnIds> {
+        None
+    }
+
+    /// Whether the target gives `table` the new name of its input, and asks for a load by itself if it cannot.
+    fn renames_table(&self, _table: usize) -> bool {
+        false
+    }
 
     /// Prepares the tables for the writes of an application, as `ALTER SINK … FINISH` requests. It is called on a connection
     /// without a claim. Returns notices for the user.

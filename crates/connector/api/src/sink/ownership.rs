@@ -42,6 +42,11 @@ impl SinkCluster {
         Self { timeline, take_over }
     }
 
+    /// Identifies the cluster, together with its standbys and the clusters that were restored from its backups.
+    pub(super) fn first_timeline(&self) -> TimelineId {
+        self.timeline.first
+    }
+
     /// Fails unless this cluster may write to a location that the sink `name` of `owner` has.
     fn check(&self, location: &str, name: &str, owner: OwningTimeline) -> Result<(), TargetError> {
         let is_related = owner.first == self.timeline.first;

@@ -13,8 +13,8 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use self::multiset::Multiset;
 use crate::sink::{
-    Connecting, Contents, Delivery, Epoch, RefusedRows, SinkBatch, SinkPosition, SinkTableName, Target, TargetError,
-    TargetGroup, TargetSpec, WriteVersion,
+    ColumnIds, Connecting, Contents, Delivery, Epoch, RefusedRows, SinkBatch, SinkPosition, SinkTableName, Target,
+    TargetError, TargetGroup, TargetSpec, WriteVersion,
 };
 
 /// How many tables connect, claim or commit at the same time.
@@ -136,6 +136,10 @@ impl TargetGroup for SeparateTargets {
 
     fn contents(&mut self, table: usize) -> Option<&mut dyn Contents> {
         self.tables[table].target.contents()
+    }
+
+    fn column_ids(&self, table: usize) -> Option<ColumnIds> {
+        self.tables[table].target.column_ids()
     }
 
     fn notices(&self) -> Vec<String> {

@@ -1,7 +1,7 @@
 //! Creates the table, and adapts the columns and the partitioning of an existing one.
 
 use arrow::datatypes::Schema;
-use daybook_connector_api::sink::{TargetError, TargetSpec, check_owner};
+use daybook_connector_api::sink::{ColumnIds, TargetError, TargetSpec, check_owner};
 use serde_json::{Value, json};
 
 use super::catalog::{Catalog, LoadedTable};
@@ -12,6 +12,7 @@ use super::table::OWNER_PROPERTY;
 use crate::blocking::Requests;
 use crate::{Result, columns};
 
+const COLUMNS_PROPERTY: &str = "daybook.columns";
 const FIRST_PARTITION_FIELD_ID: i32 = 1000;
 /// In an update, this id refers to the schema or the spec that the same request adds.
 const LAST_ADDED: i32 = -1;
@@ -41,12 +42,26 @@ pub(super) fn prepare(catalog: &mut Catalog, spec: &TargetSpec, requests: &Reque
     Ok(table)
 }
 
+pub(super) fn stored_ids(metadata: &Metadata) -> ColumnIds {
+    ColumnIds::decode(metadata.properties.get(COLUMNS_PROPERTY).map_or("", String::as_str))
+}
+
 fn column_updates(metadata: &Metadata, spec: &TargetSpec, wanted: &Schema) -> Result<Vec<Value>> {
     let mut updates = Vec::new();
     let mut schema = metadata.schema()?.clone();
 
-    for (field, column) in wanted.fields().iter().zip(&spec.table.columns) {
-        schema.rename(field.name(), &column.former_names, wanted);
+    if let Some(wanted) = ColumnIds::of(spec) {
+        let existing = schema.fields.iter().map(|column| column.name.clone()).collect();
+        let mut ids = stored_ids(metadata).checked(&existing, &wanted);
+        for rename in ids.renames_to(&wanted, &existing) {
+            schema.rename(&rename);
+            ids.rename(&rename);
+        }
+
+        ids.add(&wanted);
+        if ids != stored_ids(metadata) {
+            updates.push(json!({"action": "set-properties", "updates": {COLUMNS_PROPERTY: ids.encode()}}));
+        }
     }
 
     let mut last_id = metadata.last_column_id;
@@ -96,7 +111,13 @@ fn partition_spec(metadata: &Metadata, schema: &TableSchema, partitioning: &[Par
             return Some(field.clone());
         }
         last_id = last_id.saturating_add(1);
-        Some(PartitionField { name: term.name(), transform, source_id, field_id: last_id })
+
+        // The field of a replaced column keeps its name, and readers combine the fields of all specs.
+        let name = term.name();
+        let is_taken = metadata.partition_specs.iter().flat_map(|spec| &spec.fields).any(|field| field.name == name)
+            || schema.fields.iter().any(|column| column.name == name);
+        let name = if is_taken { format!("{name}_{last_id}") } else { name };
+        Some(PartitionField { name, transform, source_id, field_id: last_id })
     });
 
     let spec_id = unused_id(metadata.partition_specs.iter().map(|spec| spec.spec_id));

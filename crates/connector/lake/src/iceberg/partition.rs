@@ -25,10 +25,11 @@ pub(super) struct PartitionTerm {
 }
 
 impl PartitionTerm {
-    /// The name of a new field of a partition spec. Only an identity may have the name of a column.
+    /// The name of a new field of a partition spec. An identity could have the name of its column, but the catalog would
+    /// then never allow another column to take that name.
     pub(super) fn name(&self) -> String {
         match self.transform {
-            Transform::Identity => self.column.clone(),
+            Transform::Identity => format!("{}_identity", self.column),
             Transform::Bucket(count) => format!("{}_bucket_{count}", self.column),
             Transform::Time(period) => format!("{}_{}", self.column, period.name()),
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::array::{Array, RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
-use daybook_connector_api::sink::TargetError;
+use daybook_connector_api::sink::{ColumnRename, TargetError};
 use parquet::arrow::PARQUET_FIELD_ID_META_KEY;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -38,14 +38,10 @@ impl TableSchema {
         Self { schema_id: 0, fields: Vec::new(), other: Map::from_iter([("type".to_owned(), json!("struct"))]) }
     }
 
-    /// If no column has `name`, gives it to the column with the newest of `former_names` that is not in `wanted`. That
-    /// column keeps its id, and so its values in all files.
-    pub(super) fn rename(&mut self, name: &str, former_names: &[String], wanted: &Schema) {
-        let position = |name: &str| self.fields.iter().position(|column| column.name == name);
-        let mut unused = former_names.iter().filter(|former| wanted.column_with_name(former).is_none());
-
-        if let Some(index) = position(name).or_else(|| unused.find_map(|former| position(former))) {
-            name.clone_into(&mut self.fields[index].name);
+    /// The column keeps its field id, and so its values in all files.
+    pub(super) fn rename(&mut self, rename: &ColumnRename) {
+        for column in self.fields.iter_mut().filter(|column| column.name == rename.from) {
+            column.name.clone_from(&rename.to);
         }
     }
 

@@ -8,6 +8,7 @@ use arrow::array::{
     ArrayRef, BinaryArray, Date32Array, Decimal128Array, Int32Array, Int64Array, StringArray, TimestampMicrosecondArray,
 };
 use arrow::datatypes::{DataType, Field, Schema};
+use daybook_connector_api::sink::ColumnRename;
 use daybook_value::Cells;
 use serde_json::json;
 
@@ -175,13 +176,12 @@ fn hashes_equal_the_examples_of_the_specification() {
 }
 
 #[test]
-fn a_column_is_renamed_unless_the_new_name_exists_or_the_old_one_is_still_written() {
-    let columns =
-        |names: &str| Schema::new(Vec::from_iter(names.chars().map(|name| Field::new(name, DataType::Int32, true))));
+fn a_renamed_column_needs_no_new_field_id() {
+    let columns = |name: &str| Schema::new(vec![Field::new(name, DataType::Int32, true)]);
+    let mut last_id = 0;
+    let mut schema = TableSchema::empty().evolved(&columns("old"), &mut last_id).unwrap();
 
-    for (stored, wanted, expected) in [("ax", "cx", "cx"), ("ab", "c", "ac"), ("ac", "c", "ac"), ("a", "ca", "a")] {
-        let mut schema = TableSchema::empty().evolved(&columns(stored), &mut 0).unwrap();
-        schema.rename("c", &["b".to_owned(), "a".to_owned()], &columns(wanted));
-        assert_eq!(String::from_iter(schema.fields.into_iter().map(|column| column.name)), expected);
-    }
+    schema.rename(&ColumnRename { from: "old".to_owned(), to: "new".to_owned() });
+    assert_eq!(schema.evolved(&columns("new"), &mut last_id).unwrap().fields.len(), 1);
+    assert_eq!(last_id, 1);
 }

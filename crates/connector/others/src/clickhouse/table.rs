@@ -2,13 +2,16 @@
 //!
 //! In a table that a sink has created, it also renames and widens columns. ClickHouse allows neither for the sorting key.
 
+use std::collections::BTreeMap;
+
 use arrow::array::new_empty_array;
 use bytes::BytesMut;
-use daybook_connector_api::sink::{SinkMode, TargetError, TargetSpec, check_owner};
+use daybook_connector_api::sink::{ColumnIds, SinkMode, TargetError, TargetSpec, check_owner};
 use daybook_value::Cells;
 use serde::Deserialize;
 
 use super::client::{Client, identifier, literal};
+use super::renamed_key::{ALIAS_COMMENT, keep_names};
 use super::types_and_row_binary::{self, Encoding};
 use super::widening::is_wider;
 
@@ -20,7 +23,7 @@ const OWN_COLUMNS: [(&str, &str); 3] =
     [(VERSION, "UInt64"), (DELETED, "UInt8"), (ORIGIN, "Tuple(UUID, UInt64, Int64, Int64, UInt32)")];
 /// Always 0. It is the sorting key of a table with one row, since the engine needs one.
 const SINGLE: &str = "_daybook_single";
-/// The comment that marks a table whose columns a sink may change.
+/// Begins the comment of a table whose columns a sink may change. Its [`ColumnIds`] follow.
 const CREATED_BY_SINK: &str = "Created by a Daybook sink";
 const POSITIONS: &str = "daybook_sinks";
 const POSITIONS_CLAUSES: &str = "(target String, uuid String, sink String, version UInt64, position String) \
@@ -41,6 +44,7 @@ pub(super) struct Table {
     pub header: BytesMut,
     /// For each column of the sink.
     pub encodings: Vec<Encoding>,
+    pub column_ids: Option<ColumnIds>,
     lookup: String,
 }
 
@@ -59,6 +63,8 @@ struct Column {
     data_type: String,
     is_in_sorting_key: u8,
     is_in_partition_key: u8,
+    comment: String,
+    default_expression: String,
 }
 
 /// A table that may not exist yet.
@@ -81,6 +87,21 @@ impl Table {
         }
 
         let table = Named { client, database, table };
+        let positions = Named { table: POSITIONS, ..table };
+        let target = literal(table.table);
+        positions.create(POSITIONS_CLAUSES).await?;
+        let query = format!("SELECT sink FROM {} FINAL WHERE target = {target}", positions.quoted());
+        let owner = client.select::<(String,)>(query).await?.pop().map(|(name,)| name);
+        let found = table.definition().await?;
+        let has_rows = async { if found.is_some() { table.has_rows().await } else { Ok(false) } };
+        check_owner(spec, &table.quoted(), owner.as_deref(), has_rows).await?;
+
+        let mut spec = spec.clone();
+        let column_ids = match &found {
+            Some(found) => table.rename_columns(&mut spec, &found.comment).await?,
+            None => ColumnIds::of(&spec),
+        };
+
         let fields = spec.schema.fields();
         let cells = fields.iter().map(|field| Cells::of(field, &new_empty_array(field.data_type())));
         let cells: Vec<_> = cells.collect::<Result<_, _>>().map_err(TargetError::invalid)?;
@@ -94,7 +115,7 @@ impl Table {
         columns.extend(own.iter().map(|&(name, data_type)| (name, data_type.to_owned())));
 
         let clauses = table_clauses(&columns, &key);
-        let definition = table.create(&format!("{clauses} COMMENT {}", literal(CREATED_BY_SINK))).await?;
+        let definition = table.create(&format!("{clauses} COMMENT {}", comment_with(column_ids.as_ref()))).await?;
         let mut existing = table.columns().await?;
         if !replaces_by(&key, spec.mode, &definition, &existing) {
             return Err(TargetError::Invalid(format!(
@@ -104,15 +125,7 @@ impl Table {
             )));
         }
 
-        let positions = Named { table: POSITIONS, ..table };
-        let target = literal(table.table);
-        positions.create(POSITIONS_CLAUSES).await?;
-        let query = format!("SELECT sink FROM {} FINAL WHERE target = {target}", positions.quoted());
-        let owner = client.select::<(String,)>(query).await?.pop().map(|(name,)| name);
-        check_owner(spec, &table.quoted(), owner.as_deref(), table.has_rows()).await?;
-
-        if definition.comment == CREATED_BY_SINK {
-            table.rename_columns(spec, &mut existing).await?;
+        if definition.comment.starts_with(CREATED_BY_SINK) {
             table.widen_columns(&columns, &mut existing).await?;
         }
 
@@ -143,6 +156,7 @@ impl Table {
             insert: format!("INSERT INTO {} ({}) FORMAT RowBinaryWithNamesAndTypes", table.quoted(), names.join(", ")),
             header: types_and_row_binary::header(&columns),
             encodings,
+            column_ids,
             lookup: format!(
                 "SELECT 1 FROM system.tables WHERE {} AND uuid = {}",
                 table.condition("name"),
@@ -168,25 +182,31 @@ impl Named<'_> {
         format!("database = {} AND {column} = {}", literal(self.database), literal(self.table))
     }
 
-    /// Needs the right to create the table only if it is missing.
-    async fn create(&self, clauses: &str) -> Result<Definition, TargetError> {
+    async fn definition(&self) -> Result<Option<Definition>, TargetError> {
         let condition = self.condition("name");
         let query = format!(
             "SELECT uuid, engine_full, sorting_key, create_table_query, comment FROM system.tables WHERE {condition}"
         );
-        if let Some(definition) = self.client.select(query.clone()).await?.pop() {
+        Ok(self.client.select(query).await?.pop())
+    }
+
+    /// Needs the right to create the table only if it is missing.
+    async fn create(&self, clauses: &str) -> Result<Definition, TargetError> {
+        if let Some(definition) = self.definition().await? {
             return Ok(definition);
         }
 
         self.client.execute(format!("CREATE TABLE IF NOT EXISTS {} {clauses}", self.quoted())).await?;
-        let created = self.client.select(query).await?.pop();
+        let created = self.definition().await?;
         created.ok_or_else(|| TargetError::Unavailable(format!("the new table {} is not visible yet", self.quoted())))
     }
 
     async fn columns(&self) -> Result<Vec<Column>, TargetError> {
         let condition = self.condition("table");
-        let query =
-            format!("SELECT name, type, is_in_sorting_key, is_in_partition_key FROM system.columns WHERE {condition}");
+        let query = format!(
+            "SELECT name, type, is_in_sorting_key, is_in_partition_key, comment, default_expression \
+             FROM system.columns WHERE {condition}"
+        );
         self.client.select(query).await
     }
 
@@ -194,20 +214,70 @@ impl Named<'_> {
         Ok(!self.client.select::<(u8,)>(format!("SELECT 1 FROM {} LIMIT 1", self.quoted())).await?.is_empty())
     }
 
-    async fn rename_columns(&self, spec: &TargetSpec, existing: &mut [Column]) -> Result<(), TargetError> {
-        for (field, description) in spec.schema.fields().iter().zip(&spec.table.columns) {
-            let index_of = |name: &String| existing.iter().position(|column| column.name == *name);
-            if index_of(field.name()).is_some() {
-                continue;
-            }
-            let is_unused = |name: &String| spec.schema.index_of(name).is_err();
-            let found = description.former_names.iter().filter(|name| is_unused(name)).find_map(index_of);
-            let Some(index) = found else { continue };
+    /// Follows the renames of the input, if a sink has created the table. `spec` gets the names that the sink must write.
+    async fn rename_columns(&self, spec: &mut TargetSpec, comment: &str) -> Result<Option<ColumnIds>, TargetError> {
+        let stored = comment.strip_prefix(CREATED_BY_SINK).map(ColumnIds::decode);
+        let Some((stored, present)) = stored.zip(ColumnIds::of(spec)) else { return Ok(None) };
 
-            let former_name = std::mem::replace(&mut existing[index].name, field.name().clone());
-            self.alter(format!("RENAME COLUMN {} TO {}", identifier(&former_name), identifier(field.name()))).await?;
+        let (old_aliases, columns): (Vec<_>, Vec<_>) =
+            self.columns().await?.into_iter().partition(|column| column.comment == ALIAS_COMMENT);
+        let existing = columns.iter().map(|column| column.name.clone()).collect();
+        let mut ids = stored.clone().checked(&existing, &present);
+
+        let key =
+            Vec::from_iter(columns.iter().filter(|column| column.is_in_sorting_key != 0).map(|column| &*column.name));
+        let aliases = keep_names(spec, &ids, &key).ok_or_else(|| self.key_is_fixed())?;
+        let wanted = ColumnIds::of(spec).expect("other names have the same ids");
+        // The name of an alias must become free too.
+        let mut renames = ids.renames_to(&present, &existing);
+        renames.retain(|rename| aliases.get(&rename.to) != Some(&rename.from));
+        if renames.iter().any(|rename| key.contains(&rename.from.as_str())) {
+            return Err(self.key_is_fixed());
         }
-        Ok(())
+
+        let missing_aliases = self.drop_other_aliases(old_aliases, aliases).await?;
+        // One statement cannot rename a column twice. Each one therefore stores the ids that are true after it.
+        for rename in renames {
+            ids.rename(&rename);
+            let action = format!("RENAME COLUMN {} TO {}", identifier(&rename.from), identifier(&rename.to));
+            self.alter(format!("{action}, MODIFY COMMENT {}", comment_with(Some(&ids)))).await?;
+        }
+        for Column { name, data_type, .. } in &columns {
+            let Some((alias, _)) = missing_aliases.iter().find(|(_, key)| *key == name) else { continue };
+            let action = format!("ADD COLUMN {} {data_type} ALIAS {}", identifier(alias), identifier(name));
+            self.alter(format!("{action} COMMENT {}", literal(ALIAS_COMMENT))).await?;
+        }
+
+        ids.add(&wanted);
+        if ids != stored {
+            self.alter(format!("MODIFY COMMENT {}", comment_with(Some(&ids)))).await?;
+        }
+        Ok(Some(ids))
+    }
+
+    /// Returns those of `wanted` that the table lacks.
+    async fn drop_other_aliases(
+        &self,
+        found: Vec<Column>,
+        mut wanted: BTreeMap<String, String>,
+    ) -> Result<BTreeMap<String, String>, TargetError> {
+        for Column { name, default_expression, .. } in found {
+            if wanted.get(&name).is_some_and(|key| default_expression == *key || default_expression == identifier(key))
+            {
+                wanted.remove(&name);
+            } else {
+                self.alter(format!("DROP COLUMN {}", identifier(&name))).await?;
+            }
+        }
+        Ok(wanted)
+    }
+
+    fn key_is_fixed(&self) -> TargetError {
+        TargetError::Invalid(format!(
+            "another column of the input has taken the name of a key column, which ClickHouse cannot rename; rename the table \
+             {} so that the sink creates a new one",
+            self.quoted()
+        ))
     }
 
     async fn widen_columns(&self, wanted: &[(&str, String)], existing: &mut [Column]) -> Result<(), TargetError> {
@@ -233,6 +303,11 @@ impl Named<'_> {
     async fn alter(&self, action: String) -> Result<(), TargetError> {
         self.client.execute_long(format!("ALTER TABLE {} {action}", self.quoted())).await
     }
+}
+
+/// The comment of a table that a sink has created, as a literal.
+fn comment_with(ids: Option<&ColumnIds>) -> String {
+    literal(&ids.map_or_else(|| CREATED_BY_SINK.to_owned(), |ids| format!("{CREATED_BY_SINK} {}", ids.encode())))
 }
 
 fn table_clauses(columns: &[(&str, String)], key: &[&str]) -> String {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use daybook_connector_api::sink::{SinkMode, TargetError, TargetSpec};
+use daybook_connector_api::sink::{ColumnIds, ColumnRename, SinkMode, TargetError, TargetSpec};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Definition, StoredColumn};
@@ -23,11 +23,12 @@ const MARKED_TABLES: &str = "SELECT nspname::text, relname::text, description, c
 
 /// What a table was last migrated for (docs/formats/sinks.md).
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
-struct Mark {
+pub(super) struct Mark {
     sink: String,
     input_id: String,
     input_name: Option<String>,
     key: BTreeSet<String>,
+    pub columns: Option<ColumnIds>,
 }
 
 /// One table and its input. The connection is in a transaction.
@@ -113,7 +114,7 @@ impl Migration<'_> {
         });
         let mut statements = vec![
             format!("CREATE TABLE {} ({})", self.name, list(columns.chain(self.key_constraint()))),
-            self.comment(),
+            self.comment(&Mark::of(self.spec)),
             positions::set(self.name, "sink", &self.spec.owner()),
             positions::set(self.name, "position", ""),
         ];
@@ -128,12 +129,12 @@ impl Migration<'_> {
     /// Alters the table to match its input. A table that no sink has created only gets missing columns. Returns false
     /// if the old rows have prevented a part of the migration.
     pub async fn migrate(&self, mut found: Definition) -> Result<bool, TargetError> {
-        let Some(mark) = found.comment.as_deref().and_then(Mark::parse) else {
+        let Some(mark) = Mark::on(&found) else {
             return self.add_columns(&found).await.map(|()| true);
         };
 
         let mut old_key = mark.key.clone();
-        self.rename_columns(&mut found, &mut old_key).await?;
+        let columns = self.rename_columns(mark.columns.clone().unwrap_or_default(), &mut found, &mut old_key).await?;
         self.add_columns(&found).await?;
         let has_key = self.drop_other_key(&found, &old_key).await?;
 
@@ -147,8 +148,9 @@ impl Migration<'_> {
             is_complete &= self.add_key(found.oid).await?;
         }
 
-        if mark != Mark::of(self.spec) {
-            self.connection.run(&self.comment()).await?;
+        let new_mark = Mark { columns, ..Mark::of(self.spec) };
+        if mark != new_mark {
+            self.connection.run(&self.comment(&new_mark)).await?;
         }
         if self.spec.table.name.is_some() && mark.input_id != self.spec.table.id {
             self.request_load().await?;
@@ -156,26 +158,33 @@ impl Migration<'_> {
         Ok(is_complete)
     }
 
-    /// Changes `found` and `old_key` in the same way.
-    async fn rename_columns(&self, found: &mut Definition, old_key: &mut BTreeSet<String>) -> Result<(), TargetError> {
-        for column in self.columns {
-            let is_left = |name: &&String| found.column(name).is_some() && self.input(name).is_none();
-            let Some(former) = column.former_names.iter().find(is_left) else { continue };
-            if found.column(&column.name).is_some() {
-                continue;
-            }
-            self.alter(&format!("RENAME {} TO {}", quoted(former), quoted(&column.name))).await?;
+    /// Changes `found` and `old_key` in the same way. Returns the ids that the table has once missing columns are added.
+    async fn rename_columns(
+        &self,
+        stored: ColumnIds,
+        found: &mut Definition,
+        old_key: &mut BTreeSet<String>,
+    ) -> Result<Option<ColumnIds>, TargetError> {
+        let Some(wanted) = ColumnIds::of(self.spec) else { return Ok(None) };
+        let existing = found.columns.iter().map(|column| column.name.clone()).collect();
+        let mut ids = stored.checked(&existing, &wanted);
 
-            for stored in found.columns.iter_mut().filter(|stored| stored.name == *former) {
-                stored.name = column.name.clone();
+        for rename in ids.renames_to(&wanted, &existing) {
+            let ColumnRename { from, to } = &rename;
+            self.alter(&format!("RENAME {} TO {}", quoted(from), quoted(to))).await?;
+            ids.rename(&rename);
+
+            for stored in found.columns.iter_mut().filter(|stored| stored.name == *from) {
+                stored.name.clone_from(to);
             }
             for names in found.unique_indexes.iter_mut().map(|index| &mut index.columns).chain([&mut *old_key]) {
-                if names.remove(former) {
-                    names.insert(column.name.clone());
+                if names.remove(from) {
+                    names.insert(to.clone());
                 }
             }
         }
-        Ok(())
+        ids.add(&wanted);
+        Ok(Some(ids))
     }
 
     async fn add_columns(&self, found: &Definition) -> Result<(), TargetError> {
@@ -307,19 +316,25 @@ impl Migration<'_> {
         !key.is_empty() && key.iter().all(|at| self.columns[*at].is_required)
     }
 
-    fn comment(&self) -> String {
-        let mark = serde_json::to_string(&Mark::of(self.spec)).expect("a mark has only strings");
+    fn comment(&self, mark: &Mark) -> String {
+        let mark = serde_json::to_string(mark).expect("plain values become JSON");
         format!("COMMENT ON TABLE {} IS {}", self.name, literal(&format!("{MARK}{mark}")))
     }
 }
 
 impl Mark {
+    /// `None` unless a sink has created the table, and may alter it.
+    pub fn on(table: &Definition) -> Option<Self> {
+        Self::parse(table.comment.as_deref()?)
+    }
+
     fn of(spec: &TargetSpec) -> Self {
         Self {
             sink: spec.owner(),
             input_id: spec.table.id.clone(),
             input_name: spec.table.name.as_ref().map(ToString::to_string),
             key: unique_key(spec).iter().map(|at| spec.schema.field(*at).name().clone()).collect(),
+            columns: ColumnIds::of(spec),
         }
     }
 

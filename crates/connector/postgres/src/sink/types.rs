@@ -26,7 +26,6 @@ pub(super) struct InputColumn {
     /// The type in the captured database if the target has it, or else `own_type`.
     pub wanted_type: ColumnType,
     pub is_required: bool,
-    pub former_names: Vec<String>,
 }
 
 impl ColumnType {
@@ -89,7 +88,6 @@ pub(super) async fn input_columns(
             wanted_type: upstream_type.filter(|found| found.is_compatible(&own_type)).unwrap_or(&own_type).clone(),
             own_type,
             is_required: description.is_required,
-            former_names: description.former_names,
         })
     };
     specs.iter().map(|spec| (0..spec.schema.fields().len()).map(|at| input_column(spec, at)).collect()).collect()

@@ -141,7 +141,7 @@ impl Upserts {
         let steps = when_readable(&view.view.clone(), || view.changed_keys(after, lsn, sent)).await?;
 
         let connection = &self.writer.connection;
-        if basis != Some(basis_of(view, connection)) && !connection.target.delivery().skips_load {
+        if basis != Some(basis_of(view, connection, table)) && !connection.target.delivery().skips_load {
             return Err(Fault::Gap("the view was computed from other records".to_owned()));
         }
         Ok(steps)

@@ -195,7 +195,7 @@ impl Upserts {
     async fn skip_load(&mut self, table: usize) -> Result<(), Fault> {
         let Table { view, captured, .. } = &self.tables[table];
         let mut lsn = self.writer.connection.log.created;
-        if are_complete(&[captured], &self.shard, lsn)?.contains(&false) {
+        if !captured.were_copied_at(&self.shard, lsn) {
             lsn = self.shard.applied();
         }
 
@@ -220,7 +220,7 @@ impl Upserts {
 
     fn store_basis(&mut self, table: usize, load: LoadState) {
         let id = self.id(table).to_owned();
-        let basis = Some(basis_of(&self.tables[table].view, &self.writer.connection));
+        let basis = Some(basis_of(&self.tables[table].view, &self.writer.connection, table));
         self.writer.progress.basis = basis.filter(|_| id == ONLY_TABLE);
 
         let stored = self.writer.tables.change(&id);

@@ -1,4 +1,4 @@
-//! A sink as the log stores it: its statement, followed by `ID '…' RELOADS n`. A user cannot write that clause.
+//! A sink as the log stores it: its statement, followed by `ID '…' RELOADS n [BOUND '…']`. A user cannot write these clauses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,7 +11,7 @@ use crate::options::{
     shown_option, written_kind, written_options,
 };
 use crate::sink::statement::{parse_excluded_tables, parse_input};
-use crate::sink::{SinkAlteration, SinkOptions};
+use crate::sink::{BoundOptions, SinkAlteration, SinkOptions};
 
 /// At the start of the name, so that access rules for the prefixes of other views do not match it.
 const VIEW_PREFIX: &str = "(sink) ";
@@ -58,6 +58,8 @@ pub struct SinkDefinition {
     pub key: Option<Vec<String>>,
     /// The option `exclude_tables`.
     pub excluded_tables: Vec<ExcludedTable>,
+    /// What the names in `key`, `exclude_tables` and `partition_by` mean. They can have been renamed since.
+    pub bound: BoundOptions,
     /// The label of the members that may run it.
     pub members: Option<String>,
     pub paused: bool,
@@ -150,6 +152,7 @@ impl SinkDefinition {
             mode,
             key,
             excluded_tables: excluded_tables.unwrap_or_default(),
+            bound: BoundOptions::default(),
             members: options.remove("members"),
             paused,
             reloads: 0,
@@ -191,8 +194,13 @@ impl SinkDefinition {
         Err(SqlError::unsupported(format!("a sink with several tables cannot {what}")).with_hint(hint))
     }
 
-    /// Whether the option `exclude_tables` has this name.
+    /// Whether the option `exclude_tables` has this name, or a former name of this captured table.
     pub fn excludes(&self, schema: &str, table: &str) -> bool {
+        let mut present = self.bound.excluded.values().map(|excluded| &excluded.present);
+        self.lists_as_excluded(schema, table) || present.any(|name| name.schema == schema && name.table == table)
+    }
+
+    pub(super) fn lists_as_excluded(&self, schema: &str, table: &str) -> bool {
         let mut named = self.excluded_tables.iter().filter(|excluded| excluded.table == table);
         named.any(|excluded| excluded.schema.as_ref().is_none_or(|own| own == schema))
     }
@@ -261,7 +269,7 @@ impl SinkDefinition {
         }
 
         let Self { id, name, former_name, reloads, scope, .. } = self.clone();
-        Ok(Self { id, name, former_name, reloads, scope, ..other })
+        Ok(Self { id, name, former_name, reloads, scope, bound: self.bound_for(&other), ..other })
     }
 
     /// Whether an option contains a secret, instead of naming one.
@@ -311,7 +319,12 @@ impl SinkDefinition {
 
     /// The form that [`Self::parse`] reads, with its values as they are, so it can contain secrets.
     pub fn text(&self) -> String {
-        format!("{} ID '{}' RELOADS {}", self.statement(), self.id, self.reloads)
+        let text = format!("{} ID '{}' RELOADS {}", self.statement(), self.id, self.reloads);
+        if self.bound == BoundOptions::default() {
+            return text;
+        }
+        let bound = serde_json::to_string(&self.bound).expect("plain values become JSON");
+        format!("{text} BOUND '{}'", bound.replace('\'', "''"))
     }
 
     /// The statement that creates such a sink, with its secrets. Its names need [`Self::scope`].

@@ -129,6 +129,9 @@ impl SinkDefinition {
             words.expect("RELOADS")?;
             sink.reloads = words.literal()?.parse().map_err(|_| words.unexpected("a number"))?;
         }
+        if words.accept(&["BOUND"]) {
+            sink.bound = serde_json::from_str(&words.string()?).map_err(|_| words.unexpected("a JSON object"))?;
+        }
         words.expect_end().map(|()| sink)
     }
 }

@@ -1,5 +1,9 @@
 //! What a target can learn about one input of a sink, besides the types that its columns have in Daybook.
 
+use std::collections::BTreeMap;
+
+use daybook_types::ColumnId;
+
 /// Describes one table or view that a sink writes. The default describes a query, of which nothing more is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableDescription {
@@ -9,6 +13,8 @@ pub struct TableDescription {
     pub id: String,
     /// One for each column, or none.
     pub columns: Vec<ColumnDescription>,
+    /// The present names of the columns in the option `partition_by`, by their names there. `None` for a dropped one.
+    pub partition_columns: BTreeMap<String, Option<String>>,
 }
 
 /// The name from which a target derives its name for a table. For a table that a sink reads `FROM SOURCE`, its name in
@@ -27,8 +33,8 @@ pub struct ColumnDescription {
     /// For a captured column, PostgreSQL's name of the type that it has in its database, such as `character(5)`. A target
     /// need not have this type. The text comes from another system, and must not be put into a statement unchecked.
     pub upstream_type: Option<String>,
-    /// The names that the column had before it was renamed, newest first.
-    pub former_names: Vec<String>,
+    /// Identifies the column of a table through renames. `None` for that of a view, which keeps its name.
+    pub id: Option<ColumnId>,
 }
 
 impl std::fmt::Display for SinkTableName {

@@ -25,7 +25,15 @@ pub struct WrittenLocations {
 
 impl WrittenLocations {
     /// Records that the sink writes `columns` to the target at `location` from the LSN `now` on.
-    pub fn begin(&mut self, location: u64, columns: BTreeSet<String>, now: Lsn) {
+    ///
+    /// A table that renames its columns knows which of them are abandoned. `dropped` has those, by the prefix of its columns.
+    pub fn begin(
+        &mut self,
+        location: u64,
+        columns: BTreeSet<String>,
+        dropped: &BTreeMap<String, Vec<String>>,
+        now: Lsn,
+    ) {
         self.abandoned_columns.append(&mut self.columns);
         self.abandoned_columns.retain(|column| !columns.contains(column));
         if self.location.replace(location).is_some_and(|earlier| earlier != location) {
@@ -33,6 +41,11 @@ impl WrittenLocations {
             self.abandoned_columns.clear();
         }
         self.columns = columns;
+
+        self.abandoned_columns.retain(|column| !dropped.keys().any(|prefix| column.starts_with(prefix.as_str())));
+        for (prefix, names) in dropped {
+            self.abandoned_columns.extend(names.iter().map(|name| format!("{prefix}{name}")));
+        }
 
         let has_abandoned = self.has_former_target || !self.abandoned_columns.is_empty();
         self.abandoned_at = has_abandoned.then_some(self.abandoned_at.unwrap_or(now));

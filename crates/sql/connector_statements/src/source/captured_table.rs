@@ -244,10 +244,6 @@ impl CapturedColumn {
         self.upstream.upstream_type.as_deref().filter(|_| self.declared.is_none())
     }
 
-    pub fn former_names(&self) -> impl Iterator<Item = &String> {
-        std::iter::empty()
-    }
-
     /// The columns as a new table has them.
     fn all_of(table: &UpstreamTable, history: &SchemaHistory) -> Vec<Self> {
         let mut history = history.clone();

@@ -25,7 +25,7 @@ use daybook_types::Lsn;
 use tokio::time::Instant;
 
 use self::results::{verified, waited};
-use self::tables::{check_sink_tables, wait_for_source_of_sink, warnings_about_tables};
+use self::tables::{check_sink_tables, wait_for_source_of_sink, warnings_about_tables, with_bound_options};
 use super::connection::{authorize_address, connection_kinds};
 use super::create_and_drop::check_select;
 use super::owner::{check_new_definition, check_new_text, with_owners};
@@ -136,7 +136,7 @@ async fn create_sink(
     sink: &SinkDefinition,
     condition: Option<DefinitionChange>,
 ) -> Result<Vec<String>, SqlError> {
-    let mut sink = sink.with_new_id();
+    let mut sink = with_bound_options(session, &sink.with_new_id());
     let definitions = session.definitions();
     refuse_system_name(&sink.name)?;
     if let Some(found) = definitions.get(&sink.name) {
@@ -209,6 +209,7 @@ async fn alter_sink(
     has_new_options: bool,
     preceding: Option<DefinitionChange>,
 ) -> Result<Vec<String>, SqlError> {
+    let sink = &with_bound_options(session, sink);
     let mut uses = stored.uses.clone();
     uses.retain(|used| used_connection(stored).is_none_or(|former| *used != connection_name(former)));
     uses.extend(sink.connection.as_deref().map(connection_name));

@@ -20,7 +20,8 @@ impl Draft {
         }
 
         let Some(select) = stored.query()? else { return Ok(()) };
-        let key = sink.key.iter().flatten().map(|column| SelectItem::UnnamedExpr(build::column("input", column)));
+        let key = self.definitions.present_key(sink);
+        let key = key.iter().flatten().map(|column| SelectItem::UnnamedExpr(build::column("input", column)));
 
         let list = [build::item(Expr::value(Value::Null), "pg_0")].into_iter().chain(key).collect();
         let rows = build::subquery(select.tree()?, "input");

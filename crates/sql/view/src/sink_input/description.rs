@@ -1,9 +1,12 @@
 //! What a sink must know about its input besides the rows: the facts about its columns, and the values that are missing.
 
+use std::sync::Arc;
+
 use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::datatypes::Schema;
-use daybook_connector_statements::sink::ColumnDescription;
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use daybook_connector_statements::sink::{ColumnDescription, SinkDefinition, TableDescription};
 use daybook_sql_catalog::CatalogItem;
+use daybook_table::Column;
 use daybook_types::Lsn;
 
 use crate::shared::SharedView;
@@ -11,22 +14,46 @@ use crate::{SnapshotError, ViewHandle};
 
 const REMEDY: &str = "change the value in the database, or give the column a type that can hold it, such as TEXT";
 
-/// One description for each field of `schema`, which has the columns of the table or view `item`.
-pub(super) fn columns_of(item: &CatalogItem, schema: &Schema) -> Vec<ColumnDescription> {
-    schema.fields().iter().map(|field| describe(item, field.name())).collect()
+/// Describes the table or view `item`, whose columns the sink reads as `schema`.
+pub(super) fn described(sink: &SinkDefinition, item: &CatalogItem, schema: &Schema) -> TableDescription {
+    TableDescription {
+        name: None,
+        id: item.id_in_sinks(),
+        columns: schema.fields().iter().map(|field| describe(item, field.name())).collect(),
+        partition_columns: item.present_names(&sink.bound.partition_by),
+    }
+}
+
+/// The columns that a sink reads from its own view. If the view selects all columns of a table, it keeps their names of
+/// that time, but the sink follows renames. None of them can be dropped, so each still has its position.
+pub(super) fn with_present_names(schema: &SchemaRef, input: Option<&Arc<CatalogItem>>) -> SchemaRef {
+    let table = input.and_then(|input| input.table().ok());
+    let Some(table) = table.filter(|table| table.columns.len() >= schema.fields().len()) else {
+        return Arc::clone(schema);
+    };
+    let columns = schema.fields().iter().zip(&table.columns);
+    Arc::new(Schema::new(Vec::from_iter(columns.map(|(field, column)| field.as_ref().clone().with_name(&column.name)))))
+}
+
+/// The first LSN at which the chosen columns of a captured table have their values. `None` while any are awaited.
+pub(super) fn values_from(item: &CatalogItem, is_chosen: impl Fn(&Column) -> bool) -> Option<Lsn> {
+    let Some((captured, table)) = item.captured().zip(item.table().ok()) else { return Some(Lsn(0)) };
+    let mut chosen = table.columns.iter().filter(|column| is_chosen(column));
+    chosen.try_fold(Lsn(0), |lsn, column| Some(lsn.max(captured.values_from(column.id)?)))
 }
 
 fn describe(item: &CatalogItem, name: &str) -> ColumnDescription {
     let declared = item.table().ok().and_then(|table| table.column(name));
+    let id = declared.map(|column| column.id);
     let is_required = declared.is_some_and(|column| !column.nullable);
     let Some(captured) = item.captured().and_then(|table| table.column(name)) else {
-        return ColumnDescription { is_required, ..ColumnDescription::default() };
+        return ColumnDescription { id, is_required, upstream_type: None };
     };
 
     ColumnDescription {
+        id,
         is_required: captured.is_required(),
         upstream_type: captured.upstream_type().map(str::to_owned),
-        former_names: captured.former_names().cloned().collect(),
     }
 }
 

@@ -6,6 +6,7 @@ use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
 
 use super::RowKeys;
+use super::description::with_present_names;
 use super::relations::sinks_of;
 use crate::changelog::changelog_of;
 use crate::compiled::Shape;
@@ -14,7 +15,10 @@ use crate::compiled::Shape;
 pub(crate) fn indexes_for_sinks(name: &str, shape: &Shape, definitions: &SqlCatalog) -> Vec<Vec<usize>> {
     let changelog = definitions.get(name).and_then(|view| changelog_of(view));
     let sinks = sinks_of(name, definitions).map(|(_, sink)| sink.clone()).chain(changelog);
-    let keys = sinks.filter_map(|sink| upsert_keys(&sink, shape, &shape.schema).ok());
+    let keys = sinks.filter_map(|sink| {
+        let schema = with_present_names(&shape.schema, definitions.named_input(&sink));
+        upsert_keys(&SinkDefinition { key: definitions.present_key(&sink), ..sink }, shape, &schema).ok()
+    });
     keys.filter(|keys| !keys.include(shape.key.as_deref())).map(|keys| keys.columns().to_vec()).collect()
 }
 

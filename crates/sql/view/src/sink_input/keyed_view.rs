@@ -8,14 +8,15 @@ use datafusion::arrow::compute::{interleave, take_record_batch};
 use datafusion::arrow::error::ArrowError;
 use daybook_dataflow::ZBatch;
 use daybook_query::SqlError;
+use daybook_sql_catalog::CatalogItem;
 use daybook_types::{Lsn, TimestampMs};
 use daybook_value::{JsonRows, JsonStyle};
 use hashbrown::{HashMap, HashSet};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
+use super::description::values_from;
 use super::keys::{RowKey, RowKeys, batch_of};
 use crate::change_history::{HistoryGap, Piece};
-use crate::columns::nullable;
 use crate::links::Role;
 use crate::published::Published;
 use crate::row_codec::RowCodec;
@@ -37,6 +38,11 @@ pub struct KeyedView {
     copies: u64,
     /// See [`Self::read_every_step`].
     reads_every_step: bool,
+    /// Before this LSN, a captured table can have NULL in place of the values of a column. `None` if it still has.
+    values_from: Option<Lsn>,
+    /// The same for the columns that have replaced others. Earlier steps are combined, because their readers would take
+    /// the NULL for the value that the former column had.
+    successors_from: Lsn,
     /// The codec that the relation had when its changes were last read. It gets another whenever it opens its state.
     opening: Option<Arc<RowCodec>>,
 }
@@ -83,21 +89,32 @@ struct Found {
 }
 
 impl KeyedView {
-    pub(super) fn new(view: ViewHandle, keys: RowKeys) -> Result<Self, SqlError> {
+    pub(super) fn new(view: ViewHandle, keys: RowKeys, stored: &CatalogItem) -> Result<Self, SqlError> {
         let uses_index = !keys.include(view.key().as_deref());
         let key_columns = if uses_index { Some(keys.columns().to_vec()) } else { view.key() };
-        if nullable(&view.schema()) != *keys.schema() {
-            return Err(SqlError::new(
-                daybook_text::sqlstate::SERIALIZATION_FAILURE,
-                "the view was changed; try again",
-            ));
-        }
 
         let codec = RowCodec::new(Arc::clone(keys.schema()), key_columns)
             .map_err(|error| SqlError::unsupported(error.to_string()))?;
         let codec = if view.is_table() && !uses_index { codec.ignoring_scales() } else { codec };
         let copies = view.shared.copies.load(Ordering::Acquire);
-        Ok(Self { view, keys, codec, uses_index, copies, reads_every_step: false, opening: None })
+        let successors_from = values_from(stored, |column| !column.predecessors.is_empty()).unwrap_or_default();
+        let values_from = values_from(stored, |_| true);
+        Ok(Self {
+            view,
+            keys,
+            codec,
+            uses_index,
+            copies,
+            reads_every_step: false,
+            values_from,
+            successors_from,
+            opening: None,
+        })
+    }
+
+    /// Whether it is a captured table that lacks the values of a column. Its definition changes when it has them.
+    pub fn awaits_values(&self) -> bool {
+        self.values_from.is_none()
     }
 
     /// Makes [`Self::changed_keys`] return each step separately, however far the reader is behind.
@@ -147,10 +164,11 @@ impl KeyedView {
     }
 
     /// A number that identifies the result of the view. Views with the same identity have the same keys and rows at the
-    /// same LSN, on every member.
+    /// same LSN, on every member. The names of a table's columns are not a part of it.
     pub fn identity(&self) -> u64 {
         let report = self.view.shared.about.lock().report;
-        let parts = [report.fingerprint, report.missed.checksum].into_iter();
+        let fingerprint = if self.view.is_table() { 0 } else { report.fingerprint };
+        let parts = [fingerprint, report.missed.checksum].into_iter();
         let parts = parts.chain(self.keys.columns().iter().map(|column| *column as u64));
         xxh3_64(&Vec::from_iter(parts.chain(self.table_version()).flat_map(u64::to_be_bytes)))
     }
@@ -160,7 +178,7 @@ impl KeyedView {
         let shared = &self.view.shared;
         let (erased, decoding) =
             shared.kept.read().as_ref()?.table.as_ref().map(|table| (table.identity.erased, table.decoding))?;
-        let columns = shared.schema.fields().iter().map(|field| format!("{}\0{}\0", field.name(), field.data_type()));
+        let columns = shared.schema.fields().iter().map(|field| format!("{}\0", field.data_type()));
         Some(xxh3_64(format!("{}{} {erased} {decoding}", String::from_iter(columns), shared.links().origin).as_bytes()))
     }
 
@@ -179,6 +197,7 @@ impl KeyedView {
     /// changelog the earliest that is retained.
     pub fn scan(&self, lsn_min: Lsn, cursor: &[u8], rows_max: usize) -> Result<ResumableRows, SnapshotError> {
         let shared = &self.view.shared;
+        let lsn_min = lsn_min.max(self.values_from.unwrap_or_default());
         let latest = self.latest(lsn_min)?;
         if self.is_changelog() {
             let oldest = shared.kept.read().as_ref().map_or(latest, |kept| kept.window.oldest());
@@ -265,6 +284,7 @@ impl KeyedView {
 
         let mut ends = Vec::from_iter(changes.iter().map(|piece| piece.lsn).chain([latest]));
         ends.dedup();
+        ends.retain(|lsn| *lsn >= self.successors_from.min(latest));
         ends.retain(|lsn| self.view.shared.failure_at(*lsn).is_none());
         if ends.len() > STEPS_MAX && !self.reads_every_step { ends.split_off(ends.len() - 1) } else { ends }
     }

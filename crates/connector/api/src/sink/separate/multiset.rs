@@ -14,8 +14,8 @@ use daybook_value::{Cells, EncodeError, Zone, write_binary, write_text};
 use sha2::{Digest, Sha256};
 
 use crate::sink::{
-    ColumnDescription, Contents, Delivery, Epoch, RefusedRow, SinkBatch, SinkPosition, StoredRow, Target, TargetError,
-    TargetSpec, WriteVersion,
+    ColumnDescription, ColumnIds, Contents, Delivery, Epoch, RefusedRow, SinkBatch, SinkPosition, StoredRow, Target,
+    TargetError, TargetSpec, WriteVersion,
 };
 
 const HASH_COLUMN: &str = "_daybook_row";
@@ -88,6 +88,10 @@ impl Target for Multiset {
 
     fn contents(&mut self) -> Option<&mut dyn Contents> {
         if self.target.contents().is_some() { Some(self) } else { None }
+    }
+
+    fn column_ids(&self) -> Option<ColumnIds> {
+        self.target.column_ids()
     }
 
     fn delivery(&self) -> Delivery {

@@ -42,6 +42,15 @@ pub(super) fn check_sink_tables(session: &SessionState, sink: &SinkDefinition) -
     Ok(named)
 }
 
+/// The sink with the present meaning of the names in its options.
+pub(super) fn with_bound_options(session: &SessionState, sink: &SinkDefinition) -> SinkDefinition {
+    let status = match (&sink.input, &session.shared.sources) {
+        (SinkInput::Source(name), Some(sources)) if !sink.excluded_tables.is_empty() => sources.status(name),
+        _ => None,
+    };
+    session.definitions().with_bound_options(sink, &status.unwrap_or_default().tables)
+}
+
 /// Names the tables that the sink omits, and the exclusions that can be misspelled.
 pub(super) fn warnings_about_tables(
     privileges: &Privileges,
@@ -52,6 +61,8 @@ pub(super) fn warnings_about_tables(
     for table in definitions.excluded_tables(sink).filter(|table| privileges.sees(table)) {
         known.insert(definitions.split_name(&table.name).1.to_owned());
         known.insert(definitions.name_in_sink(sink, table).table);
+        let bound = table.id_in_exclusions(sink).and_then(|id| sink.bound.excluded.get(&id));
+        known.extend(bound.map(|bound| bound.matched.table.clone()));
     }
 
     let unknown = sink.excluded_tables.iter().filter(|excluded| !known.contains(&excluded.table));

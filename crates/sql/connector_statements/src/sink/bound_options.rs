@@ -1,0 +1,80 @@
+//! What the names in the options of a sink mean (decision 245).
+//!
+//! A migration in a captured database can rename a column of `key` or `partition_by`, or a table of `exclude_tables`. The
+//! options keep their text, because the configuration file gives that text again at each start.
+
+use std::collections::BTreeMap;
+
+use daybook_types::ColumnId;
+use serde::{Deserialize, Serialize};
+
+use crate::sink::SinkDefinition;
+use crate::source::TableName;
+
+const PARTITION_OPTION: &str = "partition_by";
+/// These end a name in `partition_by`.
+const SEPARATORS: [char; 3] = ['(', ')', ','];
+
+/// By the id of a table, and then by the name as an option has it.
+pub type BoundColumns = BTreeMap<String, BTreeMap<String, ColumnId>>;
+
+/// The columns and tables that the options have named so far.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BoundOptions {
+    pub key: BoundColumns,
+    pub partition_by: BoundColumns,
+    /// By the id of the table. A sink `FROM SOURCE` uses its topic instead, because it need not have a SQL table.
+    pub excluded: BTreeMap<String, BoundExclusion>,
+}
+
+/// A captured table that `exclude_tables` has matched.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BoundExclusion {
+    /// The name that has matched.
+    pub matched: TableName,
+    pub present: TableName,
+}
+
+impl SinkDefinition {
+    /// The names in the option `partition_by`, such as `at` in `day(at)`. The number of a `bucket` is among them.
+    pub fn partition_columns(&self) -> impl Iterator<Item = &str> {
+        let text = self.options.get(PARTITION_OPTION).map_or("", String::as_str);
+        text.split_inclusive(SEPARATORS).filter_map(column_in)
+    }
+
+    /// Replaces those names.
+    pub fn rename_partition_columns(&mut self, new_names: &BTreeMap<String, String>) {
+        let renamed = |part: &str| match column_in(part).and_then(|name| new_names.get_key_value(name)) {
+            Some((name, new_name)) => part.replacen(name.as_str(), new_name, 1),
+            None => part.to_owned(),
+        };
+        if let Some(text) = self.options.get_mut(PARTITION_OPTION) {
+            *text = text.split_inclusive(SEPARATORS).map(renamed).collect();
+        }
+    }
+
+    /// Records the present name of a captured table, if the sink excludes it. `aliases` are further names of the table.
+    pub fn bind_exclusion(&mut self, id: &str, present: &TableName, aliases: &[TableName]) {
+        let earlier = self.bound.excluded.get(id).map(|known| &known.matched);
+        let mut names = earlier.into_iter().chain(Some(present)).chain(aliases);
+        if let Some(matched) = names.find(|name| self.lists_as_excluded(&name.schema, &name.table)).cloned() {
+            self.bound.excluded.insert(id.to_owned(), BoundExclusion { matched, present: present.clone() });
+        }
+    }
+
+    /// What remains bound if the sink gets the options of `other`.
+    pub(super) fn bound_for(&self, other: &Self) -> BoundOptions {
+        let mut bound = self.bound.clone();
+        if self.options.get(PARTITION_OPTION) != other.options.get(PARTITION_OPTION) {
+            bound.partition_by.clear();
+        }
+        bound.excluded.retain(|_, table| other.lists_as_excluded(&table.matched.schema, &table.matched.table));
+        bound
+    }
+}
+
+/// `part` ends with its separator, unless it is the last one. A name before `(` is that of a function.
+fn column_in(part: &str) -> Option<&str> {
+    let name = part.trim_end_matches(SEPARATORS).trim_ascii().trim_matches('"');
+    (!part.ends_with('(') && !name.is_empty()).then_some(name)
+}
