@@ -115,6 +115,24 @@ impl View {
     }
 }
 
+/// State with another fingerprint is computed again after an upgrade, and its view stalls if the input has expired.
+#[test]
+fn the_fingerprints_of_conditions_on_the_clock_do_not_change_between_releases() {
+    let mut combined = 0_u128;
+    for zone in ["UTC", "Europe/Berlin"] {
+        let tables = Fixed(BTreeMap::from([("t", numbered(["id", "at"], vec![None]))]));
+        let context = QueryContext::in_time_zone(Arc::new(tables), zone);
+        for condition in CONDITIONS {
+            let view = View::new(&context, condition, StateTables::in_memory());
+            combined = combined.wrapping_add(view.dataflow.fingerprint());
+        }
+    }
+    assert_eq!(
+        combined, 221000828994105145079796600474433972390,
+        "existing views would be rebuilt or stall; see docs/formats/view-state.md"
+    );
+}
+
 #[test]
 fn a_view_equals_its_query_at_each_value_of_the_clock() {
     for (zone, change) in CHANGES {

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use crate::tables::database::{Database, Line};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
-const VIEWS: usize = 16;
+const VIEWS: usize = 17;
 const ADMIN: &str = "user=admin password=fixture-password";
 
 type Rows = Vec<Vec<Option<String>>>;
