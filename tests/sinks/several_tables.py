@@ -97,10 +97,10 @@ def name_without_table(test):
 
 @scenario("upserts", long_only=True)
 def migrated_source(test):
-    """A column of a captured table is renamed, and two are widened."""
+    """Columns of a captured table are renamed, exchanged, widened, added with a default and replaced. Old rows follow."""
     def compare():
         def is_captured():
-            return test.daybook.sql("SELECT * FROM goods ORDER BY id") == upstream.sql("SELECT * FROM goods ORDER BY id")
+            return test.daybook.sql("SELECT * FROM goods ORDER BY 1") == upstream.sql("SELECT * FROM goods ORDER BY 1")
 
         wait_until("the captured rows", is_captured)
         test.compare()
@@ -122,7 +122,8 @@ def migrated_source(test):
         test.daybook.sql("CREATE TABLE goods FROM SOURCE depot TABLE public.goods")
         for target in test.targets:
             cleanup.callback(test.daybook.sql, f"DROP SINK IF EXISTS {group_name(test, target)}")
-        create_groups(test, "SOURCE depot", {"goods": ["id"]}, lambda table: upstream.sql(f"SELECT * FROM {table}"))
+        keys = {"goods": ["id"]}
+        create_groups(test, "SOURCE depot", keys, lambda table: upstream.sql(f"SELECT * FROM {table}"))
         compare()
 
         upstream.sql("ALTER TABLE goods RENAME small TO n; INSERT INTO goods VALUES (2, 2, 2, 2)")
@@ -131,6 +132,28 @@ def migrated_source(test):
 
         upstream.sql("ALTER TABLE goods ALTER big TYPE bigint, ALTER price TYPE numeric(12, 2)")
         upstream.sql("INSERT INTO goods VALUES (3, 3, 5000000000, 1234567.89)")
+        compare()
+
+        written = {sink.name: sink.status()["rows_written"] for sink in test.sinks if sink.target.renames_columns}
+        upstream.sql("ALTER TABLE goods RENAME n TO t; ALTER TABLE goods RENAME big TO n; ALTER TABLE goods RENAME t TO big")
+        compare()
+        assert written == {sink.name: sink.status()["rows_written"] for sink in test.sinks if sink.target.renames_columns}
+
+        upstream.sql("ALTER TABLE goods ADD small int DEFAULT 7")
+        compare()
+        upstream.sql("ALTER TABLE goods DROP small, ADD small int DEFAULT 8")
+        compare()
+
+        test.each(lambda sink: sink.alter("PAUSE"))
+        upstream.sql("UPDATE goods SET small = -id WHERE id > 1; ALTER TABLE goods DROP big; ALTER TABLE goods RENAME small TO big")
+        upstream.sql("ALTER TABLE goods RENAME id TO small; DELETE FROM goods WHERE small = 2")
+        keys["goods"] = ["small"]
+        test.daybook.sql("WAIT FOR SOURCE depot TIMEOUT 60000")
+        test.each(lambda sink: sink.alter("RESUME"))
+        compare()
+
+        upstream.sql("ALTER TABLE goods RENAME small TO id; UPDATE goods SET n = 0 WHERE id = 1")
+        keys["goods"] = ["id"]
         compare()
 
 

@@ -37,6 +37,8 @@ class Target(Adapter):
     removes_stale_rows = True
     # Whether a sink with several tables needs {table} in the name of its target.
     has_templates = True
+    # Whether it renames a column without a load.
+    renames_columns = False
     # Whether it takes part in the scenario `continued_load`.
     continues_loads = True
     # Whether it is the PostgreSQL server in which replica.Replica creates its databases.

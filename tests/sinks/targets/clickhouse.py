@@ -17,6 +17,7 @@ ENGINE = "ReplacingMergeTree(_daybook_version, _daybook_deleted)"
 
 class ClickHouse(Target):
     name, kind, kills_max = "clickhouse", "CLICKHOUSE", 30
+    renames_columns = True
     parks = ("year_9999", "infinite_time")
 
     def start(self):
@@ -33,7 +34,8 @@ class ClickHouse(Target):
                 "database": "shop", "table": table, "commit_interval": "200 ms"}
 
     def rows(self, table, key):
-        rows = self.sql(f"SELECT * FROM shop.{table} FINAL SETTINGS output_format_json_quote_denormals = 1 FORMAT JSONEachRow")
+        settings = "output_format_json_quote_denormals = 1, asterisk_include_alias_columns = 1"
+        rows = self.sql(f"SELECT * FROM shop.{table} FINAL SETTINGS {settings} FORMAT JSONEachRow")
         return [row if row.get("raw") is None else row | {"raw": row["raw"].encode(errors="surrogateescape")} for row in rows]
 
     def check_sign_in(self, test):

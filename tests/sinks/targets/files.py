@@ -54,7 +54,7 @@ class Parquet(Target):
 
         start = max((row["_daybook_version"] for row in rows if row["_daybook_op"] == "reset"), default=0)
         rows.sort(key=lambda row: row["_daybook_version"])
-        keyed = [(tuple(row[column] for column in key), row) for row in rows if row["_daybook_op"] != "reset"]
+        keyed = [(tuple(row.get(column) for column in key), row) for row in rows if row["_daybook_op"] != "reset"]
         current = {key for key, row in keyed if row["_daybook_version"] >= start}
         last = {key: row for key, row in keyed if key in current and row["_daybook_op"] != "keep"}
         return [row for row in last.values() if row["_daybook_op"] == "upsert"]

@@ -6,6 +6,7 @@ import os
 import pathlib
 import random
 import subprocess
+import uuid
 
 import confluent_kafka
 import pyarrow
@@ -28,6 +29,7 @@ CLIENT_SECRET = "a secret&more"
 
 class Catalog(Target):
     kind, kills_max = "ICEBERG", 30
+    renames_columns = True
     parks = ("infinite_time",)
 
     def __init__(self, *arguments):
@@ -250,8 +252,29 @@ class Iceberg(Catalog):
                     DELETE FROM orders WHERE id % 47 = {step}; INSERT INTO orders (id) VALUES ({1000 + step})""")
                 self.compare_orders(postgres, spark)
 
+    def check_migrated_partitions(self, test):
+        """The columns of partition_by exchange their names with others, and are then replaced."""
+        with contextlib.ExitStack() as stack:
+            postgres = self.capture_orders(stack)
+            self.create_sink("migrated", "orders", partition_by="flag, bucket(2, n)")
+            stack.callback(test.daybook.sql, "DROP SINK migrated")
+
+            def migrate(*actions):
+                postgres.sql("".join(f"ALTER TABLE orders {action};" for action in actions) + "UPDATE orders SET n = n + 1 WHERE id < 9")
+                test.daybook.sql("WAIT FOR SINK migrated TOKEN 'sources' TIMEOUT 60000")
+                table = self.load("migrated")
+                wrong = differences(postgres.sql("SELECT * FROM orders"), table.scan().to_arrow().to_pylist(), ["id", "n", "small", "flag"])
+                assert not wrong, wrong
+                return [table.schema().find_column_name(field.source_id) for field in table.spec().fields]
+
+            assert migrate() == ["flag", "n"]
+            assert migrate("RENAME n TO other", "RENAME small TO n", "RENAME other TO small") == ["flag", "small"]
+            assert migrate("DROP small", "ADD small int DEFAULT 3") == ["flag", "small"]
+            assert migrate("DROP flag", "ADD flag boolean DEFAULT true") == ["flag", "small"]
+            assert migrate("RENAME flag TO done", "ADD flag boolean DEFAULT false") == ["done", "small"]
+
     def capture_orders(self, stack):
-        postgres = Postgres(self.directory / "postgres", self.certificates)
+        postgres = Postgres(self.directory / f"postgres-{uuid.uuid4()}", self.certificates)
         postgres.directory.mkdir()
         postgres.install()
         stack.callback(postgres.kill)
