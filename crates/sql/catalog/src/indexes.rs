@@ -1,23 +1,40 @@
 //! The definition of an index. That of a view is in its binding. That of a table is a property, so a source that rewrites
 //! the statement keeps it.
+//!
+//! The index of a table is stored with the names that its columns had at `CREATE INDEX`, and with the id of each name.
+//! [`indexes_of`] returns it with the present names, so a migration does not have to change it (decision 244).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use daybook_command::DefinitionChange;
-use daybook_handle::Definition;
+use daybook_query::{columns_of, with_column_names};
+use daybook_table::TableDefinition;
 use daybook_text::{quote_identifier, quoted};
+use daybook_types::ColumnId;
 use serde::{Deserialize, Serialize};
 
-/// Followed by the name of the index. It is part of the disk format. The value is an [`IndexDefinition`] as JSON.
+use crate::CatalogItem;
+
+/// Followed by the name of the index. It is part of the disk format. The value is a [`StoredIndex`] as JSON.
 const PREFIX: &str = "index.";
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexDefinition {
     pub parts: Vec<IndexPart>,
     pub kind: IndexKind,
     /// The option `members`. It is stored as a property of its own.
-    #[serde(skip)]
     pub label: Option<String>,
+    /// A column that the table no longer has. Another column can have its name now, so `parts` may only be shown.
+    pub dropped_column: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredIndex {
+    parts: Vec<IndexPart>,
+    kind: IndexKind,
+    /// By the names that `parts` uses.
+    columns: BTreeMap<String, ColumnId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -40,8 +57,12 @@ pub enum IndexKind {
 }
 
 impl IndexDefinition {
+    pub fn new(parts: Vec<IndexPart>, kind: IndexKind) -> Self {
+        Self { parts, kind, label: None, dropped_column: None }
+    }
+
     pub fn of_columns(columns: &[String], kind: IndexKind) -> Self {
-        Self { parts: columns.iter().cloned().map(IndexPart::Column).collect(), kind, label: None }
+        Self::new(columns.iter().cloned().map(IndexPart::Column).collect(), kind)
     }
 
     pub fn is_unique(&self) -> bool {
@@ -64,6 +85,27 @@ impl IndexPart {
         if let Self::Column(name) = self { Some(name) } else { None }
     }
 
+    /// The names of all columns that it uses.
+    pub fn columns(&self) -> BTreeSet<String> {
+        match self {
+            Self::Column(name) => BTreeSet::from([name.clone()]),
+            Self::Expression { expression } => columns_of(expression),
+        }
+    }
+
+    /// The same part with other names for its columns. `new_name` returns `None` for a column that keeps its name.
+    pub fn renamed(&self, new_name: &dyn Fn(&str) -> Option<String>) -> Self {
+        match self {
+            Self::Column(name) => Self::Column(new_name(name).unwrap_or_else(|| name.clone())),
+            Self::Expression { expression } => Self::Expression { expression: with_column_names(expression, new_name) },
+        }
+    }
+
+    /// The same part with the id of each column of `table` as its name. A rename does not change the result.
+    pub fn with_ids(&self, table: &TableDefinition) -> Self {
+        self.renamed(&|name| Some(table.column(name)?.id.to_string()))
+    }
+
     /// The part as SQL text. Unlike the shown form, this is also valid for a column whose name is a keyword.
     pub fn sql(&self) -> String {
         self.column().map_or_else(|| self.to_string(), quote_identifier)
@@ -80,17 +122,45 @@ impl fmt::Display for IndexPart {
 }
 
 /// Gives the table an index. `None` removes it. An index is always in the schema of its table, so `index` has no schema.
-pub fn index_change(table: &str, index: &str, definition: Option<&IndexDefinition>) -> DefinitionChange {
+pub fn index_change(table: &CatalogItem, index: &str, definition: Option<&IndexDefinition>) -> DefinitionChange {
+    let stored = definition.map(|definition| StoredIndex::new(definition, table));
     DefinitionChange::SetProperty {
-        name: table.to_owned(),
+        name: table.name.clone(),
         key: format!("{PREFIX}{index}"),
-        value: definition.map(|definition| serde_json::to_string(definition).expect("plain values become JSON")),
+        value: stored.map(|stored| serde_json::to_string(&stored).expect("plain values become JSON")),
         must_exist: Vec::new(),
     }
 }
 
-/// The indexes of a table, by their names without a schema.
-pub fn indexes_of(table: &Definition) -> impl Iterator<Item = (&str, IndexDefinition)> {
-    let properties = table.properties.iter();
-    properties.filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?, serde_json::from_str(value).ok()?)))
+/// The indexes of a table, by their names without a schema. Their parts have the present names of the columns.
+pub fn indexes_of(table: &CatalogItem) -> impl Iterator<Item = (&str, IndexDefinition)> {
+    table.properties.iter().filter_map(move |(key, value)| {
+        let name = key.strip_prefix(PREFIX)?;
+        let stored: StoredIndex = serde_json::from_str(value).ok()?;
+        Some((name, stored.with_present_names(table)))
+    })
+}
+
+impl StoredIndex {
+    fn new(index: &IndexDefinition, table: &CatalogItem) -> Self {
+        let with_id = |name: String| {
+            let id = table.table().ok()?.column(&name)?.id;
+            Some((name, id))
+        };
+        let columns = index.parts.iter().flat_map(IndexPart::columns).filter_map(with_id).collect();
+        Self { parts: index.parts.clone(), kind: index.kind, columns }
+    }
+
+    fn with_present_names(self, table: &CatalogItem) -> IndexDefinition {
+        let Self { mut parts, kind, columns } = self;
+        let Ok(table) = table.table() else { return IndexDefinition::new(parts, kind) };
+        let present_name = |name: &str| Some(table.column_for(*columns.get(name)?)?.name.clone());
+
+        // Each write lists the indexes of its table, so expressions are parsed only after a rename.
+        if columns.keys().any(|name| present_name(name).as_ref() != Some(name)) {
+            parts = parts.iter().map(|part| part.renamed(&present_name)).collect();
+        }
+        let dropped_column = columns.keys().find(|name| present_name(name).is_none()).cloned();
+        IndexDefinition { dropped_column, ..IndexDefinition::new(parts, kind) }
+    }
 }

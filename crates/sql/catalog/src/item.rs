@@ -266,9 +266,7 @@ impl CatalogItem {
         };
 
         let indexes = binding.indexes.clone().into_iter();
-        indexes
-            .map(|(name, parts)| (current(&name), IndexDefinition { parts, kind: IndexKind::Plain, label: None }))
-            .collect()
+        indexes.map(|(name, parts)| (current(&name), IndexDefinition::new(parts, IndexKind::Plain))).collect()
     }
 
     /// The columns and expressions of each index by its name, in the form that a binding has.

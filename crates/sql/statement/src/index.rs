@@ -32,7 +32,8 @@ pub(super) fn create_index(mut words: TokenCursor<'_>, kind: IndexKind) -> Resul
     }
     words.expect_end()?;
 
-    let action = AlterAction::CreateIndex { if_not_exists, index, definition: IndexDefinition { parts, kind, label } };
+    let definition = IndexDefinition { label, ..IndexDefinition::new(parts, kind) };
+    let action = AlterAction::CreateIndex { if_not_exists, index, definition };
     let tag = "CREATE INDEX";
     let name = written_name.stored();
     Ok(Kind::Alter(Alter { tag, kind: None, if_exists: false, name, written_name, action, new_schema: None }))

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_kv::{Table, Tables, TablesBatch};
-use daybook_sql_catalog::IndexPart;
+use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexPart};
 
 pub use self::key::{IndexKey, KeyPart, comparable_form};
 pub use self::range::{FirstRows, KeyRange};
@@ -41,6 +41,12 @@ const ENTRY_OVERHEAD_BYTES: usize = 96;
 const INCOMPLETE: u8 = 0;
 const COMPLETE: u8 = 1;
 const REMOVING: u8 = 2;
+
+/// Why an index of `relation` cannot be used since a migration of its captured table. `None` if it can be used.
+pub fn index_error(relation: &CatalogItem, index: &IndexDefinition) -> Option<String> {
+    let rows = relation.is_stored_table().then(|| relation.relation())?.ok()?;
+    IndexKey::of_index(rows.schema(), index).err().map(|error| error.message)
+}
 
 pub(crate) struct Indexes {
     list: Table,
@@ -154,7 +160,7 @@ impl Indexes {
                 (Some(_), true) => COMPLETE,
             }];
             if let Some(key) = key.as_ref().filter(|key| key.is_computed()) {
-                let parts = Vec::from_iter(key.parts.iter().map(|part| &part.written));
+                let parts = Vec::from_iter(key.parts.iter().map(|part| &part.numbered));
                 value.extend(serde_json::to_vec(&parts).expect("plain values become JSON"));
             }
             batch.put(&self.list, prefix, value).map_err(state_failed)?;
@@ -205,7 +211,10 @@ fn stored_key(schema: &SchemaRef, prefix: &[u8], parts: &[u8]) -> Option<Arc<Ind
         let columns = numbers.map(|column| Some(column).filter(|column| *column < schema.fields().len()));
         IndexKey::of_columns(schema, &columns.collect::<Option<Vec<_>>>()?)?
     } else {
-        Arc::new(IndexKey::new(schema, &serde_json::from_slice::<Vec<IndexPart>>(parts).ok()?).ok()?)
+        let name_at = |position: &str| Some(schema.fields().get(position.parse::<usize>().ok()?)?.name().clone());
+        let numbered: Vec<IndexPart> = serde_json::from_slice(parts).ok()?;
+        let parts = Vec::from_iter(numbered.iter().map(|part| part.renamed(&name_at)));
+        Arc::new(IndexKey::new(schema, &parts).ok()?)
     };
     Some(key).filter(|key| key.prefix == prefix)
 }

@@ -116,7 +116,7 @@ pub use error::{SnapshotError, SubscriptionError, ViewsError};
 pub use failing_rows::{FailingRecord, FailingRow};
 pub use handle::{TemporaryView, ViewHandle};
 pub use holds::HeldBytes;
-pub use index::{FirstRows, IndexKey, KeyPart, KeyRange, LOOKUP_ROWS_MAX, comparable_form};
+pub use index::{FirstRows, IndexKey, KeyPart, KeyRange, LOOKUP_ROWS_MAX, comparable_form, index_error};
 pub use input_retention::{Copies, HeldOffsets, RetentionHolds, StoredOffsets};
 pub use inputs::ViewInputs;
 pub use invalid_and_late_records::{RejectedRecord, RejectedSummary};

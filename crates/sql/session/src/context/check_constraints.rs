@@ -3,7 +3,7 @@
 //! Invariant: the result depends only on the row. A constraint is planned without a session, in UTC, and can use only
 //! built-in functions whose values depend on their arguments alone.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{AsArray, RecordBatch};
@@ -15,7 +15,7 @@ use datafusion::physical_plan::execute_stream;
 use datafusion::sql::sqlparser::ast::{Expr, Query};
 use daybook_query::{
     QueryContext, SqlError, context_of_rows, is_row_by_row, parse_expression, select_from_rows, to_sql_error,
-    transform_plan, visit_expressions,
+    transform_plan,
 };
 use daybook_table::{Check, TableDefinition};
 use daybook_text::sqlstate;
@@ -113,18 +113,6 @@ impl Checks {
         let message = format!("new row for relation \"{}\" violates check constraint \"{constraint}\"", self.table);
         SqlError::new(sqlstate::CHECK_VIOLATION, message)
     }
-}
-
-/// The names of the columns that the expression of a constraint or an index uses.
-pub(crate) fn columns_of(expression: &str) -> BTreeSet<String> {
-    let mut columns = BTreeSet::new();
-    let mut query = select_from_rows(parse_expression(expression).ok());
-    visit_expressions(&mut query, &mut |expr| {
-        if let Expr::Identifier(name) = expr {
-            columns.insert(if name.quote_style.is_some() { name.value.clone() } else { name.value.to_lowercase() });
-        }
-    });
-    columns
 }
 
 fn plan(context: &QueryContext, checks: &[Check]) -> Result<LogicalPlan, SqlError> {

@@ -13,6 +13,7 @@ use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_table::ColumnIdentity;
 use daybook_text::{is_temporary, sqlstate};
+use daybook_types::ColumnId;
 use parking_lot::Mutex;
 
 use crate::context::define_error::{propose, refusal};
@@ -22,6 +23,7 @@ use crate::context::define_error::{propose, refusal};
 pub(crate) struct Sequence {
     pub table: Arc<CatalogItem>,
     pub column: String,
+    pub column_id: ColumnId,
     pub identity: ColumnIdentity,
 }
 
@@ -33,7 +35,7 @@ pub(crate) struct SessionSequences {
     /// Those of the committed temporary tables.
     temporary: Vec<Counter>,
     /// For `currval`. The key is the topic and the column, because the id of a new table changes at its commit.
-    current: BTreeMap<(String, String), i64>,
+    current: BTreeMap<(String, ColumnId), i64>,
     /// For `lastval`.
     pub last: Option<i64>,
 }
@@ -50,7 +52,7 @@ struct CounterKey {
     /// `None` for a temporary table, whose id is not unique.
     id: Option<DefinitionId>,
     topic: String,
-    column: String,
+    column: ColumnId,
 }
 
 impl Sequence {
@@ -60,7 +62,12 @@ impl Sequence {
             return Vec::new();
         };
         let sequences = definition.columns.iter().filter_map(|column| {
-            Some(Self { identity: column.identity?, table: Arc::clone(table), column: column.name.clone() })
+            Some(Self {
+                identity: column.identity?,
+                table: Arc::clone(table),
+                column: column.name.clone(),
+                column_id: column.id,
+            })
         });
         sequences.collect()
     }
@@ -72,6 +79,11 @@ impl Sequence {
     /// The stored name that PostgreSQL would give it.
     pub fn name(&self) -> String {
         format!("{}_{}_seq", self.table.name, self.column)
+    }
+
+    /// The name of its counter in the log. It is the id of the column, so that a rename does not change it.
+    pub fn counter_name(&self) -> String {
+        self.column_id.to_string()
     }
 
     /// Takes the next `count` values.
@@ -91,7 +103,7 @@ impl Sequence {
             let count = u32::try_from(count - values.len()).unwrap_or(u32::MAX);
             let reserve = ReserveValues {
                 definition: self.table.id,
-                column: self.column.clone(),
+                column: self.counter_name(),
                 start,
                 increment,
                 limit,
@@ -131,7 +143,7 @@ impl Sequence {
     pub fn set_in(&self, session: &mut SessionSequences, value: SequenceValue) -> bool {
         let key = self.key();
         if value.is_called {
-            session.current.insert((key.topic.clone(), key.column.clone()), value.value);
+            session.current.insert((key.topic.clone(), key.column), value.value);
         }
         session.counter(&key).map(|counter| counter.value = Some(value)).is_some()
     }
@@ -148,14 +160,14 @@ impl Sequence {
 
     /// The change that sets the counter of this sequence to `value`. `None` restarts it.
     pub fn change(&self, value: Option<SequenceValue>) -> DefinitionChange {
-        DefinitionChange::SetSequence { name: self.table.name.clone(), column: self.column.clone(), value }
+        DefinitionChange::SetSequence { name: self.table.name.clone(), column: self.counter_name(), value }
     }
 
     fn key(&self) -> CounterKey {
         CounterKey {
             id: (!is_temporary(&self.table.name)).then_some(self.table.id),
             topic: self.table.table().map(|table| table.topic.clone()).unwrap_or_default(),
-            column: self.column.clone(),
+            column: self.column_id,
         }
     }
 
@@ -177,7 +189,7 @@ impl SessionSequences {
     /// Begins the counters of a table that the transaction has created after `earlier` other changes.
     pub fn begin_table(&mut self, table: &Arc<CatalogItem>, earlier: usize) {
         for key in Sequence::all_of(table).iter().map(Sequence::key) {
-            self.current.remove(&(key.topic.clone(), key.column.clone()));
+            self.current.remove(&(key.topic.clone(), key.column));
             self.uncommitted.push((earlier, Counter { key, value: None }));
         }
     }
@@ -185,7 +197,8 @@ impl SessionSequences {
     /// Takes over a counter if `change` restarts it.
     pub fn follow(&mut self, change: &DefinitionChange, definitions: &SqlCatalog, earlier: usize) {
         if let DefinitionChange::SetSequence { name, column, value } = change
-            && let Some(sequence) = definitions.get(name).and_then(|table| Sequence::of(table, column))
+            && let Some(table) = definitions.get(name)
+            && let Some(sequence) = Sequence::all_of(table).iter().find(|each| each.counter_name() == *column)
         {
             self.uncommitted.push((earlier, Counter { key: sequence.key(), value: *value }));
         }

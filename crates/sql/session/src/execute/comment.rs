@@ -36,24 +36,24 @@ pub(crate) async fn execute_comment(
         return Err(refusal(&DefinitionRefusal::OtherKind { kind: found.kind, name }));
     }
 
-    let change = match target {
-        CommentTarget::Definition(_) => Commented::Definition.change(&name, text.clone()),
-        CommentTarget::Index => Commented::Index(definitions.split_name(&name).1).change(&found.name, text.clone()),
+    let changes = match target {
+        CommentTarget::Definition(_) => Commented::Definition.changes(&found, text.clone()),
+        CommentTarget::Index => Commented::Index(definitions.split_name(&name).1).changes(&found, text.clone()),
         CommentTarget::Column(column) => {
             if crate::plan::catalog::relation(&session.names(), Some(PUBLIC), &name)?.columns.index_of(column).is_err()
             {
                 let message = format!("column \"{column}\" of relation \"{name}\" does not exist");
                 return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message));
             }
-            Commented::Column(column).change(&name, text.clone())
+            Commented::Column(column).changes(&found, text.clone())
         }
         CommentTarget::Policy(policy) => {
             let missing = || undefined(&format!("policy \"{policy}\" for table \"{name}\""));
             let policy = definitions.get(&policy_name(&name, policy)).ok_or_else(missing)?;
-            Commented::Definition.change(&policy.name, text.clone())
+            Commented::Definition.changes(policy, text.clone())
         }
     };
-    change_definition(session, Change::Annotate(vec![change])).await?.map_err(|error| refusal(&error))?;
+    change_definition(session, Change::Annotate(changes)).await?.map_err(|error| refusal(&error))?;
     Ok(done("COMMENT"))
 }
 

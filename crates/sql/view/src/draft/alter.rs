@@ -182,7 +182,7 @@ impl Draft {
 
         if old.is_stored_table() {
             let changes_unique = index.or(old.indexes().get(name)).is_some_and(IndexDefinition::is_unique);
-            self.annotate(index_change(&old.name, &short_name, index))?;
+            self.annotate(index_change(old, &short_name, index))?;
             return if changes_unique { self.note_unique_change(&old.name) } else { Ok(()) };
         }
 
@@ -208,7 +208,7 @@ impl Draft {
     /// Removes the comment on a part that `definition` no longer has, so that a later part with the same name does not
     /// get it.
     pub fn remove_comment(&mut self, definition: &CatalogItem, part: Commented<'_>) -> Result<(), DraftError> {
-        if part.comment_in(definition).is_some() { self.annotate(part.change(&definition.name, None)) } else { Ok(()) }
+        part.removals(definition).into_iter().try_for_each(|change| self.annotate(change))
     }
 
     /// The view or the table that has an index with this name.

@@ -4,6 +4,7 @@
 //! values have equal bytes, and a condition of a query contains exactly that expression.
 //!
 //! Invariant: a value depends only on its row. It is the same in every session and on every member.
+//! Nothing that is stored has the name of a column, so an index keeps its entries when a column is renamed.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
@@ -26,7 +27,8 @@ use daybook_query::{
     QueryContext, SqlError, adds_time_zone, context_of_rows, is_row_by_row, move_to_utc, on_expr, over_scan,
     parse_expression, select_from_rows, to_sql_error,
 };
-use daybook_sql_catalog::IndexPart;
+use daybook_sql_catalog::{IndexDefinition, IndexPart};
+use daybook_table::TableDefinition;
 use daybook_table::write::{KeyHash, UniqueKey};
 use daybook_text::sqlstate;
 use daybook_value::{Cells, Zone, write_text};
@@ -50,7 +52,7 @@ pub struct IndexKey {
     pub parts: Vec<Arc<KeyPart>>,
     /// Identifies the index in its relation. The keys of its entries begin with it.
     pub(super) prefix: Vec<u8>,
-    /// Unlike the prefix, it does not depend on the numbers of the columns.
+    /// Identifies a unique index in all versions of its table. See [`Self::of_table`].
     id: [u8; 16],
     converter: RowConverter,
 }
@@ -59,6 +61,10 @@ pub struct IndexKey {
 #[derive(Debug)]
 pub struct KeyPart {
     pub written: IndexPart,
+    /// Like `written`, but the name of each column is its position in the relation.
+    pub(super) numbered: IndexPart,
+    /// A hash of the expression and its plan. If another release plans it differently, it fills another index.
+    plan_hash: u64,
     /// Over columns without qualifiers, after [`comparable_form`].
     pub compared: Expr,
     pub data_type: DataType,
@@ -73,6 +79,23 @@ impl IndexKey {
     /// Plans the parts of an index. Fails if a part is not valid for a relation with this schema.
     pub fn new(schema: &SchemaRef, parts: &[IndexPart]) -> Result<Self, SqlError> {
         Self::of_parts(parts.iter().map(|part| KeyPart::cached(schema, part)).collect::<Result<_, _>>()?)
+    }
+
+    /// Plans an index that was defined earlier. Fails if a migration has dropped one of its columns, or has given it a
+    /// type for which the index is not valid.
+    pub fn of_index(schema: &SchemaRef, index: &IndexDefinition) -> Result<Self, SqlError> {
+        match &index.dropped_column {
+            Some(name) => Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" was dropped"))),
+            None => Self::new(schema, &index.parts),
+        }
+    }
+
+    /// Plans a unique index. Concurrent transactions can know its columns under different names and positions. They must
+    /// still compute the same hash for the same value, so the hash depends on the ids of the columns.
+    pub fn of_table(table: &TableDefinition, index: &IndexDefinition) -> Result<Self, SqlError> {
+        let parts = Vec::from_iter(index.parts.iter().map(|part| part.with_ids(table).to_string()));
+        let id = xxh3_128(parts.join("\0").as_bytes()).to_be_bytes();
+        Ok(Self { id, ..Self::of_index(&table.schema(), index)? })
     }
 
     /// A key whose values are the stored bytes of these columns. `None` without columns.
@@ -130,15 +153,13 @@ impl IndexKey {
         for part in &parts {
             prefix.extend(part.column.map_or(COMPUTED, |column| column as u16).to_be_bytes());
             if part.column.is_none() {
-                // If another release plans the expression differently, it fills another index.
-                prefix.extend(xxh3_64(format!("{} {}", part.written, part.compared).as_bytes()).to_be_bytes());
+                prefix.extend(part.plan_hash.to_be_bytes());
             }
         }
 
-        let written = Vec::from_iter(parts.iter().map(|part| part.written.to_string())).join("\0");
         let fields = parts.iter().map(|part| SortField::new(part.data_type.clone())).collect();
         let converter = RowConverter::new(fields).map_err(|error| SqlError::unsupported(error.to_string()))?;
-        Ok(Self { parts, prefix, id: xxh3_128(written.as_bytes()).to_be_bytes(), converter })
+        Ok(Self { parts, id: xxh3_128(&prefix).to_be_bytes(), prefix, converter })
     }
 }
 
@@ -163,6 +184,8 @@ impl KeyPart {
         let values: Arc<dyn PhysicalExpr> = Arc::new(expressions::Column::new(field.name(), column));
         Self {
             written: IndexPart::Column(field.name().clone()),
+            numbered: IndexPart::Column(column.to_string()),
+            plan_hash: 0,
             compared: ident(field.name()),
             data_type: field.data_type().clone(),
             column: Some(column),
@@ -213,8 +236,12 @@ impl KeyPart {
             create_physical_expr(expr, &columns, context.state().execution_props(), &planning).map_err(to_sql_error)
         };
         let values = physical(&compared)?;
+        let numbered = part.renamed(&|name| Some(schema.index_of(name).ok()?.to_string()));
+        let plan_text = format!("{numbered} {}", with_positions(compared.clone(), schema)?);
         Ok(Self {
             written: part.clone(),
+            numbered,
+            plan_hash: xxh3_64(plan_text.as_bytes()),
             data_type: values.data_type(schema).map_err(to_sql_error)?,
             column: compared.try_as_col().and_then(|column| schema.index_of(&column.name).ok()),
             shown: (physical(&shown)?, shown.to_field(&columns).map_err(to_sql_error)?.1),
@@ -250,6 +277,17 @@ pub fn comparable_form(value: Expr, columns: &Schema) -> Expr {
         })
     }));
     simplified.map_or(value, |simplified| simplified.data)
+}
+
+/// Replaces the name of each column by its position in `schema`.
+fn with_positions(value: Expr, schema: &Schema) -> Result<Expr, SqlError> {
+    let numbered = value.transform_up(on_expr(&mut |part| {
+        Ok(match part {
+            Expr::Column(column) => Transformed::yes(ident(format!("#{}", schema.index_of(&column.name)?))),
+            other => Transformed::no(other),
+        })
+    }));
+    Ok(numbered.map_err(to_sql_error)?.data)
 }
 
 fn is_same_instant(from: &DataType, to: &DataType) -> bool {

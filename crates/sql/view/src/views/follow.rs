@@ -394,7 +394,7 @@ impl Set {
             .indexes()
             .into_iter()
             .filter(|(name, _)| labeled.get(name).is_none_or(|index| self.placement.includes_index(index, node)));
-        let declared = declared.filter_map(|(_, index)| IndexKey::new(&shared.schema, &index.parts).ok());
+        let declared = declared.filter_map(|(_, index)| IndexKey::of_index(&shared.schema, &index).ok());
         let of_sinks =
             running.planned.iter().flat_map(|planned| indexes_for_sinks(&shared.name(), &planned.shape, definitions));
         let of_sinks = of_sinks.filter_map(|columns| IndexKey::of_columns(&shared.schema, &columns));

@@ -135,7 +135,7 @@ async fn an_index_equals_a_scan_at_every_lsn_and_after_a_crash() {
     let view = node.view("CREATE MATERIALIZED VIEW buyers AS SELECT customer, amount % 2 FROM orders").await;
     let from = node.shard.applied();
     let parts = vec![IndexPart::Expression { expression: "upper(customer)".to_owned() }];
-    let index = IndexDefinition { parts, kind: IndexKind::Plain, label: None };
+    let index = IndexDefinition::new(parts, IndexKind::Plain);
 
     change(&node, |draft| draft.create_index("buyers", "by_customer", &index).unwrap()).await;
     write(&node, 5..10).await;

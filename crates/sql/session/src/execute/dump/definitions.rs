@@ -121,7 +121,12 @@ impl Dump<'_> {
     pub(super) fn details(&mut self, item: &CatalogItem) -> Result<(), SqlError> {
         let all = self.definitions;
         let name = self.name_of(item);
-        let indexes = item.indexes();
+        let mut indexes = item.indexes();
+        indexes.retain(|index, definition| {
+            let Some(error) = daybook_view::index_error(item, definition) else { return true };
+            self.comment(&format!("The index {index} is omitted: {error}."));
+            false
+        });
         for (index, definition) in &indexes {
             let index = quote_identifier(all.split_name(index).1);
             let parts = Vec::from_iter(definition.parts.iter().map(IndexPart::sql)).join(", ");
@@ -143,7 +148,7 @@ impl Dump<'_> {
 
             let sequences = self.session.shared.shard.sequences(item.id);
             for column in &item.table()?.columns {
-                if let Some(position) = sequences.get(&column.name) {
+                if let Some(position) = sequences.get(&column.id.to_string()) {
                     let sequence = format!("pg_get_serial_sequence({}, {})", literal(&name), literal(&column.name));
                     self.statement(&format!("SELECT setval({sequence}, {}, {})", position.value, position.is_called));
                 }

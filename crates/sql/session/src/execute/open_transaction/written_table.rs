@@ -5,6 +5,7 @@ use std::sync::Arc;
 use daybook_command::DefinitionId;
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, IndexPart};
+use daybook_table::TableDefinition;
 use daybook_table::write::Table;
 
 use crate::execute::write::unique_claims::unique_indexes;
@@ -15,7 +16,7 @@ pub(crate) struct WrittenTable {
     pub id: DefinitionId,
     /// `None` if the rows were written through another table over its topic.
     pub table: Option<Arc<Table>>,
-    /// The parts of each unique index.
+    /// The parts of each unique index, with the names of `table`.
     pub unique: Vec<Vec<IndexPart>>,
     /// Whether rows were removed. Without a key, all columns identify them.
     pub removes_rows: bool,
@@ -26,13 +27,21 @@ impl WrittenTable {
     pub fn is_less_strict_than(&self, later: &CatalogItem) -> Result<bool, SqlError> {
         let old = self.table.as_ref();
         let new = later.table()?;
+        let was_checked = |parts: &[IndexPart]| {
+            let Some(old) = old else { return false };
+            self.unique.iter().any(|known| with_ids(known, &old.definition) == with_ids(parts, new))
+        };
         Ok(old.is_some_and(|old| old.definition.is_less_strict_than(new))
             || old.is_some_and(|old| self.removes_rows && !old.definition.decodes_like(new))
-            || unique_indexes(later).any(|(_, index)| !self.unique.contains(&index.parts)))
+            || unique_indexes(later).any(|(_, index)| !was_checked(&index.parts)))
     }
 
     pub fn is_same(&self, other: &Self) -> bool {
         let [own, of_other] = [self, other].map(|written| written.table.as_ref().map(|table| &table.definition));
         self.id == other.id && own == of_other && self.unique == other.unique && self.removes_rows == other.removes_rows
     }
+}
+
+fn with_ids(parts: &[IndexPart], table: &TableDefinition) -> Vec<IndexPart> {
+    parts.iter().map(|part| part.with_ids(table)).collect()
 }

@@ -111,7 +111,8 @@ pub(super) async fn identity_values(
     count: usize,
 ) -> Result<ArrayRef, SqlError> {
     let TableDefinition { name, columns, .. } = &table.definition;
-    let sequence = session.definitions().get(name).and_then(|item| Sequence::of(item, &columns[at].name));
+    let sequences = session.definitions().get(name).map(Sequence::all_of).unwrap_or_default();
+    let sequence = sequences.into_iter().find(|sequence| sequence.column_id == columns[at].id);
     let sequence = sequence.filter(|sequence| sequence.table.created == table.definition.created);
     let sequence = sequence.ok_or_else(|| refusal(&DefinitionRefusal::Changed { name: name.clone() }))?;
 

@@ -6,7 +6,7 @@ use daybook_auth::{Operation, Resource};
 use daybook_catalog::{Topic, topic_config};
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal};
 use daybook_query::SqlError;
-use daybook_sql_catalog::stored_text;
+use daybook_sql_catalog::{Commented, stored_text};
 use daybook_statement::write::{InsertSource, OnConflict, Write, WriteAction};
 use daybook_statement::{NewTable, TableForm, TableOfQuery};
 use daybook_table::write::{ROW_BYTES_MAX, assign, type_name};
@@ -60,7 +60,7 @@ pub(super) async fn create_table_and_topic(
 
     let TableForm::Result(TableOfQuery { head, names, clauses, query, has_data }) = form else {
         let (statement, comments, copied) = match form {
-            TableForm::Like(like) => table_like(session, name, like)?,
+            TableForm::Like(like) => table_like(session, like)?,
             _ => (CreateTable::parse(text)?, Vec::new(), Vec::new()),
         };
         let (statement, unique) = statement.split_unique()?;
@@ -75,7 +75,12 @@ pub(super) async fn create_table_and_topic(
             add_index(session, name, index).await?;
         }
         if !comments.is_empty() {
-            change_definition(session, Change::Annotate(comments)).await?.map_err(|error| refusal(&error))?;
+            let item = session.definitions().get(name).cloned().ok_or_else(|| SqlError::unknown_relation(name))?;
+            let mut changes = Vec::new();
+            for (column, text) in comments {
+                changes.extend(Commented::Column(&column).changes(&item, Some(text)));
+            }
+            change_definition(session, Change::Annotate(changes)).await?.map_err(|error| refusal(&error))?;
         }
         return Ok(done(TAG));
     };

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use daybook_command::DropDefinition;
-use daybook_query::{SqlError, relation_names, to_sql_error};
+use daybook_query::{SqlError, columns_of, relation_names, to_sql_error};
 use daybook_sql_catalog::{CatalogItem, Commented, IndexPart, SqlCatalog};
-use daybook_table::TableDefinition;
+use daybook_table::{CreateTable, TableDefinition};
 use daybook_text::sqlstate;
 use daybook_types::ColumnId;
 use futures::TryStreamExt;
@@ -14,7 +14,6 @@ use super::existing_rows::rows_of_table;
 use super::table_change::{apply_change, store_table};
 use super::unique_index::validate_unique_again;
 use crate::authorize::privileges::Privileges;
-use crate::context::check_constraints::columns_of;
 use crate::context::engine_context::EngineContext;
 use crate::context::internal_relations::is_internal;
 use crate::context::sequences::Sequence;
@@ -68,14 +67,13 @@ pub(super) async fn drop_column(
         store_table(session, &new, true).await?;
     }
 
-    let uses_column = |part: &IndexPart| columns_of(&part.sql()).contains(column);
+    let uses_column = |part: &IndexPart| part.columns().contains(column);
     for (index, _) in item.indexes().into_iter().filter(|(_, index)| index.parts.iter().any(uses_column)) {
         apply_change(session, Change::DropIndex { name: item.name.clone(), index }).await?;
     }
     validate_unique_again(session, &item.name).await?;
 
-    let comment = Commented::Column(column);
-    let mut changes = Vec::from_iter(comment.comment_in(item).map(|_| comment.change(&item.name, None)));
+    let mut changes = Commented::Column(column).removals(item);
     changes.extend(Sequence::of(item, column).map(|sequence| sequence.change(None)));
     if changes.is_empty() { Ok(()) } else { apply_change(session, Change::Annotate(changes)).await }
 }

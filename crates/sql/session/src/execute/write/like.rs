@@ -1,6 +1,5 @@
 //! `CREATE TABLE name (LIKE other)`: the columns of another relation become part of the new statement.
 
-use daybook_command::DefinitionChange;
 use daybook_query::SqlError;
 use daybook_sql_catalog::{Commented, IndexDefinition};
 use daybook_statement::{Like, TableElement, TableLike};
@@ -11,12 +10,14 @@ use crate::execute::session_state::SessionState;
 use crate::plan::catalog::pg::{pg_type, type_name};
 use crate::plan::catalog::{RelationInfo, RelationKind, default_of, relation};
 
-/// The statement for the table `name`, the changes that give its columns their comments, and its indexes.
+/// The name of a column, and its comment.
+type ColumnComment = (String, String);
+
+/// The statement for the new table, the comments of its columns, and its indexes.
 pub(super) fn table_like(
     session: &SessionState,
-    name: &str,
     table: &TableLike,
-) -> Result<(CreateTable, Vec<DefinitionChange>, Vec<IndexDefinition>), SqlError> {
+) -> Result<(CreateTable, Vec<ColumnComment>, Vec<IndexDefinition>), SqlError> {
     let mut indexes = Vec::new();
     let mut list = Vec::new();
     let mut comments = Vec::new();
@@ -40,9 +41,10 @@ pub(super) fn table_like(
 
         let stored = definitions.get(&stored_name(Some(&source.schema_name), &source.name));
         if let Some(stored) = stored.filter(|_| like.includes("COMMENTS")) {
-            let columns = source.columns.fields().iter().map(|field| Commented::Column(field.name()));
-            comments
-                .extend(columns.filter_map(|part| Some(part.change(name, Some(part.comment_in(stored)?.to_owned())))));
+            for field in source.columns.fields() {
+                let comment = Commented::Column(field.name()).comment_in(stored);
+                comments.extend(comment.map(|text| (field.name().clone(), text.to_owned())));
+            }
         }
     }
     Ok((CreateTable::of_elements(&table.head, &list, &table.clauses)?, comments, indexes))

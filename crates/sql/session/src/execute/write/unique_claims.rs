@@ -37,7 +37,7 @@ pub(crate) fn unique_indexes(table: &CatalogItem) -> impl Iterator<Item = (&str,
 impl UniqueIndex {
     pub fn all_of(item: &CatalogItem, table: &Table) -> Result<Vec<Self>, SqlError> {
         let planned = |(name, definition): (&str, IndexDefinition)| {
-            let key = Arc::new(IndexKey::new(table.relation.schema(), &definition.parts)?);
+            let key = Arc::new(IndexKey::of_table(&table.definition, &definition)?);
             Ok(Self { name: name.to_owned(), definition, key })
         };
         unique_indexes(item).map(planned).collect()

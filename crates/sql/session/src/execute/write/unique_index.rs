@@ -73,7 +73,7 @@ async fn validate_unique(
     let table = Arc::new(Table::new(item.table()?, &session.shared.shard)?);
     let schema = table.relation.schema();
     let mut existing = ExistingValues::default();
-    let key = Arc::new(IndexKey::new(schema, &index.parts)?);
+    let key = Arc::new(IndexKey::of_table(&table.definition, index)?);
 
     let mut batches = rows_of_table(session, &table.definition).await?;
     while let Some(batch) = batches.try_next().await.map_err(to_sql_error)? {

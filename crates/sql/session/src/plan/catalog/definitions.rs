@@ -38,7 +38,7 @@ pub(super) fn definitions(names: &SessionNames) -> SystemTable {
                     moment(definition.created_at.0),
                     committed(definition.altered),
                     ScalarValue::Utf8((definition.created != UNCOMMITTED).then(|| definition.id.to_string())),
-                    ScalarValue::Utf8(Commented::Definition.comment_in(definition).map(str::to_owned)),
+                    ScalarValue::Utf8(Commented::own_comment(definition).map(str::to_owned)),
                     ScalarValue::Utf8(definition.owner.clone()),
                 ]
             });

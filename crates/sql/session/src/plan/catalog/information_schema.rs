@@ -416,7 +416,7 @@ fn constraints(relation: &RelationInfo) -> Vec<Constraint<'_>> {
         Some(Constraint { relation, name: index.name.clone(), kind: index.constraint_type()?, columns })
     });
     let checks = relation.checks().iter().map(|check| {
-        let columns = crate::context::check_constraints::columns_of(&check.expression).into_iter().collect();
+        let columns = daybook_query::columns_of(&check.expression).into_iter().collect();
         Constraint { relation, name: check.name.clone(), kind: "CHECK", columns }
     });
     keys.chain(checks).collect()

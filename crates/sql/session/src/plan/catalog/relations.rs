@@ -184,7 +184,9 @@ fn defined(names: &SessionNames, definition: &CatalogItem) -> Option<RelationInf
         definition: IndexDefinition::of_columns(&key_names, IndexKind::Constraint),
         is_primary: true,
     });
-    let others = definition.indexes().into_iter().map(|(name, definition)| IndexInfo {
+    let usable =
+        definition.indexes().into_iter().filter(|(_, index)| daybook_view::index_error(definition, index).is_none());
+    let others = usable.map(|(name, definition)| IndexInfo {
         name: names.definitions.split_name(&name).1.to_owned(),
         definition,
         is_primary: false,

@@ -163,7 +163,7 @@ fn share(done: u64, of: u64) -> f64 {
 
 pub(super) fn indexes(names: &SessionNames) -> SystemTable {
     let mut fields = vec![text("name"), text("view"), text("columns"), boolean("ready"), text("comment")];
-    fields.extend([boolean("is_unique"), bigint("bytes")]);
+    fields.extend([boolean("is_unique"), bigint("bytes"), text("error")]);
 
     let of_sizes = names.unchecked();
     let names = names.unchecked();
@@ -171,13 +171,15 @@ pub(super) fn indexes(names: &SessionNames) -> SystemTable {
         let mut rows = Vec::new();
         for view in names.shared.definitions().all().filter(|view| names.privileges.sees(view)) {
             for (name, index) in view.indexes() {
-                let is_ready = stored_rows(&names.shared, view).is_some_and(|stored| stored.has_index(&index.parts));
+                let error = daybook_view::index_error(view, &index);
+                let is_ready = error.is_none()
+                    && stored_rows(&names.shared, view).is_some_and(|stored| stored.has_index(&index.parts));
                 let comment =
                     daybook_sql_catalog::Commented::Index(names.definitions.split_name(&name).1).comment_in(view);
                 let comment = ScalarValue::Utf8(comment.map(str::to_owned));
 
                 let mut row = vec![texts(name), texts(&view.name), texts(index.list()), is_ready.into(), comment];
-                row.extend([index.is_unique().into(), count(None)]);
+                row.extend([index.is_unique().into(), count(None), ScalarValue::Utf8(error)]);
                 rows.push(row);
             }
         }
@@ -200,7 +202,7 @@ fn index_bytes(names: &SessionNames, row: &Row) -> Option<u64> {
         return None;
     }
 
-    let index = relation.indexes().remove(row[0].try_as_str()??)?;
+    let index = relation.indexes().remove(row[0].try_as_str()??).filter(|index| index.dropped_column.is_none())?;
     stored_rows(&names.shared, relation)?.index_bytes(&index.parts)
 }
 

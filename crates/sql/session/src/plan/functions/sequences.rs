@@ -130,7 +130,7 @@ fn set(names: &SessionNames, sequence: &Sequence, value: SequenceValue) -> Resul
     let name = in_log.ok_or_else(|| SqlError::unknown_relation(&table.name))?;
     let changes = vec![
         DefinitionChange::ExpectId { name: name.clone(), id: table.id },
-        DefinitionChange::SetSequence { name: name.clone(), column: sequence.column.clone(), value: Some(value) },
+        DefinitionChange::SetSequence { name: name.clone(), column: sequence.counter_name(), value: Some(value) },
     ];
 
     let outcome = wait_for(names, async {

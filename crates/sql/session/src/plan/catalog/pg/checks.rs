@@ -6,7 +6,6 @@ use daybook_table::Check;
 
 use super::indexes::{constraint_row, numbers};
 use super::oids::{Oids, hashed, int};
-use crate::context::check_constraints::columns_of;
 use crate::plan::catalog::RelationInfo;
 use crate::plan::catalog::system_table::{Row, texts};
 
@@ -21,7 +20,7 @@ pub(crate) fn check_definition(relations: &[RelationInfo], oids: &Oids, oid: i32
 
 /// The row of `pg_constraint`. `table` is the OID of `relation`.
 pub(super) fn check_row(relation: &RelationInfo, table: i32, check: &Check) -> Result<Row, SqlError> {
-    let used = columns_of(&check.expression);
+    let used = daybook_query::columns_of(&check.expression);
     let columns = relation.columns.fields().iter().zip(1..=i16::MAX).filter(|(field, _)| used.contains(field.name()));
 
     let columns = numbers(columns.map(|(_, number)| number))?;

@@ -72,12 +72,12 @@ pub(crate) fn col_description(names: &SessionNames, call: &ScalarFunctionArgs) -
 fn comments(names: &SessionNames) -> BTreeMap<Described, String> {
     let mut comments = BTreeMap::new();
     // Listing the relations plans all views.
-    if names.definitions.all_with_public_schema().all(|each| Commented::all(each).next().is_none()) {
+    if names.definitions.all_with_public_schema().all(|each| !Commented::is_any_in(each)) {
         return comments;
     }
 
     for schema in schemas(names) {
-        let text = names.definitions.schema(&schema).and_then(|found| Commented::Definition.comment_in(found));
+        let text = names.definitions.schema(&schema).and_then(|found| Commented::own_comment(found));
         comments.extend(text.map(|text| ((schema_oid(&schema), PG_NAMESPACE, 0), text.to_owned())));
     }
 
