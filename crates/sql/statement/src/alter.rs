@@ -76,10 +76,11 @@ fn action(mut words: TokenCursor<'_>) -> Result<AlterAction, SqlError> {
         AlterAction::Rename { to: words.identifier()? }
     } else if words.sees(&["RENAME", "CONSTRAINT"]) {
         return Err(unsupported(&words).with_hint("drop the constraint, and add it with the new name"));
-    } else if words.sees(&["RENAME"]) {
-        return Err(SqlError::unsupported("a column cannot be renamed")
-            .with_hint("create a view that selects the column with the new name")
-            .at_byte(words.text, words.byte()));
+    } else if words.accept(&["RENAME"]) {
+        words.accept(&["COLUMN"]);
+        let column = words.identifier()?;
+        words.expect("TO")?;
+        AlterAction::Table(vec![TableAction::RenameColumn { column, to: words.identifier()? }])
     } else if words.accept(&["SET"]) {
         AlterAction::SetOptions(
             view_options(&mut words)?.into_iter().map(|(name, value)| (name, Some(value))).collect(),
@@ -107,7 +108,7 @@ fn identifiers(words: &mut TokenCursor<'_>) -> Result<Vec<String>, SqlError> {
 fn unsupported(words: &TokenCursor<'_>) -> SqlError {
     SqlError::unsupported("this form of ALTER is not supported")
         .with_hint(
-            "use RENAME TO, SET SCHEMA, SET (option = value), or ADD, ALTER or DROP for a column or a constraint; \
+            "use RENAME, SET SCHEMA, SET (option = value), or ADD, ALTER or DROP for a column or a constraint; \
              change a view with CREATE OR REPLACE",
         )
         .at_byte(words.text, words.byte())

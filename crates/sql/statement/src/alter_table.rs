@@ -2,7 +2,7 @@
 
 use daybook_query::SqlError;
 use daybook_sql_catalog::{IndexDefinition, IndexKind};
-use daybook_table::UniqueConstraint;
+use daybook_table::{REPLACE_COLUMN, UniqueConstraint, read_default};
 use daybook_text::{Token, TokenCursor};
 
 use super::write::take;
@@ -20,6 +20,19 @@ pub enum TableAction {
         column: String,
         if_exists: bool,
         cascade: bool,
+    },
+    RenameColumn {
+        column: String,
+        to: String,
+    },
+    SetType {
+        column: String,
+        sql_type: String,
+    },
+    /// With the text of the expression. `None` is `DROP DEFAULT`.
+    SetDefault {
+        column: String,
+        default: Option<String>,
     },
     /// With the text of the constraint.
     AddCheck(String),
@@ -131,9 +144,18 @@ fn alter_column(words: &mut TokenCursor<'_>) -> Result<TableAction, SqlError> {
     if nullable || words.accept(&["SET", "NOT", "NULL"]) {
         return Ok(TableAction::SetNullable { column, nullable });
     }
+    if words.accept(&["TYPE"]) || words.accept(&["SET", "DATA", "TYPE"]) {
+        return set_type(words, column);
+    }
+    if words.accept(&["DROP", "DEFAULT"]) {
+        return Ok(TableAction::SetDefault { column, default: None });
+    }
+    if words.accept(&["SET", "DEFAULT"]) {
+        return Ok(TableAction::SetDefault { column, default: Some(read_default(words)?) });
+    }
     if !words.accept(&["RESTART"]) {
         return Err(SqlError::unsupported("this form of ALTER COLUMN is not supported")
-            .with_hint("use SET NOT NULL, DROP NOT NULL or RESTART")
+            .with_hint("use TYPE, SET DEFAULT, DROP DEFAULT, SET NOT NULL, DROP NOT NULL or RESTART")
             .at(words.position()));
     }
 
@@ -143,4 +165,23 @@ fn alter_column(words: &mut TokenCursor<'_>) -> Result<TableAction, SqlError> {
         return Err(words.unexpected("a whole number"));
     }
     Ok(TableAction::Restart { column, value })
+}
+
+fn set_type(words: &mut TokenCursor<'_>, column: String) -> Result<TableAction, SqlError> {
+    let start = words.byte();
+    let target = words.data_type()?;
+    let sql_type = words.text_since(start).to_owned();
+
+    // Migration tools write `USING column::type` for every change of a type.
+    let at = words.position();
+    if words.accept(&["USING"]) {
+        let is_only_cast = words.identifier().is_ok_and(|name| name == column)
+            && (!words.accept_token(&Token::DoubleColon) || words.data_type().is_ok_and(|cast| cast == target))
+            && words.peek().is_none_or(|word| word.token == Token::Comma);
+        if !is_only_cast {
+            let message = "USING cannot compute new values, because ALTER TABLE does not rewrite records";
+            return Err(SqlError::unsupported(message).with_hint(REPLACE_COLUMN).at(at));
+        }
+    }
+    Ok(TableAction::SetType { column, sql_type })
 }

@@ -186,22 +186,34 @@ impl TableDefinition {
         self.columns.iter().find(|column| column.id == id || column.predecessors.contains(&id))
     }
 
-    /// The field of the value to which an insert writes the column with this index. It has the name of the column, unless
-    /// a dropped column has used that name.
+    /// The field of the value to which an insert writes the column with this index. It has the first name of the column,
+    /// unless another column had used that name before.
     pub fn field_of(&self, at: usize) -> Option<&str> {
         let column = &self.columns[at];
-        let ColumnOrigin::Value(JsonPath { steps }) = &column.origin else { return None };
-        let [Step::Field(field)] = &steps[..] else { return None };
-
-        let may_differ = !self.dropped_fields.is_empty() && !self.primary_key.contains(&at);
-        (*field == column.name || may_differ).then_some(field)
+        column.field_name().filter(|_| matches!(column.origin, ColumnOrigin::Value(_)))
     }
 
-    /// Whether `later`, a later version of the table, can refuse a row that this version accepts.
+    /// Whether `later`, a later version of the table, can refuse a row that this version writes, or read other values
+    /// from its record.
     pub fn is_less_strict_than(&self, later: &Self) -> bool {
-        let is_known = |new: &Check| self.checks.iter().any(|old| old.expression == new.expression);
-        let was_required = |new: &Column| self.column(&new.name).is_some_and(|old| !old.nullable);
-        !later.checks.iter().all(is_known) || !later.columns.iter().filter(|new| !new.nullable).all(was_required)
+        if self.columns == later.columns && self.checks == later.checks {
+            return false;
+        }
+
+        let with_ids = |table: &Self, check: &Check| {
+            daybook_query::with_column_names(&check.expression, &|name| Some(table.column(name)?.id.to_string()))
+        };
+        let known = Vec::from_iter(self.checks.iter().map(|check| with_ids(self, check)));
+
+        // If a schema has the field of a new column already, this version writes null there instead of omitting it.
+        let omits_new_fields = self.format == Format::Json;
+        let accepts_rows = |new: &Column| match self.column_for(new.id) {
+            Some(old) => old.has_type_of(new) && old.modifier == new.modifier && (new.nullable || !old.nullable),
+            None if new.missing_value.is_some() => omits_new_fields,
+            None => new.nullable,
+        };
+        !later.checks.iter().all(|check| known.contains(&with_ids(later, check)))
+            || !later.columns.iter().all(accepts_rows)
     }
 
     /// The same columns, of which those that `later` has dropped are always NULL. `None` if it has dropped none.
@@ -294,6 +306,23 @@ impl TableDefinition {
 }
 
 impl Column {
+    /// The name of its field in the value or the key. `None` if it is nested, or comes from another part of the record.
+    pub fn field_name(&self) -> Option<&str> {
+        let (ColumnOrigin::Value(path) | ColumnOrigin::Key(Some(path))) = &self.origin else { return None };
+        top_field(path)
+    }
+
+    /// Whether both columns have the same type, apart from the limits that only writes apply.
+    pub fn has_type_of(&self, other: &Self) -> bool {
+        self.data_type == other.data_type && self.pg_type == other.pg_type
+    }
+
+    /// Whether SQL writes NULL by omitting the field, because `null` is a value of `jsonb`. If an omitted field means the
+    /// missing value, `null` has to mean NULL instead.
+    pub(crate) fn omits_null(&self) -> bool {
+        self.pg_type == Some("jsonb") && self.missing_value.is_none()
+    }
+
     /// The paths in the value from which the column is read. Empty if it comes from another part of the record, or if
     /// it is captured.
     pub fn value_paths(&self) -> &[JsonPath] {
@@ -310,4 +339,9 @@ impl Column {
         Field::new(&self.name, self.data_type.clone(), self.nullable)
             .with_metadata(Metadata::from_iter(pg_type.into_iter().chain(comparison)))
     }
+}
+
+/// The name of the field, if `path` has no other step.
+pub(crate) fn top_field(path: &JsonPath) -> Option<&str> {
+    if let [Step::Field(field)] = &path.steps[..] { Some(field) } else { None }
 }

@@ -10,7 +10,7 @@
 //! Where to look:
 //!
 //! - The syntax of `CREATE TABLE`, and its changes by `ALTER TABLE`: `parse`. The result is in `definition`. `infer`
-//!   finds the columns of a table that declares none.
+//!   finds the columns of a table that declares none. `type_change` decides which other types a column can get.
 //! - The kinds of relations: `relation`, `events`, `records`, and `versions` for `FOR SYSTEM_TIME AS OF`.
 //! - From records to rows: `decode` and `table`. Types are in `columns`, change events in `debezium`, late rows in
 //!   `watermark`.
@@ -48,6 +48,7 @@ mod scan_report;
 mod subject;
 mod table;
 mod time_unit;
+mod type_change;
 mod uncommitted;
 mod versions;
 mod watermark;
@@ -62,7 +63,7 @@ pub use definition::{
 pub use error::RelationError;
 pub use infer::Inferred;
 pub use last_records::{FoundKeys, KeyVersion, KeysOfRows, LastRecords, RecordBatchChanges};
-pub use parse::{CreateTable, OnCommit, UniqueConstraint};
+pub use parse::{CreateTable, OnCommit, UniqueConstraint, read_default};
 pub use record_encoder::{RecordEncoder, refuse_validating_topic, schema_text};
 pub use record_patcher::{Assignment, RecordPatcher};
 pub use relation::{Relation, RelationId};
@@ -72,6 +73,7 @@ pub use scan_report::{RecordCounts, ScanReport};
 pub use subject::with_schema_ids;
 pub use table::{REMOVAL_HEADER, comparable, is_removal};
 pub use time_unit::TimeUnit;
+pub use type_change::{REPLACE_COLUMN, TypeChange};
 pub use uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
 pub use watermark::watermark_id;
 

@@ -30,6 +30,8 @@ mod identity;
 mod own_topic;
 mod types;
 
+use std::ops::Range;
+
 use daybook_format::JsonPath;
 use daybook_text::{Scope, SqlError, Token, TokenCursor, tokenize};
 use daybook_types::{ColumnId, Lsn};
@@ -40,6 +42,7 @@ use self::constraints::WrittenCheck;
 use self::create_table::{ColumnLayout, Layout, Parts};
 pub use self::create_table::{CreateTable, OnCommit, UniqueConstraint};
 use self::format::read_format;
+pub use self::own_topic::read_default;
 use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition, Watermark};
 use crate::subject::Part;
 
@@ -196,7 +199,7 @@ impl Body {
                 self.read_column(cursor)?;
             }
 
-            self.layout.items.push(start..start + cursor.text_since(start).len());
+            self.layout.items.push(bytes_since(cursor, start));
             if !cursor.accept_token(&Token::Comma) {
                 break;
             }
@@ -211,7 +214,8 @@ impl Body {
         cursor.expect_token(&Token::LParen)?;
         loop {
             let at = cursor.position();
-            self.keys.push((cursor.identifier()?, at));
+            let name = self.read_column_name(cursor)?;
+            self.keys.push((name, at));
             if !cursor.accept_token(&Token::Comma) {
                 break;
             }
@@ -224,10 +228,10 @@ impl Body {
             return Err(SqlError::syntax("a table can have only one WATERMARK").at(at));
         }
         let column_at = cursor.position();
-        let column = cursor.identifier()?;
+        let column = self.read_column_name(cursor)?;
         cursor.expect("AS")?;
         let again_at = cursor.position();
-        if cursor.identifier()? != column {
+        if self.read_column_name(cursor)? != column {
             let what = format!("the watermark of \"{column}\" must be \"{column}\" itself, or that minus an interval");
             return Err(SqlError::syntax(what).at(again_at));
         }
@@ -252,7 +256,7 @@ impl Body {
 
     fn read_column(&mut self, cursor: &mut TokenCursor<'_>) -> Result<(), SqlError> {
         let at = cursor.position();
-        let name = cursor.identifier()?;
+        let name = self.read_column_name(cursor)?;
         if self.columns.iter().any(|(column, _)| column.name == name) {
             return Err(SqlError::syntax(format!("column \"{name}\" is defined twice")).at(at));
         }
@@ -260,9 +264,11 @@ impl Body {
             return Err(SqlError::syntax(format!("a table can have at most {COLUMNS_MAX} columns")).at(at));
         }
         let type_at = cursor.position();
+        let type_start = cursor.byte();
         let serial_type = identity::read_serial(cursor);
         let is_serial = serial_type.is_some();
         let sql_type = serial_type.map_or_else(|| cursor.data_type(), Ok)?;
+        let type_bytes = bytes_since(cursor, type_start);
         let (data_type, pg_type) = types::column_type(&sql_type).map_err(|error| error.at(type_at))?;
         let mut column = Column {
             id: ColumnId((self.columns.len() + self.dropped_count + 1) as u32),
@@ -282,17 +288,20 @@ impl Body {
         column.identity = is_serial.then(|| identity::serial(&column)).transpose()?;
 
         let mut origin = None;
+        let mut origin_bytes = None;
+        let mut defaults = Vec::new();
         let mut nulls = Vec::new();
         loop {
             let option_at = cursor.position();
             let start = cursor.byte();
             let constraint = constraints::read_name(cursor)?;
             if cursor.accept(&["DEFAULT"]) {
-                column.default = Some(own_topic::default(cursor)?);
+                column.default = Some(read_default(cursor)?);
+                defaults.push(bytes_since(cursor, start));
             } else if cursor.sees(&["NOT", "NULL"]) || cursor.sees(&["NULL"]) {
                 column.nullable = !cursor.accept(&["NOT"]);
                 cursor.expect("NULL")?;
-                nulls.push(start..start + cursor.text_since(start).len());
+                nulls.push(bytes_since(cursor, start));
             } else if cursor.accept(&["CHECK"]) {
                 self.read_check(cursor, constraint, start, false)?;
             } else if cursor.accept(&["UNIQUE"]) {
@@ -308,6 +317,7 @@ impl Body {
             } else if origin.is_none() && cursor.accept(&["FROM", "COLUMN"]) {
                 origin = Some(read_captured(cursor, &mut column)?);
             } else if let Some(found) = read_origin(cursor)? {
+                origin_bytes = Some(bytes_since(cursor, start));
                 if origin.replace(found).is_some() {
                     return Err(SqlError::syntax("a column can have only one FROM or PATH clause").at(option_at));
                 }
@@ -322,10 +332,23 @@ impl Body {
         }
         column.nullable &= column.identity.is_none();
 
-        self.layout.columns.push(ColumnLayout { item: self.layout.items.len(), nulls, has_origin: origin.is_some() });
+        self.layout.columns.push(ColumnLayout {
+            item: self.layout.items.len(),
+            nulls,
+            sql_type: type_bytes,
+            defaults,
+            origin: origin_bytes,
+        });
         column.origin = origin.unwrap_or_else(|| ColumnOrigin::Value(JsonPath::field(&column.name)));
         self.columns.push((column, at));
         Ok(())
+    }
+
+    fn read_column_name(&mut self, cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> {
+        let start = cursor.byte();
+        let name = cursor.identifier()?;
+        self.layout.names.push((name.clone(), bytes_since(cursor, start)));
+        Ok(name)
     }
 
     fn primary_key(&mut self) -> Result<Vec<usize>, SqlError> {
@@ -352,6 +375,10 @@ impl Body {
         let found = self.columns.iter().position(|(column, _)| column.name == name);
         found.ok_or_else(|| SqlError::syntax(format!("column \"{name}\" is not defined")).at(at))
     }
+}
+
+fn bytes_since(cursor: &TokenCursor<'_>, start: usize) -> Range<usize> {
+    start..start + cursor.text_since(start).len()
 }
 
 /// A topic's name may have dots: `orders.v1`. Dashes and capitals need quotes.

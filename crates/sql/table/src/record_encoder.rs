@@ -276,7 +276,7 @@ fn shapes_of(columns: &Fields) -> Vec<NamedShape> {
 }
 
 /// A time with a `UNIT` is a plain number.
-fn shape_of_column(column: &Column) -> Shape {
+pub(crate) fn shape_of_column(column: &Column) -> Shape {
     fn as_number(shape: Shape) -> Shape {
         if let Shape::List(item) = shape { Shape::List(Box::new(as_number(*item))) } else { Shape::Long }
     }

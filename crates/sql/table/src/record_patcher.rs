@@ -30,6 +30,7 @@ pub struct RecordPatcher<'a> {
     has_own_json: bool,
     /// The fields of dropped columns, if the latest schema omits them for that reason.
     dropped_fields: &'a [String],
+    columns: &'a [Column],
     schemas: WriterSchemas<'a>,
     /// For a value whose own schema cannot have the change.
     encoder: &'a RecordEncoder,
@@ -64,7 +65,14 @@ impl<'a> RecordPatcher<'a> {
         let schemas = WriterSchemas { shard, format, known: BTreeMap::new() };
         let reader = TableDecoder::new(table, shard)?.value_reader;
         let dropped_fields = if table.own_topic.is_some() { &table.dropped_fields[..] } else { &[] };
-        Ok(Self { reader, has_own_json: table.has_own_json(), dropped_fields, schemas, encoder })
+        Ok(Self {
+            reader,
+            has_own_json: table.has_own_json(),
+            dropped_fields,
+            columns: &table.columns,
+            schemas,
+            encoder,
+        })
     }
 
     /// Returns the value of `record` with the assignments applied. The caller must check that the table reads the
@@ -113,9 +121,9 @@ impl<'a> RecordPatcher<'a> {
             old = Payload::Json.patch(&old, &JsonPath::field(field), None)?;
         }
         let old = String::from_utf8_lossy(&old);
-        let json = edits
-            .iter()
-            .try_fold(old.as_bytes().to_vec(), |json, (path, new)| Payload::Json.patch(&json, path, new.as_deref()))?;
+        let complete = with_missing_values(old.as_bytes().to_vec(), self.columns)?;
+        let json =
+            edits.iter().try_fold(complete, |json, (path, new)| Payload::Json.patch(&json, path, new.as_deref()))?;
         let converted = self.encoder.value(&json).map_err(|error| error.message)?.into_owned();
 
         let (payload, body) = self.reader.open(&converted, partition, offset)?;
@@ -165,21 +173,38 @@ fn edits<'a>(
         for (path, slot) in stored.into_iter().filter(|(_, slot)| slot.kind != Kind::Missing) {
             let new = match json {
                 Some(json) => Some(notation::like(column, json, &text, slot).unwrap_or_else(|| json.clone())),
-                None if has_own_json && column.pg_type == Some("jsonb") => None,
+                None if has_own_json && column.omits_null() => None,
                 None => Some("null".to_owned()),
             };
             edits.push((path, new));
         }
 
-        // A missing field is NULL already.
-        if edits.len() == count && json.is_some() {
-            edits.extend(paths.first().map(|path| (path, json.clone())));
+        // Without a missing value, a missing field is NULL already.
+        if edits.len() == count && (json.is_some() || column.missing_value.is_some()) {
+            let new = json.as_deref().unwrap_or("null");
+            edits.extend(paths.first().map(|path| (path, Some(new.to_owned()))));
         }
     }
 
     // One field of a Protobuf `oneof` must be cleared before another one is set.
     edits.sort_by_key(|(_, json)| json.as_ref().is_some_and(|json| json != "null"));
     Ok(edits)
+}
+
+/// Adds to `json` the fields that it lacks, for the columns with a missing value. A later schema would make them null.
+fn with_missing_values(mut json: Vec<u8>, columns: &[Column]) -> Result<Vec<u8>, Mismatch> {
+    for column in columns {
+        let Some((value, first)) = column.missing_value.as_deref().zip(column.value_paths().first()) else { continue };
+        let mut wanted = WantedPaths::default();
+        column.value_paths().iter().for_each(|path| wanted.add(path, 0));
+
+        let mut slots = [Slot::default()];
+        Payload::Json.extract(&json, &wanted, &mut slots)?;
+        if slots[0].kind == Kind::Missing {
+            json = Payload::Json.patch(&json, first, Some(value))?;
+        }
+    }
+    Ok(json)
 }
 
 /// The value `json` without the edited fields.

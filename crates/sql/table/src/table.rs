@@ -159,7 +159,7 @@ impl TableDecoder {
                     values.push((index, std::slice::from_ref(path)));
                     match values.len() - 1 {
                         slot if definition.stores_json_as_text(index) => Source::JsonText(slot),
-                        slot if definition.has_own_json() && column.pg_type == Some("jsonb") => Source::Jsonb(slot),
+                        slot if definition.has_own_json() && column.omits_null() => Source::Jsonb(slot),
                         slot => Source::Value(slot),
                     }
                 }

@@ -48,12 +48,10 @@ impl TableDefinition {
     /// Identifies the table's watermark in the log. The hash is FNV-1a, and is part of the disk format.
     pub fn watermark_id(&self, topic: TopicId) -> Option<WatermarkId> {
         let watermark = self.watermark?;
-        let text = format!(
-            "{} {} {}",
-            self.columns[watermark.column].name,
-            watermark.delay_us,
-            watermark.idle_us.unwrap_or(0)
-        );
+        let column = &self.columns[watermark.column];
+        // A rename changes neither of these.
+        let field = column.field_name().map_or_else(|| column.id.to_string(), str::to_owned);
+        let text = format!("{} {} {}", field, watermark.delay_us, watermark.idle_us.unwrap_or(0));
         let clause = text
             .bytes()
             .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));

@@ -5,6 +5,8 @@ mod append_only;
 mod begin;
 mod buffer;
 mod change_keyless_rows;
+mod column_default;
+mod column_type;
 pub(crate) mod commit;
 pub(crate) mod commit_rows;
 pub(crate) mod constraints;

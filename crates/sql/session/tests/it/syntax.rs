@@ -55,7 +55,7 @@ fn unsupported_statements_have_a_hint() {
         "MERGE INTO t USING u ON true WHEN MATCHED THEN DELETE RETURNING *",
         "COPY t FROM STDIN (ENCODING 'latin1')",
         "CREATE INDEX ON t (a) WHERE a > 0",
-        "ALTER TABLE t ALTER b TYPE text",
+        "ALTER TABLE t ALTER b SET STORAGE PLAIN",
     ] {
         let error = error(text);
         assert_eq!(error.sqlstate, "0A000", "{text}");

@@ -155,7 +155,7 @@ async fn tables_with_different_times_cannot_share_a_watermark() {
         format!("CREATE TABLE {name} (at timestamptz {origin}, WATERMARK FOR at AS at) FROM TOPIC clicks")
     };
 
-    let different = format!("BEGIN; {}; {}; COMMIT", create("a", ""), create("b", "FROM TIMESTAMP"));
+    let different = format!("BEGIN; {}; {}; COMMIT", create("a", "PATH '$.sent.at'"), create("b", "FROM TIMESTAMP"));
     let error = node.client().error(&different).await;
     assert!(error.message.contains("would share one watermark"), "{error:?}");
 

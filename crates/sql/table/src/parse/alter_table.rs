@@ -4,11 +4,13 @@
 
 use std::ops::Range;
 
-use daybook_format::{JsonPath, Step};
+use datafusion::arrow::datatypes::DataType;
+use daybook_format::JsonPath;
+use daybook_query::{with_column_names, written_like};
 use daybook_text::{SqlError, quote_identifier, sqlstate};
 
 use super::{CreateTable, UniqueConstraint};
-use crate::definition::{Check, ColumnOrigin, Envelope};
+use crate::definition::{Check, ColumnOrigin, Envelope, Generation, top_field};
 
 /// Some bytes of the statement, and the text that replaces them.
 type Edit = (Range<usize>, String);
@@ -62,17 +64,16 @@ impl CreateTable {
             return Ok(new);
         };
 
-        let fields = (0..at).filter_map(|at| old.field_of(at)).chain(old.dropped_fields.iter().map(String::as_str));
+        let paths = old.columns.iter().flat_map(|column| column.value_paths());
+        let fields = paths.filter_map(top_field).chain(old.dropped_fields.iter().map(String::as_str));
         let used = Vec::from_iter(fields.map(str::to_lowercase));
         let is_free = |field: &String| !used.contains(&field.to_lowercase());
-        if layout.has_origin || old.dropped_fields.is_empty() || is_free(&added.name) {
+        if layout.origin.is_some() || is_free(&added.name) {
             return Ok(new);
         }
 
         let field = (2..used.len() + 3).map(|number| format!("{}_{number}", added.name)).find(is_free);
-        let path = literal(&JsonPath::field(&field.unwrap_or_default()).to_string());
-        let end = new.parts.layout.items[layout.item].end;
-        new.edited(vec![(end..end, format!(" PATH {path}"))])
+        new.edited(vec![new.new_clause(at, &path_clause(&field.unwrap_or_default()))])
     }
 
     /// Returns the statement without the column at the index `at`. The caller must first remove the constraints that
@@ -94,10 +95,7 @@ impl CreateTable {
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message).with_hint("drop the table"));
         }
 
-        let fields = Vec::from_iter(column.value_paths().iter().filter_map(|path| match &path.steps[..] {
-            [Step::Field(field)] => Some(literal(field)),
-            _ => None,
-        }));
+        let fields = Vec::from_iter(column.value_paths().iter().filter_map(top_field).map(literal));
         let dropped = if fields.is_empty() { "COLUMN".to_owned() } else { format!("FIELD {}", fields.join(" OR ")) };
         let bytes = self.parts.layout.items[self.parts.layout.columns[at].item].clone();
         let mut new = self.edited(vec![(bytes, format!("DROPPED {dropped}"))])?;
@@ -109,6 +107,74 @@ impl CreateTable {
             }
         }
         Ok(new)
+    }
+
+    /// Returns the statement with another name for the column at the index `at`. The column still reads and writes the
+    /// same field, so `mail text` becomes `email text PATH '$.mail'`.
+    pub fn with_column_name(&self, at: usize, name: &str) -> Result<Self, SqlError> {
+        // The default name of a constraint contains that of its column.
+        let table = self.with_named_checks()?;
+        let layout = &table.parts.layout;
+        let column = &table.definition.columns[at];
+
+        let mut edits = Vec::new();
+        for (_, bytes) in layout.names.iter().filter(|(written, _)| *written == column.name) {
+            edits.push((bytes.clone(), written_like(&table.text()[bytes.clone()], name)));
+        }
+        for (layout, check) in layout.checks.iter().zip(&table.definition.checks) {
+            let expression = with_column_names(&check.expression, &|old| (old == column.name).then(|| name.to_owned()));
+            if expression != check.expression {
+                edits.push((layout.bytes.clone(), printed(&Check { expression, ..check.clone() })));
+            }
+        }
+        match &layout.columns[at].origin {
+            None if !table.definition.format.is_whole() => edits.push(table.new_clause(at, &path_clause(&column.name))),
+            Some(bytes) if column.origin == ColumnOrigin::Value(JsonPath::field(name)) => {
+                edits.push((table.with_space(bytes), String::new()));
+            }
+            _ => {}
+        }
+
+        edits.sort_by_key(|(bytes, _)| bytes.start);
+        table.edited(edits)
+    }
+
+    /// Returns the statement with another type for the column at the index `at`. See [`crate::TypeChange`] for what the
+    /// caller must check.
+    pub fn with_column_type(&self, at: usize, sql_type: &str) -> Result<Self, SqlError> {
+        let bytes = &self.parts.layout.columns[at].sql_type;
+        let with_type = |sql_type: &str| self.edited(vec![self.replaced_words(bytes, sql_type)]);
+        let is_serial = |table: &Self| {
+            table.definition.columns[at].identity.is_some_and(|identity| identity.generation == Generation::Serial)
+        };
+
+        let new = with_type(sql_type)?;
+        if is_serial(&new) {
+            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type \"{sql_type}\" does not exist"))
+                .with_hint("use smallint, integer or bigint"));
+        }
+        if !is_serial(self) {
+            return Ok(new);
+        }
+        match new.definition.columns[at].data_type {
+            DataType::Int16 => with_type("smallserial"),
+            DataType::Int32 => with_type("serial"),
+            DataType::Int64 => with_type("bigserial"),
+            _ => Err(SqlError::invalid_parameter("serial column type must be smallint, integer, or bigint")),
+        }
+    }
+
+    /// Returns the statement with another default for the column at the index `at`. `None` removes it.
+    pub fn with_default(&self, at: usize, default: Option<&str>) -> Result<Self, SqlError> {
+        let column = &self.definition.columns[at];
+        if column.identity.is_some() {
+            return Err(SqlError::syntax(format!("column \"{}\" is an identity column", column.name)));
+        }
+
+        let defaults = &self.parts.layout.columns[at].defaults;
+        let mut edits = Vec::from_iter(defaults.iter().map(|bytes| (self.with_space(bytes), String::new())));
+        edits.extend(default.map(|default| self.new_clause(at, &format!("DEFAULT {default}"))));
+        self.edited(edits)
     }
 
     pub fn with_nullable(&self, at: usize, nullable: bool) -> Result<Self, SqlError> {
@@ -123,9 +189,21 @@ impl CreateTable {
         }
 
         let mut edits = Vec::from_iter(layout.nulls.iter().map(|bytes| (self.with_space(bytes), String::new())));
-        let end = self.parts.layout.items[layout.item].end;
-        edits.extend((!nullable).then(|| (end..end, " NOT NULL".to_owned())));
+        edits.extend((!nullable).then(|| self.new_clause(at, "NOT NULL")));
         self.edited(edits)
+    }
+
+    /// Appends a clause to the column at the index `at`.
+    fn new_clause(&self, at: usize, clause: &str) -> Edit {
+        let layout = &self.parts.layout;
+        let end = layout.items[layout.columns[at].item].end;
+        (end..end, format!(" {clause}"))
+    }
+
+    /// Replaces `bytes` by `words`, with a space if another word follows directly, as in `varchar(5)NOT NULL`.
+    fn replaced_words(&self, bytes: &Range<usize>, words: &str) -> Edit {
+        let space = if self.text()[bytes.end..].starts_with(char::is_alphabetic) { " " } else { "" };
+        (bytes.clone(), format!("{words}{space}"))
     }
 
     /// The bytes of an item, with the comma before it. The first item has the one after it.
@@ -159,6 +237,10 @@ impl CreateTable {
 fn printed(Check { name, expression, is_validated }: &Check) -> String {
     let state = if *is_validated { "" } else { " NOT VALID" };
     format!("CONSTRAINT {} CHECK ({expression}){state}", quote_identifier(name))
+}
+
+fn path_clause(field: &str) -> String {
+    format!("PATH {}", literal(&JsonPath::field(field).to_string()))
 }
 
 fn literal(text: &str) -> String {

@@ -61,6 +61,8 @@ pub(super) struct Layout {
     /// In the order of the definition.
     pub columns: Vec<ColumnLayout>,
     pub checks: Vec<CheckLayout>,
+    /// Each name of a column in its definition, the primary key or the watermark.
+    pub names: Vec<(String, Range<usize>)>,
     /// Each with its bytes, and with its index in `items` unless it is a part of a column.
     pub unique: Vec<(UniqueConstraint, Range<usize>, Option<usize>)>,
 }
@@ -78,8 +80,11 @@ pub(super) struct ColumnLayout {
     pub item: usize,
     /// Its clauses `NULL` and `NOT NULL`.
     pub nulls: Vec<Range<usize>>,
-    /// Whether it has a clause `PATH` or `FROM`.
-    pub has_origin: bool,
+    pub sql_type: Range<usize>,
+    /// Its clauses `DEFAULT`.
+    pub defaults: Vec<Range<usize>>,
+    /// Its clause `PATH` or `FROM`.
+    pub origin: Option<Range<usize>>,
 }
 
 #[derive(Clone, Debug)]

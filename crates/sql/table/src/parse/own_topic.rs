@@ -13,8 +13,20 @@ const ROW_OPTIONS: [&str; 2] = ["retain", "members"];
 const PARTITIONS_MAX: i32 = 1000;
 /// Leaves room for a number within the limit of Kafka.
 const DERIVED_NAME_BYTES_MAX: usize = 240;
-const AFTER_DEFAULT: [&str; 11] =
-    ["NOT", "NULL", "PRIMARY", "CONSTRAINT", "CHECK", "UNIQUE", "REFERENCES", "FROM", "PATH", "UNIT", "GENERATED"];
+const AFTER_DEFAULT: [&str; 12] = [
+    "NOT",
+    "NULL",
+    "PRIMARY",
+    "CONSTRAINT",
+    "CHECK",
+    "UNIQUE",
+    "REFERENCES",
+    "FROM",
+    "PATH",
+    "UNIT",
+    "GENERATED",
+    "MISSING",
+];
 
 /// Reads the optional `WITH (…)` into `parts`, and returns the name of the topic too.
 pub(super) fn read(
@@ -75,7 +87,7 @@ pub(super) fn row_options(cursor: &mut TokenCursor<'_>) -> Result<BTreeMap<Strin
 }
 
 /// Reads the text of the expression after `DEFAULT`.
-pub(super) fn default(cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> {
+pub fn read_default(cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> {
     let start = cursor.byte();
     let mut end = None;
     let mut depth = 0_usize;

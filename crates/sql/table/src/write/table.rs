@@ -4,7 +4,7 @@
 //! those bytes must never change between releases. An update changes the stored value instead (decision 140).
 
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ pub struct Table {
     /// The columns in the key of a record.
     pub key: Vec<usize>,
     is_key_object: bool,
-    /// `,"name":` for each column.
+    /// `,"field":` for each column.
     labels: Vec<String>,
 }
 
@@ -75,9 +75,9 @@ impl Table {
             return Err(unwritable("write to", definition, &cause));
         }
 
-        let label = |(at, column): (usize, &Column)| {
+        let label = |column: &Column| {
             let mut label = String::from(",");
-            write_json_string(&mut label, definition.field_of(at).unwrap_or(&column.name));
+            write_json_string(&mut label, column.field_name().unwrap_or(&column.name));
             label + ":"
         };
         Ok(Self {
@@ -86,14 +86,16 @@ impl Table {
             shard: shard.clone(),
             is_key_object: has_key_path || key.len() > 1,
             key,
-            labels: columns.iter().enumerate().map(label).collect(),
+            labels: columns.iter().map(label).collect(),
         })
     }
 
     /// Fails unless a row determines a whole new record. The rows of other tables can only be updated and deleted.
     pub fn check_insertable(&self) -> Result<(), SqlError> {
-        let is_plain = |(at, column): &(usize, &Column)| {
-            self.definition.field_of(*at).is_some() || matches!(column.origin, ColumnOrigin::Key(_))
+        let mut fields = HashSet::new();
+        let mut is_plain = |(at, column): &(usize, &Column)| {
+            self.definition.field_of(*at).is_some_and(|field| fields.insert(field))
+                || matches!(column.origin, ColumnOrigin::Key(_))
         };
         match self.definition.columns.iter().enumerate().find(|column| !is_plain(column)) {
             Some((_, column)) => Err(unwritable("insert into", &self.definition, &not_plain(column))),
@@ -106,6 +108,43 @@ impl Table {
         let Column { name, origin: ColumnOrigin::Header(_), .. } = &self.definition.columns[at] else { return Ok(()) };
         Err(SqlError::unsupported(format!("SQL cannot change column \"{name}\", which is a header"))
             .with_hint("write the record with a Kafka client"))
+    }
+
+    /// Fails if the keys of records contain the name of the column with this index, and not the name of its field.
+    pub fn check_renamable(&self, at: usize) -> Result<(), SqlError> {
+        let column = &self.definition.columns[at];
+        if !self.is_key_object || !self.key.contains(&at) || column.field_name().is_some() {
+            return Ok(());
+        }
+        let message = format!("cannot rename column \"{}\", because the keys of records have its name", column.name);
+        Err(SqlError::unsupported(message).with_hint("create a view that selects the column with the new name"))
+    }
+
+    /// The clause `MISSING` that gives the only element of `value` to the older rows of `table`. `column` is new, and
+    /// `value` has its type. Fails if the table would read another value from that clause.
+    pub fn missing_clause(
+        table: &TableDefinition,
+        column: &Column,
+        value: ArrayRef,
+        shard: &ShardClient,
+    ) -> Result<String, SqlError> {
+        let origin = ColumnOrigin::Value(JsonPath::field("v"));
+        let only_column = TableDefinition {
+            columns: vec![Column { origin, nullable: true, missing_value: Some("null".to_owned()), ..column.clone() }],
+            own_topic: table.own_topic.clone().filter(|_| table.has_own_json()),
+            primary_key: Vec::new(),
+            format: Format::Json,
+            key_format: None,
+            envelope: Envelope::Append,
+            watermark: None,
+            ..table.clone()
+        };
+        let writer = Self::new(&only_column, shard)?;
+        let encoded = writer.encode(&writer.typed_rows(vec![value])?, &RecordEncoder::default())?;
+
+        let object = String::from_utf8_lossy(encoded.value(0).unwrap_or_default());
+        let json = object.strip_prefix("{\"v\":").and_then(|rest| rest.strip_suffix('}'));
+        Ok(format!("MISSING '{}'", json.expect("the object has only this field").replace('\'', "''")))
     }
 
     /// Converts one array per column to the table's types, and checks NOT NULL.
@@ -157,11 +196,7 @@ impl Table {
         let is_complex = |column: &Column| {
             column.data_type.is_nested() || column.unit.is_some() || matches!(column.pg_type, Some("json" | "jsonb"))
         };
-        let has_other_field = |at: usize| self.definition.field_of(at).is_some_and(|field| field != columns[at].name);
-        if self.definition.format != Format::Json
-            || columns.iter().any(is_complex)
-            || (0..columns.len()).any(has_other_field)
-        {
+        if self.definition.format != Format::Json || columns.iter().any(is_complex) {
             self.verify(rows, &encoded)?;
         }
         Ok(encoded)
@@ -343,8 +378,8 @@ impl Table {
         out.put_u8(b'{');
         let start = out.len();
         for (at, cells) in columns {
-            // `null` is a value of this type.
-            if matches!(cells, Cells::Jsonb(values) if values.is_null(row)) {
+            if matches!(cells, Cells::Jsonb(values) if values.is_null(row)) && self.definition.columns[*at].omits_null()
+            {
                 continue;
             }
 
@@ -464,13 +499,13 @@ fn unwritable(action: &str, table: &TableDefinition, cause: &str) -> SqlError {
 }
 
 fn not_plain(column: &Column) -> String {
-    format!("column \"{}\" is neither the key nor a field with the same name", column.name)
+    format!("column \"{}\" is neither the key nor a field of its own at the top of the value", column.name)
 }
 
 /// Why no statement can write to the table.
 fn obstacle(table: &TableDefinition, key: &[usize]) -> Option<String> {
     let is_supported = |(at, column): &(usize, &Column)| match &column.origin {
-        ColumnOrigin::Key(Some(path)) => *path == JsonPath::field(&column.name),
+        ColumnOrigin::Key(Some(_)) => column.field_name().is_some(),
         ColumnOrigin::Key(None) => key.len() == 1,
         ColumnOrigin::Value(_) | ColumnOrigin::AnyValue(_) | ColumnOrigin::Captured(_) => !table.format.is_whole(),
         ColumnOrigin::Header(_) => !key.contains(at),
@@ -481,8 +516,11 @@ fn obstacle(table: &TableDefinition, key: &[usize]) -> Option<String> {
     }
 
     // Fields are matched without regard to case.
-    let mut names = HashSet::new();
-    if let Some(column) = table.columns.iter().find(|column| !names.insert(column.name.to_ascii_lowercase())) {
+    let mut spellings = HashMap::new();
+    let other_spelling = table.columns.iter().find(|column| {
+        column.field_name().is_some_and(|field| *spellings.entry(field.to_ascii_lowercase()).or_insert(field) != field)
+    });
+    if let Some(column) = other_spelling {
         return Some(format!("the name of column \"{}\" differs from another one only in case", column.name));
     }
 

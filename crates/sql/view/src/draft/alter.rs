@@ -59,17 +59,22 @@ impl Draft {
         let mut after = create.definition;
         let added = after.columns.pop();
         after.checks.truncate(before.checks.len());
-        if added.as_ref().is_none_or(|added| !added.nullable || added.default.is_some()) || after != *before {
-            let error = SqlError::unsupported(
-                "only a column that allows NULL, has no DEFAULT and is not part of the key can be added",
-            );
-            return Err(error.with_hint("for other changes, create a second table over the same topic").into());
+        if added.as_ref().is_none_or(|added| added.identity.is_some()) || after != *before {
+            let error = SqlError::unsupported("a new column can be neither an identity column nor a part of the key");
+            return Err(error
+                .with_hint("copy the rows to a new table, or create a second table over the topic")
+                .into());
+        }
+        if added.as_ref().is_some_and(|added| !added.nullable && added.missing_value.is_none()) {
+            let error = SqlError::unsupported("a new column with NOT NULL needs a DEFAULT for the existing rows");
+            return Err(error.with_hint("add a DEFAULT, or fill the column first and then use SET NOT NULL").into());
         }
         refuse_renamed_fields(before, added.as_slice(), self.views.shard())?;
         self.store(&old, text, old.uses.clone())
     }
 
-    /// Gives a table other constraints, or fewer columns. The caller must check that no dependent uses a dropped column.
+    /// Gives a table other constraints or columns. The caller must check that no dependent uses a column that is dropped,
+    /// or that gets another type.
     ///
     /// A materialized view reads the table as it was bound. If the table now takes its rows from other records, set
     /// `rebuilds_views`.

@@ -26,7 +26,7 @@ impl Draft {
                     "tables \"{}\" and \"{}\" would share one watermark, but have different event times",
                     other.name, table.name
                 );
-                let hint = "create them in separate transactions, or give their time columns different names";
+                let hint = "create them in separate transactions";
                 return Err(SqlError::unsupported(message).with_hint(hint).into());
             }
         }

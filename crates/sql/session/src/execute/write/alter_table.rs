@@ -12,12 +12,15 @@ use daybook_query::{SqlError, to_sql_error};
 use daybook_sql_catalog::{CatalogItem, IndexKind, SqlCatalog};
 use daybook_statement::TableAction;
 use daybook_statement::write::TableName;
-use daybook_table::TableDefinition;
+use daybook_table::write::Table;
+use daybook_table::{TableDefinition, TypeChange};
 use daybook_text::{is_temporary, sqlstate};
 use futures::TryStreamExt;
 
 use super::begin::write_snapshot;
 use super::change_keyless_rows::{Consent, allow_removals, refuse_written_field};
+use super::column_default::{refuse_null_fields, set_default, with_missing_value};
+use super::column_type::set_type;
 use super::drop_column::drop_column;
 use super::existing_rows::{require_no_later_rows, rows_of_table};
 use super::table_change::{apply_change, store_table};
@@ -47,6 +50,16 @@ pub(super) async fn alter_table(
                 Ok(at) => drop_column(session, &item, at, *cascade).await?,
                 Err(error) => skip_with_notice(&session.at, *if_exists, error)?,
             },
+            TableAction::RenameColumn { column, to } => rename_column(session, &item, column, to).await?,
+            TableAction::SetType { column, sql_type } => {
+                let at = column_index(item.table()?, column)?;
+                if Box::pin(set_type(session, &item, at, sql_type)).await? == TypeChange::DependsOnRows {
+                    validate_checks_from(session, name, 0).await?;
+                }
+            }
+            TableAction::SetDefault { column, default } => {
+                set_default(session, &item, column_index(item.table()?, column)?, default.as_deref()).await?
+            }
             TableAction::AddCheck(constraint) => {
                 store_table(session, &item.create_table()?.with_check(constraint)?, false).await?;
                 validate_checks_from(session, name, item.table()?.checks.len()).await?;
@@ -91,13 +104,15 @@ fn altered_table(definitions: &SqlCatalog, name: &str) -> Result<Arc<CatalogItem
 }
 
 async fn add_column(session: &mut SessionState, old: &CatalogItem, definition: &str) -> Result<(), SqlError> {
-    apply_change(session, Change::AddColumn { name: old.name.clone(), definition: definition.to_owned() }).await?;
+    let complete = with_missing_value(session, old, definition).await?;
+    apply_change(session, Change::AddColumn { name: old.name.clone(), definition: complete }).await?;
     let (_, unique) = old.create_table()?.with_column(definition)?.split_unique()?;
     let item = altered_table(&session.definitions(), &old.name)?;
     let old = old.table()?;
     let new = item.table()?;
     check_declaration(&session.shared, new)?;
     refuse_written_field(session, new).await?;
+    refuse_null_fields(session, &item).await?;
 
     let at = old.columns.len();
     let added = &new.columns[old.columns.len()].name;
@@ -109,6 +124,20 @@ async fn add_column(session: &mut SessionState, old: &CatalogItem, definition: &
         add_unique(session, &item, index_of_constraint(constraint)).await?;
     }
     validate_checks_from(session, &new.name, old.checks.len()).await
+}
+
+/// The records keep their field. Views, policies and indexes know the column by its id, so they need no change.
+async fn rename_column(session: &mut SessionState, item: &CatalogItem, column: &str, to: &str) -> Result<(), SqlError> {
+    let table = item.table()?;
+    let at = column_index(table, column)?;
+    if table.column(to).is_some() {
+        let message = format!("column \"{to}\" of relation \"{}\" already exists", table.name);
+        return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
+    }
+    if let Ok(writable) = Table::new(table, &session.shared.shard) {
+        writable.check_renamable(at)?;
+    }
+    store_table(session, &item.create_table()?.with_column_name(at, to)?, false).await
 }
 
 async fn drop_constraint(

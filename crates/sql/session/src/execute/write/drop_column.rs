@@ -51,21 +51,7 @@ pub(super) async fn drop_column(
     }
     drop_users(session, &users).await?;
 
-    // A record that was omitted because of this column becomes a row, which the views lack.
-    let rows_before = if has_view_with_rejections(&session.shared, &session.definitions(), &item.name) {
-        Some(count_rows(session, old).await?)
-    } else {
-        None
-    };
-    // A view with its own copy of such a table finds a removed row by all its values.
-    let has_copy = |user: &Arc<CatalogItem>| user.binding().is_some_and(|binding| !binding.reads_stored_tables);
-    let changes_identity = old.has_removals() && session.definitions().users(&item.name).any(has_copy);
-    store_table(session, &new, changes_identity).await?;
-    if let Some(before) = rows_before
-        && count_rows(session, &new.definition).await? != before
-    {
-        store_table(session, &new, true).await?;
-    }
+    store_with_other_values(session, item, &new).await?;
 
     let uses_column = |part: &IndexPart| part.columns().contains(column);
     for (index, _) in item.indexes().into_iter().filter(|(_, index)| index.parts.iter().any(uses_column)) {
@@ -90,6 +76,32 @@ fn users_of_column(definitions: &SqlCatalog, table: &str, column: ColumnId) -> V
     let mut users = definitions.readers_of_column(table, column);
     users.extend(definitions.users(table).filter(|user| user.future_name().is_none()).filter(reads_all).cloned());
     users
+}
+
+/// Gives `item` the statement `new`, in which a column that no view reads is dropped or has another type.
+pub(super) async fn store_with_other_values(
+    session: &mut SessionState,
+    item: &CatalogItem,
+    new: &CreateTable,
+) -> Result<(), SqlError> {
+    let old = item.table()?;
+
+    // A record that was omitted because of this column becomes a row, which the views lack.
+    let rows_before = if has_view_with_rejections(&session.shared, &session.definitions(), &item.name) {
+        Some(count_rows(session, old).await?)
+    } else {
+        None
+    };
+    // A view with its own copy of such a table finds a removed row by all its values.
+    let has_copy = |user: &Arc<CatalogItem>| user.binding().is_some_and(|binding| !binding.reads_stored_tables);
+    let changes_identity = old.has_removals() && session.definitions().users(&item.name).any(has_copy);
+    store_table(session, new, changes_identity).await?;
+    if let Some(before) = rows_before
+        && count_rows(session, &new.definition).await? != before
+    {
+        store_table(session, new, true).await?;
+    }
+    Ok(())
 }
 
 async fn drop_users(session: &mut SessionState, users: &[Arc<CatalogItem>]) -> Result<(), SqlError> {
@@ -121,7 +133,7 @@ async fn drop_users(session: &mut SessionState, users: &[Arc<CatalogItem>]) -> R
     Ok(())
 }
 
-fn visible_names(privileges: &Privileges, definitions: &[Arc<CatalogItem>]) -> String {
+pub(super) fn visible_names(privileges: &Privileges, definitions: &[Arc<CatalogItem>]) -> String {
     let visible = definitions.iter().filter(|each| privileges.sees(each) && !is_internal(each));
     let described = |each: &Arc<CatalogItem>| match each.as_policy() {
         Some((table, policy)) => format!("policy {policy} on {table}"),

@@ -64,7 +64,7 @@ pub(super) async fn validate_unique_again(session: &mut SessionState, name: &str
     Ok(())
 }
 
-async fn validate_unique(
+pub(super) async fn validate_unique(
     session: &mut SessionState,
     item: &CatalogItem,
     name: &str,

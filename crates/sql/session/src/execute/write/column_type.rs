@@ -1,0 +1,106 @@
+//! `ALTER COLUMN … TYPE` (decision 244). The records stay as they are, and the table reads them with the new type.
+//!
+//! Invariant: each row gets the value that a cast of its old value gives. If the two types do not guarantee that, the column
+//! is read once with each type, and the results are compared.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use daybook_query::{SqlError, to_sql_error};
+use daybook_sql_catalog::CatalogItem;
+use daybook_table::write::{assign, assigned_text};
+use daybook_table::{Column, TableDefinition, TypeChange};
+use daybook_value::Zone;
+use daybook_view::IndexKey;
+use futures::TryStreamExt;
+
+use super::column_default::default_value;
+use super::drop_column::{store_with_other_values, visible_names};
+use super::existing_rows::{require_no_later_rows, rows_of_table};
+use super::unique_index::{validate_unique, validate_unique_again};
+use crate::execute::session_state::SessionState;
+
+/// `at` is the index of the column. Unless the change is a widening, the caller must validate the `CHECK` constraints.
+pub(super) async fn set_type(
+    session: &mut SessionState,
+    item: &Arc<CatalogItem>,
+    at: usize,
+    sql_type: &str,
+) -> Result<TypeChange, SqlError> {
+    let old = item.table()?;
+    let create = item.create_table()?.with_column_type(at, sql_type)?;
+    let new = &create.definition;
+    let column = &new.columns[at];
+    let change = TypeChange::of(old, at, column)?;
+    refuse_readers(session, item, &old.columns[at])?;
+    default_value(session, new, at).await?;
+
+    let mut indexes = item.indexes();
+    indexes.retain(|_, index| index.parts.iter().any(|part| part.columns().contains(&column.name)));
+    for index in indexes.values() {
+        IndexKey::of_index(&new.schema(), index)?;
+    }
+
+    let hasher = RandomState::new();
+    let expected = match change {
+        TypeChange::Widening => None,
+        TypeChange::DependsOnRows => Some(checksum(session, old, at, Some(column), &hasher).await?),
+    };
+    store_with_other_values(session, item, &create).await?;
+    if let Some(expected) = expected {
+        if checksum(session, new, at, None, &hasher).await? != expected {
+            let cause = "the records of some rows would have to be rewritten";
+            return Err(TypeChange::refusal(&old.columns[at], column, cause));
+        }
+        require_no_later_rows(&session.shared, &session.at, new);
+    }
+
+    // Rounding can make values equal. The rows that the transaction has written must also claim their new values.
+    let altered =
+        session.definitions().get(&item.name).cloned().ok_or_else(|| SqlError::unknown_relation(&item.name))?;
+    indexes.retain(|_, index| index.is_unique() && !column.has_type_of(&old.columns[at]));
+    for (name, index) in &indexes {
+        validate_unique(session, &altered, name, index).await?;
+    }
+    validate_unique_again(session, &item.name).await?;
+    Ok(change)
+}
+
+fn refuse_readers(session: &SessionState, table: &CatalogItem, column: &Column) -> Result<(), SqlError> {
+    let readers = session.definitions().readers_of_column(&table.name, column.id);
+    if readers.is_empty() {
+        return Ok(());
+    }
+
+    let error = SqlError::unsupported("cannot alter type of a column used by a view, a policy or a sink")
+        .with_hint("drop them, change the type, and create them again");
+    let visible = visible_names(&session.privileges, &readers);
+    Err(if visible.is_empty() {
+        error
+    } else {
+        error.with_detail(format!("column {} is used by {visible}", column.name))
+    })
+}
+
+/// A checksum of the values of the column at the index `at`, in any order. With `cast_to`, they are first converted to
+/// the type of that column, which fails if one does not fit.
+async fn checksum(
+    session: &mut SessionState,
+    table: &TableDefinition,
+    at: usize,
+    cast_to: Option<&Column>,
+    hasher: &RandomState,
+) -> Result<u64, SqlError> {
+    let zone = Zone::named(session.settings.time_zone());
+    let mut sum = 0_u64;
+
+    let mut batches = rows_of_table(session, table).await?;
+    while let Some(batch) = batches.try_next().await.map_err(to_sql_error)? {
+        let texts = match cast_to {
+            Some(column) => assigned_text(&assign(batch.column(at), column, zone)?, column, zone)?,
+            None => assigned_text(batch.column(at), &table.columns[at], zone)?,
+        };
+        sum = texts.iter().fold(sum, |sum, text| sum.wrapping_add(hasher.hash_one(text)));
+    }
+    Ok(sum)
+}
