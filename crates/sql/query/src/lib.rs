@@ -112,3 +112,4 @@ pub use time::{TimeCondition, constant_length_us};
 pub use walk::ast::visit_expressions;
 pub use walk::plan::{on_expr, on_plan, transform_plan, visit_plan_expressions};
 pub use workarounds::guarded_calls::{needs_guard, with_guards};
+pub use workarounds::restricted_rules::is_barrier;

@@ -31,7 +31,7 @@ use crate::workarounds::guarded_calls::GUARDED_CALLS;
 use crate::workarounds::in_subqueries::{NOT_IN_WITHOUT_KEY, NULLABLE_OPERANDS};
 use crate::workarounds::repeated_sort_keys::UNIQUE_SORT_KEYS;
 use crate::workarounds::restricted_rules::{
-    has_dependent_window_calls, has_inner_join_of_nulls, has_narrow_sum, is_barrier, joins_nulls, must_stay_above,
+    has_dependent_window_calls, has_inner_join_of_nulls, has_narrow_sum, is_kept_barrier, joins_nulls, must_stay_above,
     repeats_a_key_name, unless,
 };
 use crate::workarounds::union_names::ByPosition;
@@ -49,7 +49,7 @@ pub(crate) const REPLACEMENTS: &[Replacement<Rule>] = &[
     ("eliminate_duplicated_expr", |rule| vec![Arc::new(WholeKeysOnly), rule]),
     ("eliminate_group_by_constant", |rule| vec![unless(repeats_a_key_name, rule)]),
     ("eliminate_join", |rule| vec![Arc::new(WholeKeysOnly), rule]),
-    ("eliminate_limit", |rule| vec![unless(is_barrier, rule)]),
+    ("eliminate_limit", |rule| vec![unless(is_kept_barrier, rule)]),
     ("extract_equijoin_predicate", |rule| vec![unless(joins_nulls, rule), Arc::new(NOT_IN_WITHOUT_KEY)]),
     ("optimize_projections", |rule| vec![Arc::new(WholeKeysOnly), rule]),
     ("propagate_empty_relation", |rule| vec![Arc::new(ByPosition(rule))]),

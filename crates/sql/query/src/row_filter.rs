@@ -14,7 +14,7 @@ use datafusion::sql::sqlparser::ast::{self, LimitClause, Offset, OffsetRows, Que
 
 use crate::internal_schemas::UNFILTERED_SCHEMA;
 use crate::walk::plan::{has_node, subquery, transform_expr, transform_plan};
-use crate::workarounds::restricted_rules::is_barrier;
+use crate::workarounds::restricted_rules::is_kept_barrier;
 use crate::{Named, Names, build};
 
 /// The rows of a relation for which a condition is true.
@@ -42,12 +42,12 @@ impl RowFilter {
 /// Copies the conditions above each barrier to the scan below it. A dataflow must not get such a plan, because it evaluates the
 /// filters of a scan for every row.
 pub(crate) fn add_lookups(optimized: LogicalPlan) -> Result<LogicalPlan> {
-    if !has_node(&optimized, is_barrier) {
+    if !has_node(&optimized, is_kept_barrier) {
         return Ok(optimized);
     }
 
     let changed = transform_plan(optimized, &mut |node| match node {
-        LogicalPlan::Filter(mut filter) if has_node(&filter.input, is_barrier) => {
+        LogicalPlan::Filter(mut filter) if has_node(&filter.input, is_kept_barrier) => {
             let terms = split_conjunction(&filter.predicate).into_iter().filter(|term| is_about_one_row(term));
             let terms = terms.cloned().collect();
             filter.input = Arc::new(with_lookup(Arc::unwrap_or_clone(filter.input), terms)?);
@@ -91,7 +91,7 @@ fn over_input(term: Expr, plan: &LogicalPlan) -> Option<Expr> {
     let input_column = |column: &Column| match plan {
         LogicalPlan::TableScan(scan) => scan.fetch.is_none().then(|| column.clone()),
         LogicalPlan::Filter(_) => Some(column.clone()),
-        LogicalPlan::Limit(_) => is_barrier(plan).then(|| column.clone()),
+        LogicalPlan::Limit(_) => is_kept_barrier(plan).then(|| column.clone()),
         LogicalPlan::SubqueryAlias(alias) => {
             let index = alias.schema.maybe_index_of_column(column)?;
             Some(Column::from(alias.input.schema().qualified_field(index)))

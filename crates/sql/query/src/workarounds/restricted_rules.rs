@@ -54,11 +54,15 @@ pub(crate) fn repeats_a_key_name(plan: &LogicalPlan) -> bool {
 /// SELECT a FROM (SELECT a FROM (VALUES (0), (2)) v(a) WHERE a IN (SELECT 2) OFFSET 0) s WHERE 4 / a = 2
 /// -- 2
 /// ```
-pub(crate) fn is_barrier(plan: &LogicalPlan) -> bool {
+pub(crate) fn is_kept_barrier(plan: &LogicalPlan) -> bool {
+    let has_offset = matches!(plan, LogicalPlan::Limit(limit) if limit.skip.is_some());
+    has_offset && is_barrier(plan) && plan.all_out_ref_exprs().is_empty()
+}
+
+/// Whether `plan` is a limit that passes all rows, such as the `OFFSET 0` above a policy or a view with `security_barrier`.
+pub fn is_barrier(plan: &LogicalPlan) -> bool {
     let LogicalPlan::Limit(limit) = plan else { return false };
     matches!((limit.get_skip_type(), limit.get_fetch_type()), (Ok(SkipType::Literal(0)), Ok(FetchType::Literal(None))))
-        && limit.skip.is_some()
-        && plan.all_out_ref_exprs().is_empty()
 }
 
 /// A join treats NULL alike in all its keys, so one on IS NOT DISTINCT FROM must not get further keys.

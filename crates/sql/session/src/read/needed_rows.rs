@@ -15,10 +15,10 @@ use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, JoinType, NullEquality, Result, ScalarValue};
 use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::logical_expr::utils::split_conjunction;
-use datafusion::logical_expr::{Expr, FetchType, Join, LogicalPlan, SkipType, TableScan, lit};
+use datafusion::logical_expr::{Expr, Join, LogicalPlan, TableScan, lit};
 use datafusion::physical_expr::PhysicalExpr;
 use daybook_dataflow::{AffectedRows, DataflowError, Effect};
-use daybook_query::{QueryContext, SqlError, on_expr, on_plan, to_sql_error};
+use daybook_query::{QueryContext, SqlError, is_barrier, on_expr, on_plan, to_sql_error};
 use daybook_types::Lsn;
 use daybook_view::ViewHandle;
 
@@ -72,12 +72,6 @@ pub(crate) async fn with_needed_rows_at(
         *rows = few_rows(&subplan, OUTER_ROWS_MAX, context).await;
     }
     marker.mark_all(plan)
-}
-
-/// Whether `node` is the `OFFSET 0` above a policy, or above a view with `security_barrier`.
-pub(crate) fn is_barrier(node: &LogicalPlan) -> bool {
-    let LogicalPlan::Limit(limit) = node else { return false };
-    matches!((limit.get_skip_type(), limit.get_fetch_type()), (Ok(SkipType::Literal(0)), Ok(FetchType::Literal(None))))
 }
 
 impl Marker<'_> {

@@ -6,10 +6,9 @@
 use datafusion::common::JoinType;
 use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator};
-use daybook_query::SqlError;
+use daybook_query::{SqlError, is_barrier};
 
 use super::computation::unchanged_input;
-use crate::read::needed_rows::is_barrier;
 
 /// DataFusion's name for the column that says whether a subquery has a matching row.
 const MARK_COLUMN: &str = "mark";

@@ -17,10 +17,10 @@ use datafusion::arrow::error::ArrowError;
 use datafusion::common::{JoinType, NullEquality};
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Join, LogicalPlan, Operator, TableScan, TableSource};
 use daybook_dataflow::ZBatch;
+use daybook_query::is_barrier;
 use daybook_view::{RowSelection, ViewHandle};
 
 use super::inputs::InputPlan;
-use crate::read::needed_rows::is_barrier;
 use crate::scan::index_scan::{is_ordered, keeps_order};
 
 /// Two conditions are not combined if that would make more terms.
