@@ -15,7 +15,7 @@ use daybook_view::IndexKey;
 use futures::TryStreamExt;
 
 use super::column_default::default_value;
-use super::drop_column::{store_with_other_values, visible_names};
+use super::drop_column::{store_with_other_values, users_of_column, visible_names};
 use super::existing_rows::{require_no_later_rows, rows_of_table};
 use super::unique_index::{validate_unique, validate_unique_again};
 use crate::execute::session_state::SessionState;
@@ -67,7 +67,7 @@ pub(super) async fn set_type(
 }
 
 fn refuse_readers(session: &SessionState, table: &CatalogItem, column: &Column) -> Result<(), SqlError> {
-    let readers = session.definitions().readers_of_column(&table.name, column.id);
+    let readers = users_of_column(&session.definitions(), &table.name, column.id);
     if readers.is_empty() {
         return Ok(());
     }

@@ -65,7 +65,7 @@ pub(super) async fn drop_column(
 }
 
 /// The definitions that depend on a column of `table`.
-fn users_of_column(definitions: &SqlCatalog, table: &str, column: ColumnId) -> Vec<Arc<CatalogItem>> {
+pub(super) fn users_of_column(definitions: &SqlCatalog, table: &str, column: ColumnId) -> Vec<Arc<CatalogItem>> {
     // A sink of one table and its view are not bound, and read all columns.
     let reads_all = |user: &&Arc<CatalogItem>| {
         let query = user.query().ok().flatten().filter(|query| query.scope().columns.is_none());
