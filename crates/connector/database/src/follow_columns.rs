@@ -164,7 +164,7 @@ impl<'a> ColumnFollower<'a> {
                 _ => table.lag,
             };
             lagging.extend((lag.is_open() && !is_waiting).then(|| table.topic.clone()));
-            alterations.extend(table.with_lag(lag, definition.altered.0).map(|next| (Arc::clone(definition), next)));
+            alterations.extend(table.with_lag(lag).map(|next| (Arc::clone(definition), next)));
         }
 
         self.alter(&alterations).await?;
@@ -200,7 +200,7 @@ impl<'a> ColumnFollower<'a> {
                 continue;
             }
             let Some(found) = found else {
-                alterations.extend(table.mark_missing(definition.altered.0).map(|next| (definition, next)));
+                alterations.extend(table.mark_missing().map(|next| (definition, next)));
                 continue;
             };
             match ensure_table_topic(self.context.shard(), &self.source, &found.topic, found.has_key()).await {
@@ -215,7 +215,7 @@ impl<'a> ColumnFollower<'a> {
         register_tables(self.context.shard(), &self.source, &present).await?;
         let shard = ShardClient::from(self.context.shard().clone());
         for (definition, table, found, topic) in followed {
-            if let Some(next) = table.follow(found, &shard.schema_history(topic), definition.altered.0) {
+            if let Some(next) = table.follow(found, &shard.schema_history(topic)) {
                 info!(
                     source = self.source.name,
                     table = definition.name,

@@ -74,8 +74,22 @@ pub enum Content {
     /// The stored result of a materialized view.
     Result {
         columns: Vec<String>,
+        /// One for each of `columns`.
+        #[serde(default)]
+        types: Vec<BoundType>,
         key: Option<Vec<String>>,
     },
+}
+
+/// The type that a column of another view had. A migration of that view's tables can give it another one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BoundType {
+    pub arrow: String,
+    /// The PostgreSQL type, if the Arrow type does not determine it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub postgres: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comparison: Option<String>,
 }
 
 impl Binding {
@@ -142,8 +156,7 @@ impl Binding {
         self.origin.as_ref().map_or(UNCOMMITTED, |origin| origin.lsn)
     }
 
-    /// The LSN at which the view was first bound to its inputs. The view sees the columns that captured tables had at
-    /// this LSN.
+    /// The LSN at which the view was first bound to its inputs.
     pub fn bound_at(&self) -> Lsn {
         self.first_origin.or(self.origin.as_ref().map(|origin| origin.lsn)).unwrap_or(UNCOMMITTED)
     }
@@ -153,14 +166,8 @@ impl Binding {
         self.first_origin.and(self.switched)
     }
 
-    /// The LSN at which the state was created, or at which a source last changed a table in a way that invalidates it.
-    pub fn version(&self, definitions: &SqlCatalog) -> Lsn {
-        let tables = self.inputs.values().filter_map(|input| definitions.get(&input.name)?.captured_version());
-        tables.fold(self.origin_lsn(), Lsn::max)
-    }
-
-    /// The topics of captured tables that were renamed in their database since the view was bound: each former topic,
-    /// with the one that has the table's records now.
+    /// The captured tables that have moved to another topic since the view was bound: each former topic, with the one
+    /// that has the table's records now.
     pub fn moved_topics(&self, definitions: &SqlCatalog) -> BTreeMap<String, String> {
         let moved = |input: &BoundInput| {
             let Content::Statement { text, .. } = &input.content else { return None };
@@ -176,19 +183,15 @@ impl Binding {
         self.inputs.values().filter(|input| matches!(input.content, Content::Result { .. })).map(|input| &input.name)
     }
 
-    /// The definitions as `select` sees them. A captured table follows its source, except for added columns.
+    /// The definitions as `select` sees them.
     pub fn visible(&self, definitions: &SqlCatalog) -> Definitions {
-        let bound_at = self.bound_at();
         let mut visible = Definitions::default();
 
         for (name, input) in &self.inputs {
             let current = definitions.get(&input.name);
-            let (kind, text) = match (&input.content, current.and_then(|table| table.captured())) {
-                (Content::Statement { kind: DefinitionKind::Table, .. }, Some(table)) => {
-                    (DefinitionKind::Table, table.clone().as_of(bound_at.0).text(name))
-                }
-                (Content::Statement { kind, text }, _) => (*kind, text.clone()),
-                (Content::Result { .. }, _) => (DefinitionKind::MaterializedView, String::new()),
+            let (kind, text) = match &input.content {
+                Content::Statement { kind, text } => (*kind, text.clone()),
+                Content::Result { .. } => (DefinitionKind::MaterializedView, String::new()),
             };
 
             let (created, altered) = current.map_or((UNCOMMITTED, UNCOMMITTED), |found| (found.created, found.altered));

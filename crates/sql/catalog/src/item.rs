@@ -14,7 +14,7 @@ use daybook_handle::{Definition, DefinitionKind, Definitions, connection_name};
 use daybook_query::{CreateFunction, CreatePolicy, CreateView, StoredQuery};
 use daybook_table::{CreateTable, Relation, TableDefinition};
 use daybook_text::{FindColumns, NewNames, PUBLIC, Scope, SqlError, is_temporary, quoted, sqlstate, stored_name};
-use daybook_types::{Lsn, SendSync};
+use daybook_types::SendSync;
 
 use crate::attributes::Attributes;
 use crate::binding::Binding;
@@ -212,11 +212,6 @@ impl CatalogItem {
     pub fn captured(&self) -> Option<&CapturedTable> {
         let parse = || CapturedTable::parse(&self.text).filter(|_| self.kind == DefinitionKind::Table).map(Box::new);
         self.captured.get_or_init(parse).as_deref()
-    }
-
-    /// For a captured table, the LSN of its last change that invalidates the state of views.
-    pub fn captured_version(&self) -> Option<Lsn> {
-        Some(self.captured()?.extends.map_or(self.altered, Lsn))
     }
 
     /// A plain or a materialized view.

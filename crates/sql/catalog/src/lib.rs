@@ -34,7 +34,7 @@ mod sink_tables;
 mod table_retain;
 
 pub use attributes::stored_text;
-pub use binding::{Binding, BoundInput, Content, Origin, UNCOMMITTED};
+pub use binding::{Binding, BoundInput, BoundType, Content, Origin, UNCOMMITTED};
 pub use bound_columns::ReadColumn;
 pub use catalog::{CatalogReader, SqlCatalog, has_keyed_table};
 pub use comments::Commented;

@@ -12,6 +12,7 @@ mod time;
 pub(crate) mod unique_keys;
 mod window;
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
@@ -23,6 +24,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, Projection, TableScan, Unnest}
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::unnest::{ListUnnest, UnnestExec};
+use daybook_kv::Table;
 use daybook_query::{Finality, PlanFinality};
 use hashbrown::HashMap;
 
@@ -48,6 +50,7 @@ pub(crate) struct CompiledOperators {
     pub nodes: Vec<Node>,
     pub root: usize,
     pub layout: StateLayout,
+    pub tables: Vec<Table>,
 }
 
 pub(crate) struct Node {
@@ -89,6 +92,7 @@ pub(crate) fn compile_plan(
         state,
         stored_table_numbers,
         stateful: Vec::new(),
+        tables: RefCell::default(),
         nodes: Vec::new(),
         scanned: HashMap::new(),
         finality: PlanFinality::of(plan, &|scan| Some(sources(scan)?.finality)),
@@ -101,7 +105,7 @@ pub(crate) fn compile_plan(
     let (table_numbers, states): (Vec<_>, Vec<_>) = compiler.stateful.into_iter().unzip();
     let parts = states.into_iter().chain(key).chain([result.lineage.stored(plan.schema().as_arrow())]);
     let layout = StateLayout { fingerprint: Digest::new("dataflow", parts), table_numbers };
-    Ok(CompiledOperators { nodes: compiler.nodes, root, layout })
+    Ok(CompiledOperators { nodes: compiler.nodes, root, layout, tables: compiler.tables.into_inner() })
 }
 
 struct Compiler<'a> {
@@ -111,6 +115,8 @@ struct Compiler<'a> {
     stored_table_numbers: &'a [u32],
     /// The table number and the description of each operator that has state.
     stateful: Vec<(u32, Digest)>,
+    /// The tables that the operators have opened.
+    tables: RefCell<Vec<Table>>,
     nodes: Vec<Node>,
     /// The node of each source.
     scanned: HashMap<SourceId, usize>,
@@ -388,6 +394,7 @@ impl Compiler<'_> {
     fn cache_of<E: Entry>(&self, number: u32, name: &str) -> Result<Cache<E>, CompileError> {
         let Some(tables) = &self.state.tables else { return Ok(Cache::new(None, true)) };
         let table = tables.table(&format!("op{number}/{name}"))?;
+        self.tables.borrow_mut().push(table.clone());
         let fresh = table.scan(&[]).next().transpose()?.is_none();
         Ok(Cache::new(Some(table), fresh))
     }

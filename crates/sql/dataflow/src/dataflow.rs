@@ -38,6 +38,7 @@ pub struct Dataflow {
     root: usize,
     unique_keys: Vec<Vec<usize>>,
     about: Option<Table>,
+    operator_tables: Vec<Table>,
     layout: StateLayout,
     times: Times,
     /// The present clock, with the watermarks of the last step that has left no backlog.
@@ -100,7 +101,8 @@ pub fn compile(
     let stored = kept.map(StateLayout::decode).transpose()?;
 
     let table_numbers = stored.as_ref().map_or(&[][..], |stored| &stored.table_numbers);
-    let CompiledOperators { nodes, root, layout } = compile_plan(plan, session, sources, &state, table_numbers)?;
+    let CompiledOperators { nodes, root, layout, tables } =
+        compile_plan(plan, session, sources, &state, table_numbers)?;
     if stored.as_ref().is_some_and(|stored| *stored != layout) {
         return Err(CompileError::StateOfAnotherPlan);
     }
@@ -120,6 +122,7 @@ pub fn compile(
         root,
         unique_keys: unique_keys(plan, sources),
         about,
+        operator_tables: tables,
         layout,
         times: Times::default(),
         completed_times: Times::default(),
@@ -159,6 +162,11 @@ impl Dataflow {
     /// All sets of columns that are known to identify a row of the result, beginning with the most natural one.
     pub fn unique_keys(&self) -> Vec<Vec<usize>> {
         self.unique_keys.iter().cloned().chain(self.key()).collect()
+    }
+
+    /// The tables that have its stored state. After they are emptied, a new dataflow starts without state.
+    pub fn tables(&self) -> impl Iterator<Item = &Table> {
+        self.operator_tables.iter().chain(&self.about)
     }
 
     /// Identifies the meaning and the encoding of the state and the result. Equal fingerprints have interchangeable state.

@@ -8,7 +8,7 @@ use daybook_handle::ShardClient;
 use daybook_record::{DecodedRecords, InvalidRecords, Record};
 use daybook_text::SqlError;
 use daybook_types::codec::DecodeError;
-use daybook_types::{Offset, PartitionId, TimestampMs};
+use daybook_types::{ColumnId, Offset, PartitionId, TimestampMs};
 
 use crate::definition::TableDefinition;
 use crate::error::RelationError;
@@ -103,6 +103,16 @@ impl Decoder {
     pub fn with_key_bytes(mut self) -> Self {
         if let Kind::Table(table) = &mut self.0 {
             table.identity = Identity::Bytes;
+        }
+        self
+    }
+
+    /// For a view that was bound to columns of a captured topic which were replaced since. From a record that lacks such
+    /// a column, the decoder reads the first of its `successors` that the record has.
+    #[must_use]
+    pub fn with_successors(mut self, successors: BTreeMap<ColumnId, Vec<ColumnId>>) -> Self {
+        if let Kind::Table(table) = &mut self.0 {
+            table.set_successors(successors);
         }
         self
     }

@@ -216,18 +216,6 @@ impl TableDefinition {
             || !later.columns.iter().all(accepts_rows)
     }
 
-    /// The same columns, of which those that `later` has dropped are always NULL. `None` if it has dropped none.
-    pub fn without_values_dropped_in(&self, later: &Self) -> Option<Self> {
-        let is_dropped = |old: &Column| later.column_for(old.id).is_none_or(|new| new.origin != old.origin);
-        let mut table = self.columns.iter().any(is_dropped).then(|| self.clone())?;
-        for column in table.columns.iter_mut().filter(|column| is_dropped(column)) {
-            column.nullable = true;
-            column.missing_value = None;
-            column.origin = ColumnOrigin::AnyValue(Vec::new());
-        }
-        Some(table)
-    }
-
     /// A NOT NULL column that is read from the path `steps` of the value, or from below it. Case is ignored.
     pub fn column_requiring(&self, steps: &[String]) -> Option<&Column> {
         let steps = match self.envelope {

@@ -29,7 +29,7 @@ mod temporary;
 mod unique;
 mod writes;
 
-pub use assignment_casts::{assign, assigned_text, type_name};
+pub use assignment_casts::{assign, assigned_text, convert_exactly, type_name};
 pub use commit::Commit;
 pub use destination::Destination;
 pub use error::{CommitError, RowError};

@@ -33,8 +33,9 @@ pub(crate) const OLDEST: &[u8] = b"oldest";
 pub(crate) const SHORTENED: &[u8] = b"shortened";
 pub(crate) const HISTORY: &[u8] = b"history";
 pub(crate) const HISTORIES: &[u8] = b"histories";
-/// Followed by the relation's id.
+/// Each of these is followed by the relation's id.
 pub(crate) const DECODER: &str = "decoder ";
+pub(crate) const SUCCESSORS: &str = "successors ";
 
 const FORMAT_VERSION: u8 = 1;
 /// The key of the `TableIdentity` of a stored table.

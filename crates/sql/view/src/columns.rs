@@ -1,9 +1,12 @@
-//! Matches the columns of two versions of a relation by name. A version can gain or lose columns and NOT NULL.
+//! Compares and converts the columns of two versions of a relation.
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{RecordBatch, RecordBatchOptions, new_null_array};
-use datafusion::arrow::datatypes::{FieldRef, Schema, SchemaRef};
+use datafusion::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, new_null_array};
+use datafusion::arrow::datatypes::{Field, FieldRef, Schema, SchemaRef};
+use daybook_dataflow::type_digest;
+use daybook_table::write::{convert_exactly, type_name};
+use daybook_value::{Comparison, PG_TYPE_KEY};
 
 use crate::run_error::{RunError, cannot_encode};
 
@@ -23,8 +26,52 @@ pub(crate) fn with_columns(rows: &RecordBatch, schema: &SchemaRef) -> Result<Rec
     let column = |field: &FieldRef| {
         rows.column_by_name(field.name()).cloned().unwrap_or_else(|| new_null_array(field.data_type(), count))
     };
+    batch_of(schema, schema.fields().iter().map(column).collect(), count)
+}
 
+/// Unlike [`RecordBatch::try_new`], it accepts a schema without columns.
+pub(crate) fn batch_of(schema: &SchemaRef, columns: Vec<ArrayRef>, count: usize) -> Result<RecordBatch, RunError> {
     let options = RecordBatchOptions::new().with_row_count(Some(count));
-    RecordBatch::try_new_with_options(Arc::clone(schema), schema.fields().iter().map(column).collect(), &options)
-        .map_err(cannot_encode)
+    RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options).map_err(cannot_encode)
+}
+
+/// Whether a view has the same plan with either column.
+pub(crate) fn has_same_type(one: &Field, other: &Field) -> bool {
+    type_digest(one.data_type()) == type_digest(other.data_type())
+        && one.metadata().get(PG_TYPE_KEY) == other.metadata().get(PG_TYPE_KEY)
+        && Comparison::of_field(one).map(without_labels) == Comparison::of_field(other).map(without_labels)
+}
+
+/// A view does not see the labels of a captured enum, because it would have to be rebuilt for each new one.
+pub(crate) fn without_labels(comparison: Comparison) -> Comparison {
+    match comparison {
+        Comparison::Enum(_) => Comparison::Unordered("enum".to_owned()),
+        Comparison::CollatedEnum(collation, _) => Comparison::CollatedEnum(collation, Vec::new()),
+        other => other,
+    }
+}
+
+/// Gives the values of the column `present` of `relation` the type with which a view was planned. The error is the reason
+/// why that view stalls.
+pub(crate) fn converted(
+    values: &ArrayRef,
+    present: &Field,
+    planned: &Field,
+    relation: &str,
+) -> Result<ArrayRef, String> {
+    let pg_type = planned.metadata().get(PG_TYPE_KEY);
+    let accepts_all = pg_type.is_none() || pg_type == present.metadata().get(PG_TYPE_KEY);
+    if present.data_type() == planned.data_type() && accepts_all {
+        return Ok(Arc::clone(values));
+    }
+
+    convert_exactly(values, present, planned).ok_or_else(|| {
+        format!(
+            "column \"{}\" of {relation} now has the type {}, and one of its values does not fit the type {} with which \
+             the view was created. The view keeps its state. To use the new type, create it again",
+            present.name(),
+            type_name(present),
+            type_name(planned)
+        )
+    })
 }

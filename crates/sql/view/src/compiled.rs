@@ -1,6 +1,6 @@
 //! A view's query compiled for maintenance: its plan, inputs and dataflow.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
@@ -17,12 +17,14 @@ use daybook_dataflow::{
 use daybook_query::{
     Finality, Names, PlanFinality, QueryContext, SqlError, StoredQuery, WatermarkKey, awaited_watermarks, to_sql_error,
 };
-use daybook_sql_catalog::{Binding, InputTopics};
-use daybook_table::{Relation, TableDefinition};
+use daybook_sql_catalog::{Binding, InputTopics, SqlCatalog};
+use daybook_table::{ColumnOrigin, Relation, TableDefinition};
+use daybook_types::ColumnId;
 
-use crate::names::{DefinedNames, Input};
+use crate::names::{DefinedNames, Input, InputColumns};
+use crate::read_columns::ReadTable;
 use crate::row_codec::RowCodec;
-use crate::view_input::ViewInput;
+use crate::view_input::{ViewInput, scanned_columns};
 
 /// Adds the row policies of a session to the resolver of a view.
 pub(crate) type Restrict<'a> = &'a dyn Fn(Arc<dyn Names>) -> Arc<dyn Names>;
@@ -37,9 +39,13 @@ pub(crate) struct Compiled {
     pub views: Vec<ViewInput>,
     /// The relations that it reads, also through those views.
     pub all_inputs: Vec<Arc<Relation>>,
+    /// The columns that it reads from each table, whether from stored rows or from records.
+    pub tables: Arc<[ReadTable]>,
+    /// The columns that it reads from stored rows with another type than they have now.
+    pub converted: InputColumns,
     /// The definitions that the query uses, directly or through plain views.
     pub uses: Vec<String>,
-    /// A hash of the query and of the definitions that it uses.
+    /// A hash of the query, of the plain views and functions that it uses, and of the columns that it reads.
     pub definition_hash: u128,
     /// See [`Binding::reads_stored_tables`].
     pub reads_stored_tables: bool,
@@ -134,7 +140,13 @@ impl Compiled {
             false => optimized_finality(&plan, &views),
         };
 
+        let tables = read_tables(&plan, &inputs, names)?;
+        let mut converted = names.retyped();
+        converted
+            .retain(|(name, column)| views.iter().any(|view| view.name == *name && view.read.index_of(column).is_ok()));
+
         let mut texts = names.used_texts();
+        texts.extend(tables.iter().map(ReadTable::layout));
         texts.extend(views.iter().map(ViewInput::layout).chain([select.text().to_owned()]));
         texts.extend((time_zone != "UTC").then(|| time_zone.to_owned()));
         let definition_hash = xxhash_rust::xxh3::xxh3_128(texts.join("\0").as_bytes());
@@ -144,6 +156,8 @@ impl Compiled {
             inputs,
             views,
             all_inputs,
+            tables,
+            converted,
             uses: names.used(),
             definition_hash,
             reads_stored_tables,
@@ -164,6 +178,8 @@ impl Compiled {
             inputs: vec![Arc::clone(relation)],
             views: Vec::new(),
             all_inputs: vec![Arc::clone(relation)],
+            tables: Arc::default(),
+            converted: InputColumns::new(),
             uses: Vec::new(),
             definition_hash: 0,
             reads_stored_tables: true,
@@ -198,6 +214,27 @@ impl Compiled {
     /// The tables whose stored rows it reads.
     pub fn stored_tables(&self) -> Vec<Arc<Relation>> {
         self.views.iter().filter_map(|input| input.relation.clone()).collect()
+    }
+
+    /// Whether a source writes one of its inputs, or an input of a view that it reads.
+    pub fn has_captured_input(&self) -> bool {
+        self.all_inputs.iter().any(|input| match &**input {
+            Relation::Table { definition, .. } => {
+                definition.columns.iter().any(|column| matches!(column.origin, ColumnOrigin::Captured(_)))
+            }
+            Relation::Events { .. } => false,
+        })
+    }
+
+    /// The ids of the columns that it now reads from its tables. After a migration, equal plans can differ in these.
+    pub fn present_columns(&self, definitions: &SqlCatalog) -> Vec<Option<ColumnId>> {
+        let mut ids = Vec::new();
+        for table in self.tables.iter() {
+            let present = table.present(definitions).and_then(|item| item.table().ok());
+            let by_name = BTreeMap::from_iter(table.read_columns().map(|column| (&column.name, column.id)));
+            ids.extend(by_name.into_values().map(|id| Some(present?.column_for(id)?.id)));
+        }
+        ids
     }
 
     pub fn topics(&self) -> InputTopics {
@@ -277,6 +314,32 @@ impl Compiled {
         };
         compile(&self.plan, self.context.state(), &source, tables.with_recursion_limit(self.recursion_limit))
     }
+}
+
+/// The tables that `plan` scans. It reads the records of those among `inputs`.
+fn read_tables(
+    plan: &LogicalPlan,
+    inputs: &[Arc<Relation>],
+    names: &DefinedNames,
+) -> Result<Arc<[ReadTable]>, SqlError> {
+    let mut tables = Vec::new();
+    for (id, relation) in names.relations() {
+        let Relation::Table { definition, .. } = &*relation else { continue };
+        let is_its_scan = |scan: &TableScan| Input::of(scan).is_some_and(|scanned| scanned.id() == id);
+        let Some(mut columns) = scanned_columns(plan, is_its_scan).map_err(to_sql_error)? else { continue };
+
+        // The versions of a table have further columns. The decoder itself needs the key and the event time.
+        let input = inputs.iter().position(|input| input.id() == id);
+        columns.retain(|at| *at < definition.columns.len());
+        if input.is_some() {
+            columns.extend(definition.primary_key.iter().copied());
+            columns.extend(definition.watermark.map(|watermark| watermark.column));
+        }
+
+        let id = names.present_table(&definition.name).map(|table| table.id);
+        tables.push(ReadTable { id, planned: definition.clone(), columns: Vec::from_iter(columns), input });
+    }
+    Ok(tables.into())
 }
 
 /// Marks the views on whose final rows the operators of `plan` rely, and returns all watermarks that they use.

@@ -19,7 +19,6 @@ use daybook_command::{
 use daybook_handle::{Definition, DefinitionKind};
 use daybook_query::SqlError;
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, UNCOMMITTED, conversion_completion};
-use daybook_table::{Column, Relation};
 use daybook_types::TimestampMs;
 use thiserror::Error;
 
@@ -266,6 +265,7 @@ impl Draft {
         if kinds.iter().any(|kind| matches!(kind, DefinitionKind::Table | DefinitionKind::Function))
             || !new_plan.shape()?.has_same_rows(&old_shape)
             || old_plan.source_names(old) != new_plan.source_names(new)
+            || old_plan.present_columns(&self.definitions) != new_plan.present_columns(&self.definitions)
         {
             return Ok(false);
         }
@@ -277,8 +277,7 @@ impl Draft {
             shown == self.definitions.spelled(&new.query()) && stored.time_zone() == new.time_zone()
                 || planner.bind(&shown, stored.time_zone()).is_ok_and(|(plan, _)| plan.equals(&new_plan))
         };
-        let is_equal = old_plan.equals(&new_plan) && !has_moved_name(&old_plan, &new_plan);
-        Ok(is_equal || !kinds.contains(&DefinitionKind::View) && is_repeated())
+        Ok(old_plan.equals(&new_plan) || !kinds.contains(&DefinitionKind::View) && is_repeated())
     }
 
     /// The plan of `binding` over the current definitions, if the running state is valid for it.
@@ -288,8 +287,12 @@ impl Draft {
         let compiled = planner.plan(binding).ok()?;
 
         // The view has deleted its state for the final rows of such an input, and the replacement can have other ones.
-        let mut relied_on = compiled.views.iter().filter(|input| input.is_relied_on);
-        if relied_on.any(|input| binding.inputs.get(&input.name).is_some_and(|own| self.redefined.contains(&own.name)))
+        let relied_on = compiled.views.iter().filter(|input| input.is_relied_on).map(|input| &input.name);
+        // Unlike a migration, a statement that gives a column another type can also build the readers of that column.
+        let converted = compiled.converted.iter().map(|(input, _)| input);
+        if relied_on
+            .chain(converted)
+            .any(|input| binding.inputs.get(input).is_some_and(|own| self.redefined.contains(&own.name)))
         {
             return None;
         }
@@ -336,19 +339,6 @@ impl Draft {
     fn planner(&self) -> Planner {
         self.views.planner(Arc::clone(&self.definitions))
     }
-}
-
-/// Whether a name means different columns of a table in the two plans, as after two columns have exchanged their names.
-fn has_moved_name(old: &Compiled, new: &Compiled) -> bool {
-    let mut pairs = old.all_inputs.iter().flat_map(|old| new.all_inputs.iter().map(move |new| (&**old, &**new)));
-    pairs.any(|pair| {
-        let (Relation::Table { definition: old, .. }, Relation::Table { definition: new, .. }) = pair else {
-            return false;
-        };
-        let is_renamed = |column: &Column| new.column_for(column.id).is_some_and(|same| same.name != column.name);
-        old.name == new.name
-            && old.columns.iter().any(|column| is_renamed(column) && new.column(&column.name).is_some())
-    })
 }
 
 /// Whether two statements define the same thing, apart from `OR REPLACE`.

@@ -64,13 +64,17 @@ pub(crate) struct FailingRows {
 
 impl FailingRows {
     pub fn open(tables: &Tables) -> Result<Self, RunError> {
-        let table = tables.table(TABLE).map_err(state_failed)?;
+        let table = Self::table(tables)?;
         let read =
             |bytes| daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<((i64, u64), AffectedCounts)>);
         let counts = table.get(COUNTS).map_err(state_failed)?.map(read).transpose().map_err(malformed)?;
 
         let ((count, permanent), affected) = counts.unwrap_or_default();
         Ok(Self { table, changed: BTreeMap::new(), count, permanent, affected, has_changed: true })
+    }
+
+    pub fn table(tables: &Tables) -> Result<Table, RunError> {
+        tables.table(TABLE).map_err(state_failed)
     }
 
     pub fn count(&self) -> u64 {

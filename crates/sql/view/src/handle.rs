@@ -155,6 +155,11 @@ impl ViewHandle {
         self.shared.kept.read().as_ref().map_or(0, |kept| kept.result.count())
     }
 
+    /// Whether it cannot advance until a source has delivered the values of a new, replaced or retyped column.
+    pub fn awaits_source(&self) -> bool {
+        self.shared.with_all_upstreams().iter().any(|view| view.links().columns.awaits_source())
+    }
+
     /// Whether records were removed before the view could read them.
     pub fn has_missed_input(&self) -> bool {
         self.shared.about.lock().report.missed.count > 0
@@ -213,8 +218,10 @@ impl ViewHandle {
         let (lag_records, lag_ms) = views.map(|view| view.lag(view.latest())).max().unwrap_or_default();
         let failure = shared.failure_at(lsn);
         let rejected = shared.tables().iter().chain([shared]).map(|each| each.rejected.lock().total()).sum();
+        let awaits_source = self.awaits_source();
         let about = shared.about.lock();
         ViewStatus {
+            awaits_source,
             failure,
             name: shared.name(),
             state: shared.state.lock().clone(),

@@ -3,16 +3,15 @@
 //! A view does not advance while its links are older than the definitions. It therefore sees each switch before it
 //! reaches the LSN of that switch. The links of a view that a change does not affect are renewed before any view is planned.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use daybook_handle::{DefinitionId, Definitions};
-use daybook_table::Relation;
 use daybook_types::Lsn;
 
 use crate::error::SnapshotError;
 use crate::index::IndexKey;
+use crate::read_columns::PresentColumns;
 use crate::shared::SharedView;
 
 /// How long a replaced view remains for transactions, subscriptions and dependents that have not reached the switch.
@@ -29,9 +28,7 @@ pub(crate) struct Links {
     /// The names of the sinks that read it.
     pub sinks: Vec<String>,
     pub indexes: Vec<Arc<IndexKey>>,
-    /// How to decode the inputs whose tables have lost columns, by their indexes in `Compiled::inputs`. The view does not
-    /// use these columns, and a record that lacks them must not be rejected.
-    pub reduced_inputs: BTreeMap<usize, Arc<Relation>>,
+    pub columns: PresentColumns,
     pub role: Role,
     /// The entry that created the view's state.
     pub origin: Lsn,

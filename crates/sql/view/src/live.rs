@@ -11,6 +11,7 @@ mod inherited_failures;
 mod input;
 mod output;
 mod pass;
+mod recompute;
 mod state;
 mod store;
 
@@ -20,7 +21,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use daybook_handle::CLOCK_TOPIC;
-use daybook_types::{Lsn, TopicId};
+use daybook_types::TopicId;
 
 use self::inherited_failures::InheritedRows;
 use self::input::LiveInput;
@@ -41,6 +42,8 @@ pub(crate) struct Live<'a> {
     output: LiveOutput<'a>,
     disk: DiskBudget,
     inherited: InheritedRows,
+    /// Whether it has reported that a table lacks a column which it reads.
+    lacks_column: bool,
     ticked: Instant,
 }
 
@@ -70,7 +73,7 @@ impl Live<'_> {
             || self.state.uses_clock()
             || self.output.has_work()
             || self.input.missed().count > 0
-            || self.context.version == Lsn(0);
+            || self.context.is_temporary;
 
         if has_timed_work {
             Ticks::All

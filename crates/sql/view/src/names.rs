@@ -1,5 +1,7 @@
 //! Name resolution for view queries, based on definitions only and independent of any session.
 
+mod bound_columns;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -13,14 +15,18 @@ use datafusion::logical_expr::{Expr, TableScan};
 use datafusion::physical_plan::ExecutionPlan;
 use daybook_handle::DefinitionKind;
 use daybook_query::{CreateFunction, Finality, Named, Names, SqlError, Versions};
-use daybook_sql_catalog::{Binding, BoundInput, Content, SqlCatalog};
-use daybook_table::{Relation, RelationId};
+use daybook_sql_catalog::{Binding, BoundInput, CatalogItem, Content, SqlCatalog};
+use daybook_table::{Relation, RelationId, TableDefinition};
 use daybook_text::{PresentColumn, SYSTEM_SCHEMAS, sqlstate, stored_name};
 use parking_lot::Mutex;
 
+use self::bound_columns::{bound_type, captured_table, is_retyped, with_bound_type};
 use crate::columns::key_names;
 use crate::compiled::Shape;
 use crate::planner::Planner;
+
+/// Columns of inputs, each as the names that the query has for the input and for the column.
+pub(crate) type InputColumns = BTreeSet<(String, String)>;
 
 /// Resolves names against a snapshot of the definitions and records which ones were used.
 #[derive(Debug)]
@@ -28,6 +34,10 @@ pub(crate) struct DefinedNames {
     planner: Planner,
     /// Empty for a new view.
     bound: BTreeMap<String, BoundInput>,
+    /// The columns that have their present types instead of the bound ones.
+    present_types: InputColumns,
+    /// Whether the bound statements can be newer than the definitions.
+    is_ahead: bool,
     /// See [`Binding::reads_stored_tables`].
     pub reads_stored_tables: bool,
     /// False if the query is planned only to learn what it uses.
@@ -41,6 +51,8 @@ struct Asked {
     definitions: BTreeSet<String>,
     relations: BTreeMap<RelationId, Arc<Relation>>,
     results: BTreeMap<String, StoredResult>,
+    /// The columns that were planned with another type than they have now.
+    retyped: InputColumns,
 }
 
 /// The result of a materialized view as a table that can be planned with.
@@ -67,6 +79,8 @@ impl DefinedNames {
             is_maintained: true,
             planner,
             bound: BTreeMap::new(),
+            present_types: InputColumns::new(),
+            is_ahead: false,
             asked: Mutex::default(),
         }
     }
@@ -84,8 +98,26 @@ impl DefinedNames {
             is_maintained: true,
             planner,
             bound: binding.inputs.clone(),
+            present_types: InputColumns::new(),
+            // A replacement is built before its transaction commits, unless an erasure builds it.
+            is_ahead: binding.future_name.is_some() && binding.first_origin.is_none(),
             asked: Mutex::default(),
         }
+    }
+
+    pub fn with_present_types(self, present_types: InputColumns) -> Self {
+        Self { present_types, ..self }
+    }
+
+    /// The columns of the inputs so far that were planned with another type than they have now.
+    pub fn retyped(&self) -> InputColumns {
+        self.asked.lock().retyped.clone()
+    }
+
+    /// The present definition of the table that the query calls `name`. `None` if the bound one can be newer.
+    pub fn present_table(&self, name: &str) -> Option<&Arc<CatalogItem>> {
+        let present = self.planner.definitions.get(self.bound.get(name).map_or(name, |input| &input.name))?;
+        (present.kind == DefinitionKind::Table && (!self.is_ahead || present.captured().is_some())).then_some(present)
     }
 
     /// The meaning of the names that were used so far.
@@ -94,17 +126,18 @@ impl DefinedNames {
         let bind = |name: &String| match asked.results.get(name) {
             Some(StoredResult { table, key, .. }) => {
                 let columns = table.schema().fields().iter().map(|field| field.name().clone()).collect();
-                Some(BoundInput { name: name.clone(), content: Content::Result { columns, key: key.clone() } })
+                let types = table.schema().fields().iter().map(|field| bound_type(field)).collect();
+                Some(BoundInput { name: name.clone(), content: Content::Result { columns, types, key: key.clone() } })
             }
             None => self.definitions.get(name).map(|used| BoundInput::statement(used)),
         };
         asked.definitions.iter().filter_map(|name| Some((name.clone(), bind(name)?))).collect()
     }
 
-    /// The statements that were used so far. A source rewrites those of its tables, so their versions stand for them.
+    /// The statements that were used so far, except those of tables. A view depends only on the columns that it reads.
     pub fn used_texts(&self) -> Vec<String> {
         let used = self.used().into_iter().filter_map(|name| self.definitions.get(&name));
-        used.map(|used| used.captured_version().map_or_else(|| used.text.clone(), |lsn| lsn.to_string())).collect()
+        used.filter(|used| used.kind != DefinitionKind::Table).map(|used| used.text.clone()).collect()
     }
 
     /// The materialized views that were asked for so far.
@@ -127,19 +160,39 @@ impl DefinedNames {
         let bound = self.bound.get(name);
         let shape = self.planner.shape_of(bound.map_or(name, |input| &input.name), bound.is_some())?;
         let mut key = key_names(&shape.schema, shape.key.as_deref());
-        let mut fields: Vec<_> = shape.schema.fields().iter().map(|field| &**field).collect();
+        let mut fields: Vec<_> = shape.schema.fields().iter().map(|field| field.as_ref().clone()).collect();
 
-        if let Some(Content::Result { columns, key: bound_key }) = bound.map(|input| &input.content) {
-            fields = columns.iter().filter_map(|column| shape.schema.field_with_name(column).ok()).collect();
+        if let Some(Content::Result { columns, types, key: bound_key }) = bound.map(|input| &input.content) {
+            let field = |(at, column): (usize, &String)| {
+                let present = shape.schema.field_with_name(column).ok()?;
+                let id = (name.to_owned(), column.clone());
+                let bound = types.get(at).filter(|_| !self.present_types.contains(&id));
+                let earlier = bound.and_then(|bound| with_bound_type(present, bound));
+
+                self.asked.lock().retyped.extend(earlier.is_some().then_some(id));
+                Some(earlier.unwrap_or_else(|| present.clone()))
+            };
+            fields = columns.iter().enumerate().filter_map(field).collect();
             key = key.filter(|key| Some(key) == bound_key.as_ref());
         }
 
-        let fields: Vec<_> = fields.into_iter().map(|field| field.clone().with_nullable(true)).collect();
+        let fields: Vec<_> = fields.into_iter().map(|field| field.with_nullable(true)).collect();
         let columns = fields.iter().map(|field| shape.schema.index_of(field.name()).ok());
         let finality = shape.finality.of_view(name).select(columns);
         let result =
             StoredResult { table: Arc::new(EmptyTable::new(Arc::new(Schema::new(fields)))), key, shape, finality };
         Ok(Arc::clone(&self.asked.lock().results.entry(name.to_owned()).or_insert(result).table))
+    }
+
+    /// The relation of a captured table in a binding. Only a source changes a column that a view reads.
+    fn captured(&self, name: &str, bound: &TableDefinition) -> Relation {
+        let present = self.present_table(name).and_then(|table| table.table().ok()).unwrap_or(bound);
+        let id = |column: &str| (name.to_owned(), column.to_owned());
+        let table = captured_table(bound, present, |column| self.present_types.contains(&id(column)));
+
+        let retyped = table.columns.iter().filter(|column| is_retyped(column, present));
+        self.asked.lock().retyped.extend(retyped.map(|column| id(&column.name)));
+        Relation::table(table)
     }
 
     fn input(&self, relation: Relation) -> Arc<dyn TableProvider> {
@@ -163,6 +216,9 @@ impl Names for DefinedNames {
         let Some(definition) = self.definitions.get(name) else { return Ok(None) };
         self.asked.lock().definitions.insert(name.to_owned());
         match definition.kind {
+            DefinitionKind::Table if definition.captured().is_some() && self.bound.contains_key(name) => {
+                Ok(Some(Named::Table(self.input(self.captured(name, definition.table()?)))))
+            }
             DefinitionKind::Table => {
                 let relation = definition.relation().map_err(|error| {
                     SqlError::internal(format!("the stored definition of \"{name}\" can't be read: {error}"))

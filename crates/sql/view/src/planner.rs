@@ -10,7 +10,7 @@ use daybook_sql_catalog::{Binding, SqlCatalog};
 use parking_lot::Mutex;
 
 use crate::compiled::{Compiled, Restrict, Shape};
-use crate::names::DefinedNames;
+use crate::names::{DefinedNames, InputColumns};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Planner {
@@ -65,9 +65,23 @@ impl Planner {
         Ok((Compiled::plan_through(select, time_zone, &bound, restrict)?, binding))
     }
 
+    /// Plans a view from its binding.
+    ///
+    /// A column that it reads can have got another type since. A plan with that type needs a new state, so only a view
+    /// that reads no topic takes it. Any other view keeps the bound type and converts each value. So does one whose query
+    /// is not valid for the new type.
     pub fn plan(&self, binding: &Binding) -> Result<Compiled, SqlError> {
-        let names = Arc::new(DefinedNames::bound(self.clone(), binding));
-        Compiled::plan(&binding.query(), binding.time_zone(), &names)?.with_recursion_limit(binding)
+        let plan_with = |present_types: InputColumns| -> Result<Compiled, SqlError> {
+            let names = Arc::new(DefinedNames::bound(self.clone(), binding).with_present_types(present_types));
+            Compiled::plan(&binding.query(), binding.time_zone(), &names)?.with_recursion_limit(binding)
+        };
+
+        let bound = plan_with(InputColumns::new())?;
+        if bound.converted.is_empty() || !bound.inputs.is_empty() {
+            return Ok(bound);
+        }
+        let retyped = plan_with(bound.converted.clone()).ok().filter(|plan| plan.shape().is_ok());
+        Ok(retyped.unwrap_or(bound))
     }
 
     /// The definitions that a query uses, directly or through plain views.

@@ -45,6 +45,13 @@ impl Published {
         self.table.as_ref().map_or(self.view_history, |table| table.identity.history)
     }
 
+    /// Like [`Self::history`], for a reader of these columns. It also changes if a migration gives one of them other values.
+    pub fn history_of(&self, columns: impl IntoIterator<Item = usize>) -> u64 {
+        let Some(table) = &self.table else { return self.view_history };
+        let of_columns = columns.into_iter().map(|column| table.identity.column_histories[column]);
+        of_columns.fold(table.identity.history, u64::wrapping_add).max(1)
+    }
+
     pub fn is_readable(&self, shard: &ShardClient) -> bool {
         self.is_exact && !self.awaits_erasure(shard)
     }

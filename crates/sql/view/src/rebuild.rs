@@ -8,8 +8,6 @@
 
 use std::time::Duration;
 
-use daybook_types::Lsn;
-
 use crate::checkpoint::stored_input;
 use crate::run_context::RunContext;
 use crate::run_error::{RunError, USE_REMAINING_RECORDS};
@@ -86,7 +84,7 @@ impl RunContext {
         let removed = match std::fs::remove_file(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             // A temporary view does not outlive a crash.
-            Ok(()) if self.version != Lsn(0) => std::fs::File::open(&self.dir).and_then(|dir| dir.sync_all()),
+            Ok(()) if !self.is_temporary => std::fs::File::open(&self.dir).and_then(|dir| dir.sync_all()),
             other => other,
         };
         removed.map_err(|error| RunError::Blocked(format!("can't remove {}: {error}", path.display())))

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use daybook_handle::ShardClient;
@@ -28,8 +29,8 @@ pub(crate) struct RunContext {
     pub shared: Arc<SharedView>,
     pub compiled: Compiled,
     pub definition: ViewDefinition,
-    /// Distinguishes this definition from earlier and later ones with the same name.
-    pub version: Lsn,
+    /// Whether it belongs to a subscription, and so has no definition.
+    pub is_temporary: bool,
     pub origin: ViewOrigin,
     /// Whether the view was created while this process was running, and does not continue the result of another state.
     pub is_new: bool,
@@ -41,9 +42,11 @@ pub(crate) struct RunContext {
     pub options: ViewOptions,
     pub memory: MemoryShare,
     pub wake_ups: Arc<WakeUps>,
-    /// No step should end before this LSN, because compaction has made an earlier cut of the input unreadable, or
-    /// the result at such a cut does not fit in memory.
+    /// No step should end before this LSN, because compaction has made an earlier cut of the input unreadable, a
+    /// column lacks its values there, or the result at such a cut does not fit in memory.
     pub readable_from: Mutex<Lsn>,
+    /// Whether the next opening must not continue the changes of its stored inputs: see [`RunError::UnfitValue`].
+    pub must_compare_inputs: AtomicBool,
 }
 
 impl RunContext {

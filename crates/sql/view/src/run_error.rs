@@ -46,6 +46,10 @@ pub(crate) enum RunError {
     /// Like `Blocked`, but a later change of the data can be the fix, so the retry skips to the latest position.
     #[error("{0}")]
     OutOfMemory(String),
+    /// A stored row does not fit the type that the view has for a column. The retry compares the latest rows with the
+    /// consumed ones, because the changes still have that row after its correction.
+    #[error("{0}")]
+    UnfitValue(String),
     /// The view grows, and must not take more of the disk. It continues when `awaited_bytes` are free.
     #[error("{reason}")]
     DiskShortage { reason: String, awaited_bytes: u64, discards_state: bool },

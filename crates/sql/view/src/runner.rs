@@ -9,7 +9,6 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use daybook_query::SqlError;
-use daybook_types::Lsn;
 use futures::FutureExt;
 use futures::future::{select, select_all};
 
@@ -47,7 +46,7 @@ impl Runner {
         *self.context.shared.kept.write() = None;
 
         // A stalled view keeps its hold, because it continues after a restart.
-        if self.context.version == Lsn(0) {
+        if self.context.is_temporary {
             self.context.shared.hold.release();
         }
 
@@ -115,7 +114,7 @@ impl Runner {
                 }
                 Err(RunError::Blocked(reason)) => self.rest_blocked(&reason)?,
                 // The client of a temporary view gets the same error as for a query, and no operator needs to act.
-                Err(RunError::OutOfMemory(reason)) if self.context.version == Lsn(0) => {
+                Err(RunError::OutOfMemory(reason)) if self.context.is_temporary => {
                     if let Some(account) = daybook_account::Account::current() {
                         account.interrupt_for_memory();
                     }
@@ -124,6 +123,11 @@ impl Runner {
                 Err(RunError::OutOfMemory(reason)) => {
                     self.rest_blocked(&reason)?;
                     *self.context.readable_from.lock() = self.context.shard.applied();
+                }
+                Err(RunError::UnfitValue(reason)) if !self.context.is_temporary => {
+                    self.rest_blocked(&reason)?;
+                    *self.context.readable_from.lock() = self.context.shard.applied();
+                    self.context.must_compare_inputs.store(true, Ordering::Relaxed);
                 }
                 Err(RunError::DiskShortage { reason, awaited_bytes, discards_state }) => {
                     if discards_state {
@@ -144,7 +148,7 @@ impl Runner {
     }
 
     fn reload(&self, reason: &str) -> Result<(), RunError> {
-        if self.context.version == Lsn(0) {
+        if self.context.is_temporary {
             return Err(RunError::Stalled(format!("{reason}; subscribe again")));
         }
 
@@ -223,8 +227,7 @@ impl Runner {
 
     /// Returns whether there may be more to do.
     fn take_turn(&self, live: &mut Live<'_>) -> Result<bool, RunError> {
-        let is_temporary = self.context.version == Lsn(0);
-        if is_temporary && self.context.shared.has_erased_rows.load(Ordering::Acquire) {
+        if self.context.is_temporary && self.context.shared.has_erased_rows.load(Ordering::Acquire) {
             return Err(RunError::Stalled("records of its input were erased; subscribe again".to_owned()));
         }
 

@@ -8,6 +8,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::OperatorStatus;
 use daybook_handle::{Presence, ShardClient, ViewReport};
 use daybook_sql_catalog::CatalogReader;
+use daybook_table::TableDefinition;
 use daybook_types::{Lsn, Offset, PartitionId, SendSync, TimestampMs, TopicId};
 use daybook_world::Clock;
 use parking_lot::{Mutex, RwLock};
@@ -40,6 +41,8 @@ pub(crate) struct SharedView {
     pub key: Option<Vec<usize>>,
     /// Whether it is a table with keys.
     pub is_table: bool,
+    /// For a table that has a plan, the version of its definition with which this run has begun. It has the ids of `schema`.
+    pub table: Option<Box<TableDefinition>>,
     /// The topic its changes are written to.
     pub topic: Option<String>,
     /// `None` until the runner has opened the stored state.

@@ -33,6 +33,8 @@ pub enum ViewState {
 pub struct ViewStatus {
     pub name: String,
     pub state: ViewState,
+    /// See [`crate::ViewHandle::awaits_source`].
+    pub awaits_source: bool,
     /// Why some or all reads at `lsn` fail although the view advances. Can quote values.
     pub failure: Option<String>,
     /// The latest readable LSN; 0 until the backfill completes.

@@ -52,6 +52,8 @@ pub(crate) struct TableIdentity {
     pub erased: Lsn,
     /// Identifies an uninterrupted sequence of changes, also after a restart.
     pub history: u64,
+    /// For each column, a number that is replaced whenever the earlier changes lack its values.
+    pub column_histories: Vec<u64>,
     /// A version of `CREATE TABLE` that makes these rows.
     statement: String,
 }
@@ -70,7 +72,7 @@ impl StoredTable {
     ) -> Result<Self, RunError> {
         let topic = shard.catalog().topic(&table.topic).ok_or(RunError::Rewrite)?.id;
 
-        let identity = TableIdentity::read(meta)?.unwrap_or_else(|| TableIdentity::new(shard, statement, topic));
+        let identity = TableIdentity::read(meta)?.unwrap_or_else(|| TableIdentity::new(shard, table, statement, topic));
         if identity.topic != topic || identity.awaits_erasure(shard) || !identity.decodes_like(statement, table) {
             return Err(RunError::Rewrite);
         }
@@ -115,9 +117,10 @@ impl StoredTable {
 }
 
 impl TableIdentity {
-    fn new(shard: &ShardClient, statement: &str, topic: TopicId) -> Self {
+    fn new(shard: &ShardClient, table: &TableDefinition, statement: &str, topic: TopicId) -> Self {
         let erased = shard.erasures().last_of(topic);
-        Self { topic, erased, history: new_history(), statement: statement.to_owned() }
+        let column_histories = table.columns.iter().map(|_| new_history()).collect();
+        Self { topic, erased, history: new_history(), column_histories, statement: statement.to_owned() }
     }
 
     pub fn read(meta: &Table) -> Result<Option<Self>, RunError> {
@@ -138,6 +141,14 @@ impl TableIdentity {
         self.statement == statement
             || TableDefinition::parse(&self.statement).is_ok_and(|stored| stored.decodes_like(table))
     }
+}
+
+/// Whether a run of the table `running` can also serve the version `other`. After a rename, the table runs again with the
+/// same stored rows, so that its handle has the new names.
+pub(crate) fn has_same_columns(running: &TableDefinition, other: &TableDefinition) -> bool {
+    let mut pairs = running.columns.iter().zip(&other.columns);
+    running.decodes_like(other)
+        && pairs.all(|(own, other)| own.name == other.name && own.predecessors == other.predecessors)
 }
 
 /// Columns with the same names and types can make other rows. For example, DROP NOT NULL adds those that were omitted.

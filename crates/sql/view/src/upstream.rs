@@ -10,11 +10,12 @@ mod consumed;
 mod feed;
 mod final_rows;
 mod pass;
+mod projection;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::{Buf, Bytes};
-use datafusion::arrow::datatypes::FieldRef;
 use daybook_dataflow::ZBatch;
 use daybook_kv::{Tables, TablesBatch};
 use daybook_types::Lsn;
@@ -23,8 +24,9 @@ use self::consumed::ConsumedRows;
 pub(crate) use self::feed::Feed;
 use self::feed::{FeedRows, History, Read, Reading};
 pub(crate) use self::pass::{Span, before, next_readable};
-use crate::change_history::Piece;
-use crate::columns::{key_names, with_columns};
+use self::projection::Projection;
+use crate::change_history::{Piece, new_history};
+use crate::columns::with_columns;
 use crate::difference::encoded;
 use crate::links::Role;
 use crate::published::Published;
@@ -74,6 +76,7 @@ impl Upstreams {
         let mut histories = histories.unwrap_or_default();
 
         let keeps_rows = !context.compiled.inputs.is_empty();
+        let must_compare = context.must_compare_inputs.swap(false, Ordering::Relaxed);
         let open = |(number, input): (usize, &ViewInput)| {
             let table = keeps_rows.then(|| tables.table(&format!("consumed {number}"))).transpose();
             let [history, lsn, pieces] = [(); 3].map(|()| histories.try_get_u64().unwrap_or(0));
@@ -81,7 +84,9 @@ impl Upstreams {
                 input: input.clone(),
                 codec: Arc::new(RowCodec::new(Arc::clone(&input.read), None).map_err(cannot_encode)?),
                 consumed: table.map_err(state_failed)?.map(ConsumedRows::new),
-                history: Some(history).filter(|history| *history != 0),
+                history: Some(history)
+                    .filter(|history| *history != 0)
+                    .map(|stored| if must_compare { new_history() } else { stored }),
                 cursor: Cursor { lsn: Lsn(lsn), pieces },
                 held_bytes: 0,
                 followed: None,
@@ -132,6 +137,20 @@ impl Upstreams {
         self.all.iter().zip(spans).map(|(upstream, span)| upstream.feed(&span.view, from, to)).collect()
     }
 
+    /// All rows of each at `lsn`, for operators without state. `None` if one cannot be read there.
+    pub fn all_rows(&self, spans: &[Span], lsn: Lsn) -> Result<Option<Vec<Feed>>, RunError> {
+        let rows = |(upstream, span): (&Upstream, &Span)| -> Result<Option<Feed>, RunError> {
+            let history = upstream.history_at(&span.view, span.view.kept.read().as_ref(), lsn)?;
+            Ok(history.and_then(|history| Feed::of_snapshots(history, None, lsn)))
+        };
+        self.all.iter().zip(spans).map(rows).collect()
+    }
+
+    /// Records that nothing is consumed.
+    pub fn forget_histories(&mut self) {
+        self.all.iter_mut().for_each(|upstream| upstream.history = None);
+    }
+
     pub fn begin_reading(&mut self, number: usize, feed: Feed) -> Reading {
         let upstream = &mut self.all[number];
         let is_compared = matches!(feed.rows, FeedRows::Snapshots { .. });
@@ -171,7 +190,8 @@ impl Upstreams {
 impl Upstream {
     /// The changes of `view` after `from` and up to `to` that are not consumed yet, if they continue the consumed rows.
     fn changes(&self, view: &SharedView, kept: &Published, from: Lsn, to: Lsn) -> Option<Vec<Piece>> {
-        if self.history != Some(kept.history()) || !kept.is_readable(&view.shard) {
+        let history = kept.history_of(self.projection(view, kept).ok()?.positions.iter().copied());
+        if self.history != Some(history) || !kept.is_readable(&view.shard) {
             return None;
         }
 
@@ -182,9 +202,29 @@ impl Upstream {
         Some(unread.take_while(|piece| piece.lsn <= to).collect())
     }
 
-    /// Whether the last step has read the same opening of the state.
-    fn is_following(&self, kept: &Published) -> bool {
-        self.followed.as_ref().is_some_and(|followed| Arc::ptr_eq(&followed.opening, &kept.codec))
+    /// It is computed again only if the last step has read another opening of the state.
+    fn projection(&self, view: &SharedView, kept: &Published) -> Result<Arc<Projection>, RunError> {
+        match self.followed.as_ref().filter(|followed| Arc::ptr_eq(&followed.opening, &kept.codec)) {
+            Some(followed) => Ok(Arc::clone(&followed.projection)),
+            None => Projection::new(&self.input, view).map(Arc::new),
+        }
+    }
+
+    /// `None` if `view`, which has published `kept`, cannot be read at `lsn`.
+    fn history_at(
+        &self,
+        view: &Arc<SharedView>,
+        kept: Option<&Published>,
+        lsn: Lsn,
+    ) -> Result<Option<History>, RunError> {
+        let is_readable = |kept: &&Published| {
+            kept.is_readable(&view.shard) && lsn <= kept.lsn && kept.window.pieces_after(lsn).is_ok()
+        };
+        let Some(kept) = kept.filter(is_readable) else { return Ok(None) };
+
+        let projection = self.projection(view, kept)?;
+        let id = kept.history_of(projection.positions.iter().copied());
+        Ok(Some(History { view: Arc::clone(view), opening: Arc::clone(&kept.codec), id, projection }))
     }
 
     /// The input for a step from `from` to `to`. `None` if `view` cannot be read at `to`.
@@ -195,15 +235,8 @@ impl Upstream {
         }
 
         let guard = view.kept.read();
-        let is_readable =
-            |kept: &&Published| kept.is_readable(&view.shard) && to <= kept.lsn && kept.window.pieces_after(to).is_ok();
-        let Some(kept) = guard.as_ref().filter(is_readable) else { return Ok(None) };
-        if !self.is_following(kept) {
-            self.check_columns(view)?;
-        }
-
-        let history = History { view: Arc::clone(view), opening: Arc::clone(&kept.codec), id: kept.history() };
-        if let Some(changes) = self.changes(view, kept, from, to) {
+        let Some(history) = self.history_at(view, guard.as_ref(), to)? else { return Ok(None) };
+        if let Some(changes) = guard.as_ref().and_then(|kept| self.changes(view, kept, from, to)) {
             return Ok(Some(Feed { history, rows: FeedRows::Changes(changes) }));
         }
         drop(guard);
@@ -218,17 +251,11 @@ impl Upstream {
             })?),
             None => None,
         };
-
-        let is_read = |column: &usize| self.input.read.index_of(view.schema.field(*column).name()).is_ok();
-        let scan = || view.scan_columns(to, Vec::from_iter((0..view.schema.fields().len()).filter(is_read)));
-        let (Ok(first), Ok(second)) = (scan(), scan()) else { return Ok(None) };
-        let rows = FeedRows::Snapshots { old: old.map(Box::new), new: Box::new([first, second]) };
-        // The table can have been written again since the lock was released.
-        Ok(view.is_opened_with(&history.opening).then_some(Feed { history, rows }))
+        Ok(Feed::of_snapshots(history, old, to))
     }
 
     /// The rows at `lsn` of the view with the history `id`, if `successor` has replaced it a short time ago.
-    fn replaced_rows(&self, successor: &SharedView, id: u64, lsn: Lsn) -> Option<Snapshot> {
+    fn replaced_rows(&self, successor: &SharedView, id: u64, lsn: Lsn) -> Option<(Snapshot, Projection)> {
         let predecessor = match &successor.links().role {
             Role::Current { predecessor, .. } => predecessor.upgrade(),
             Role::Unnamed | Role::Replaced { .. } => None,
@@ -237,21 +264,7 @@ impl Upstream {
 
         let has_history = |view: &Arc<SharedView>| view.kept.read().as_ref().is_some_and(|kept| kept.history() == id);
         let old = known.find(|view| matches!(view.links().role, Role::Replaced { .. }) && has_history(view))?;
-        old.snapshot(Some(lsn)).ok().filter(|_| self.cursor.lsn <= lsn)
-    }
-
-    /// A materialized view is planned again when its input changes in this way, but a subscription is not.
-    fn check_columns(&self, view: &SharedView) -> Result<(), RunError> {
-        let ViewInput { key, read, .. } = &self.input;
-        let exists = |field: &FieldRef| {
-            view.schema.field_with_name(field.name()).is_ok_and(|found| found.data_type() == field.data_type())
-        };
-        let uses_key = key.as_ref().is_some_and(|key| key.iter().all(|name| read.index_of(name).is_ok()));
-
-        if read.fields().iter().all(exists) && (!uses_key || *key == key_names(&view.schema, view.key.as_deref())) {
-            return Ok(());
-        }
-        let kind = view.kind();
-        Err(RunError::Stalled(format!("a {kind} that it reads now has other columns or another key; create it again")))
+        let rows = old.snapshot(Some(lsn)).ok().filter(|_| self.cursor.lsn <= lsn)?;
+        Some((rows, Projection::new(&self.input, &old).ok()?))
     }
 }

@@ -11,10 +11,11 @@ use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{LogicalPlan, TableScan};
 use daybook_dataflow::{Source, SourceId};
 use daybook_query::Finality;
-use daybook_table::Relation;
+use daybook_table::{Relation, TableDefinition};
 
 use crate::columns::{key_names, nullable};
 use crate::names::StoredResult;
+use crate::shared::SharedView;
 
 /// Another view's result or the rows of a table, as a plan sees them.
 #[derive(Clone, Debug)]
@@ -71,20 +72,25 @@ impl ViewInput {
     }
 
     fn in_plan(self, plan: &LogicalPlan) -> datafusion::common::Result<Option<Self>> {
-        let schema = self.table.schema();
-        let mut columns = None::<BTreeSet<usize>>;
-        plan.apply(|node| {
-            if let LogicalPlan::TableScan(scan) = node
-                && self.is_read_by(scan)
-            {
-                let all = || (0..schema.fields().len()).collect();
-                columns.get_or_insert_default().extend(scan.projection.clone().unwrap_or_else(all));
-            }
-            Ok(TreeNodeRecursion::Continue)
-        })?;
+        let Some(columns) = scanned_columns(plan, |scan| self.is_read_by(scan))? else { return Ok(None) };
+        Ok(Some(Self { read: Arc::new(self.table.schema().project(&Vec::from_iter(columns))?), ..self }))
+    }
 
-        let Some(columns) = columns else { return Ok(None) };
-        Ok(Some(Self { read: Arc::new(schema.project(&Vec::from_iter(columns))?), ..self }))
+    /// `None` for a view.
+    pub fn planned_table(&self) -> Option<&TableDefinition> {
+        match self.relation.as_deref()? {
+            Relation::Table { definition, .. } => Some(definition),
+            Relation::Events { .. } => None,
+        }
+    }
+
+    /// The index in `view` of the column that the plan calls `name`, or of its successor.
+    pub fn position_in(&self, view: &SharedView, name: &str) -> Option<usize> {
+        let present = match self.planned_table() {
+            Some(planned) => view.table.as_ref()?.column_for(planned.column(name)?.id)?.name.as_str(),
+            None => name,
+        };
+        view.schema.index_of(present).ok()
     }
 
     pub fn is_read_by(&self, scan: &TableScan) -> bool {
@@ -108,4 +114,22 @@ impl ViewInput {
             |field: &FieldRef| format!("{}\0{}\0", field.name(), daybook_dataflow::type_digest(field.data_type()));
         self.read.fields().iter().map(column).chain(self.is_relied_on.then(|| self.finality.identity())).collect()
     }
+}
+
+/// The columns that `plan` reads in the scans that `is_wanted` accepts. `None` if there is no such scan.
+pub(crate) fn scanned_columns(
+    plan: &LogicalPlan,
+    is_wanted: impl Fn(&TableScan) -> bool,
+) -> datafusion::common::Result<Option<BTreeSet<usize>>> {
+    let mut columns = None::<BTreeSet<usize>>;
+    plan.apply(|node| {
+        if let LogicalPlan::TableScan(scan) = node
+            && is_wanted(scan)
+        {
+            let all = || (0..scan.source.schema().fields().len()).collect();
+            columns.get_or_insert_default().extend(scan.projection.clone().unwrap_or_else(all));
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    Ok(columns)
 }

@@ -46,7 +46,7 @@ use crate::pool::{Job, Pool};
 use crate::shared::SharedView;
 use crate::state_dir::state_name;
 use crate::state_transfer::{DumpPages, dump};
-use crate::table::TableHandle;
+use crate::table::{TableHandle, has_same_columns};
 use crate::wake_ups::WakeUps;
 
 type EraseInSessions = Box<dyn Fn(&Erasures) + Send>;
@@ -109,8 +109,7 @@ struct Running {
 
 /// Identifies the state that a view runs with.
 struct StateStart {
-    /// See `RunContext::version`.
-    version: Lsn,
+    is_temporary: bool,
     /// The LSN at which the state was created.
     created: Lsn,
     /// Whether that happened while this process was running.
@@ -176,7 +175,7 @@ impl Views {
 
         let set = self.inner.running.lock();
         let running = set.views.get(&name).filter(|running| running.shared.links().id == Some(table.id))?;
-        let has_same_rows = running.planned.as_ref()?.table()?.decodes_like(definition);
+        let has_same_rows = has_same_columns(running.planned.as_ref()?.table()?, definition);
         let rows = ViewHandle::new(Arc::clone(&running.shared));
         Some(TableHandle { rows, has_same_rows, topic: definition.topic.as_str().into() })
     }

@@ -29,9 +29,6 @@ pub struct CapturedTable {
     /// Whether the source no longer captures the upstream table, so that the rows can be out of date.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_missing: bool,
-    /// If the latest changes do not affect existing views: the LSN of the definition before them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub extends: Option<u64>,
     #[serde(default)]
     pub lag: TableLag,
     /// That of the source.
@@ -95,7 +92,6 @@ impl CapturedTable {
             upstream: table.name.clone(),
             oid: table.oid,
             is_missing: false,
-            extends: None,
             lag: TableLag::default(),
             format: None,
             subject: None,
@@ -142,10 +138,6 @@ impl CapturedTable {
         self.columns.iter().filter_map(|column| Some((column.upstream.name.as_str(), column.declared.as_deref()?)))
     }
 
-    pub fn column_names(&self) -> Vec<&str> {
-        self.columns.iter().map(|column| column.upstream.name.as_str()).collect()
-    }
-
     /// The column that has this name in the database.
     pub fn column(&self, name: &str) -> Option<&CapturedColumn> {
         self.columns.iter().find(|column| column.upstream.name == name)
@@ -163,38 +155,23 @@ impl CapturedTable {
         self.columns.iter().find(|column| column.id == id)?.values_from
     }
 
-    /// The table with another lag, or `None` if it already has it. `altered` is the LSN of its current definition.
-    pub fn with_lag(&self, lag: TableLag, altered: u64) -> Option<Self> {
-        let mut next =
-            (lag != self.lag).then(|| Self { lag, extends: self.extends.or(Some(altered)), ..self.clone() })?;
+    /// The table with another lag, or `None` if it already has it.
+    pub fn with_lag(&self, lag: TableLag) -> Option<Self> {
+        let mut next = (lag != self.lag).then(|| Self { lag, ..self.clone() })?;
         for column in &mut next.columns {
             column.values_from = column.values_from.or(lag.values_from());
         }
         Some(next)
     }
 
-    /// The table as a materialized view sees it.
-    #[must_use]
-    pub fn as_of(mut self, _lsn: u64) -> Self {
-        for column in &mut self.columns {
-            column.upstream.sql_type = without_labels(&column.upstream.sql_type);
-        }
-        self
-    }
-
     /// The table marked as no longer captured, or `None` if it already is.
-    pub fn mark_missing(&self, altered: u64) -> Option<Self> {
-        (!self.is_missing).then(|| Self {
-            is_missing: true,
-            lag: self.lag.of_values_only(),
-            extends: self.extends.or(Some(altered)),
-            ..self.clone()
-        })
+    pub fn mark_missing(&self) -> Option<Self> {
+        (!self.is_missing).then(|| Self { is_missing: true, lag: self.lag.of_values_only(), ..self.clone() })
     }
 
     /// The table with the present upstream columns, or `None` if it already has them. `history` is that of the topic of
     /// `table`, and must have these columns.
-    pub fn follow(&self, table: &UpstreamTable, history: &SchemaHistory, altered: u64) -> Option<Self> {
+    pub fn follow(&self, table: &UpstreamTable, history: &SchemaHistory) -> Option<Self> {
         let mut next = Self {
             upstream: table.name.clone(),
             oid: table.oid,
@@ -229,7 +206,7 @@ impl CapturedTable {
         {
             next.lag = next.lag.lacking_values();
         }
-        (next != *self).then(|| Self { extends: self.extends.or(Some(altered)), ..next })
+        (next != *self).then_some(next)
     }
 }
 
@@ -290,7 +267,7 @@ impl CapturedColumn {
     }
 }
 
-/// A view does not see the labels of an enum, because it would have to be rebuilt for each new one.
+/// A new label of an enum changes no value.
 fn without_labels(sql_type: &str) -> String {
     if let Some((collated, _)) = sql_type.split_once(" ENUM (").filter(|_| sql_type.starts_with(COLLATED)) {
         return format!("{collated} UNORDERED");

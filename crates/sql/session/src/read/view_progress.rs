@@ -27,13 +27,18 @@ pub(crate) async fn report_until<T>(view: &ViewHandle, notices: &Notices, ready:
     }
 }
 
-/// Returns `None` unless the view is being built or is catching up.
+/// Returns `None` unless the view is being built, is catching up, or waits for a source.
 pub(crate) fn describe(view: &ViewHandle) -> Option<String> {
     let status = view.status();
     let read = |done: u64, of: u64| {
         format!("{done} of {} read ({}%)", counted(of, "record"), done.saturating_mul(100) / of.max(1))
     };
     let progress = match status.state {
+        ViewState::Live | ViewState::Opening if status.awaits_source => {
+            "waits for the values of a column that a migration has changed; check in daybook.sources that its source is \
+             neither paused nor stopped"
+                .to_owned()
+        }
         ViewState::Backfilling { done, of } => format!("is being built: {}", read(done, of)),
         ViewState::CatchingUp { done, of } => format!("is catching up: {}", read(done, of)),
         ViewState::Copying { from } => format!("is being copied from node {from}"),

@@ -7,7 +7,7 @@ use daybook_format::JsonPath;
 use daybook_format::json::{self, Slot, WantedPaths};
 use daybook_handle::ShardClient;
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::{SchemaHistory, TableVersion, TopicId};
+use daybook_types::{ColumnId, SchemaHistory, TableVersion, TopicId};
 
 use super::{Enveloped, TableDecoder};
 use crate::columns::Cell;
@@ -21,6 +21,8 @@ pub(super) struct SchemaVersions {
     /// The columns that are read from the value, in the order of their slots.
     columns: Vec<Column>,
     history: Arc<SchemaHistory>,
+    /// See [`crate::Decoder::with_successors`].
+    successors: BTreeMap<ColumnId, Vec<ColumnId>>,
     /// The version whose paths the decoder has now.
     selected: Option<(TopicId, TableVersion)>,
     others: BTreeMap<(TopicId, TableVersion), (WantedPaths, Box<Debezium>)>,
@@ -34,6 +36,13 @@ pub(crate) struct MissingValue {
 }
 
 impl TableDecoder {
+    /// Call it before the first record is decoded.
+    pub(crate) fn set_successors(&mut self, successors: BTreeMap<ColumnId, Vec<ColumnId>>) {
+        if let Some(versions) = &mut self.schema_versions {
+            versions.successors = successors;
+        }
+    }
+
     /// Prepares the decoder for a record of this version.
     pub(super) fn select_version(&mut self, topic: TopicId, version: TableVersion) -> Result<(), SqlError> {
         let (Some(versions), Enveloped::Debezium { debezium, .. }) = (&mut self.schema_versions, &mut self.envelope)
@@ -60,6 +69,7 @@ impl SchemaVersions {
             shard: shard.clone(),
             columns: columns.cloned().collect(),
             history: Arc::default(),
+            successors: BTreeMap::new(),
             selected: None,
             others: BTreeMap::new(),
         }))
@@ -78,7 +88,10 @@ impl SchemaVersions {
         let paths = Vec::from_iter(self.columns.iter().map(|column| match column.origin {
             // A dump has created the table on a server on which no source writes to the topic.
             ColumnOrigin::Captured(_) if self.history.is_empty() => vec![JsonPath::field(&column.name)],
-            ColumnOrigin::Captured(id) => Vec::from_iter(self.history.name_in(version, id).map(JsonPath::field)),
+            ColumnOrigin::Captured(id) => {
+                let mut ids = [id].into_iter().chain(self.successors.get(&id).into_iter().flatten().copied());
+                Vec::from_iter(ids.find_map(|id| self.history.name_in(version, id)).map(JsonPath::field))
+            }
             _ => column.value_paths().to_vec(),
         }));
         let mut wanted = WantedPaths::default();

@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, StringArray, StringBuilder};
+use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Field};
 use daybook_format::value;
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::{Cells, NUMERIC, Numeric, PG_TYPE_KEY, Zone, type_of_field, write_text};
 
-use crate::Column;
 use crate::write::error::{RowError, internal};
 use crate::write::input::Input;
+use crate::{Column, comparable};
 
 /// Converts `values` to the type of `column`. `zone` is that of the session.
 pub fn assign(values: &ArrayRef, column: &Column, zone: Zone) -> Result<ArrayRef, RowError> {
@@ -30,16 +31,35 @@ pub fn assign(values: &ArrayRef, column: &Column, zone: Zone) -> Result<ArrayRef
 
 /// The texts that [`assign`] converts to the same values as `values`.
 pub fn assigned_text(values: &ArrayRef, column: &Column, zone: Zone) -> Result<StringArray, SqlError> {
+    texts_for(values, &column.field(), zone)
+}
+
+/// Converts `values` from the type of `from` to that of `to`. `None` unless each value can be converted back unchanged.
+pub fn convert_exactly(values: &ArrayRef, from: &Field, to: &Field) -> Option<ArrayRef> {
+    if from.data_type().is_integer() && to.data_type().is_integer() {
+        return cast(values, to.data_type()).ok().filter(|converted| converted.null_count() == values.null_count());
+    }
+
+    let convert = |values: &ArrayRef, field: &Field| {
+        let texts = texts_for(values, field, Zone::UTC).ok()?;
+        Input { texts: &texts, field, modifier: None, zone: Zone::UTC }.parse().ok()
+    };
+    let converted = convert(values, to)?;
+    let restored = convert(&converted, from)?;
+    (comparable(&restored).to_data() == comparable(values).to_data()).then_some(converted)
+}
+
+fn texts_for(values: &ArrayRef, to: &Field, zone: Zone) -> Result<StringArray, SqlError> {
     if let Some(texts) = values.as_string_opt::<i32>() {
         return Ok(texts.clone());
     }
 
     let from = Field::new("", values.data_type().clone(), true);
-    let to = column.field();
-    if !is_assignable(from.data_type(), &to) && values.logical_null_count() < values.len() {
+    if !is_assignable(from.data_type(), to) && values.logical_null_count() < values.len() {
         let from = type_name(&from);
-        let to = type_name(&to);
-        let message = format!("column \"{}\" is of type {to} but expression is of type {from}", column.name);
+        let name = to.name();
+        let to = type_name(to);
+        let message = format!("column \"{name}\" is of type {to} but expression is of type {from}");
         return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).with_hint("cast the expression"));
     }
 
@@ -55,7 +75,7 @@ pub fn assigned_text(values: &ArrayRef, column: &Column, zone: Zone) -> Result<S
         out.clear();
         write_text(&mut out, &cells, row, zone).map_err(internal)?;
         let text = String::from_utf8_lossy(&out);
-        texts.append_value(converted(&cells, row, &text, &column.data_type).as_deref().unwrap_or(&text));
+        texts.append_value(converted(&cells, row, &text, to.data_type()).as_deref().unwrap_or(&text));
     }
     Ok(texts.finish())
 }

@@ -27,7 +27,11 @@ const APPLIED_ROW_BYTES: usize = 64;
 impl Live<'_> {
     /// Processes all records that are newly visible at the goal. `feeds` is empty, or has the input of each upstream.
     pub(super) fn advance(&mut self, goal: Goal<'_>, feeds: Vec<Feed>) -> Result<(), RunError> {
-        let mut step = Step::default();
+        self.complete_step(goal, feeds, Step::default())
+    }
+
+    /// Like [`Self::advance`], for a step that already has changes.
+    pub(super) fn complete_step(&mut self, goal: Goal<'_>, feeds: Vec<Feed>, mut step: Step) -> Result<(), RunError> {
         self.state.begin_step(goal.cut.lsn);
         let changed = self.input.new_records(goal.cut)?;
         self.output.begin_step(&self.input.marks, self.input.position().lsn, goal);
@@ -326,7 +330,7 @@ impl Live<'_> {
     }
 
     /// Limits the memory of a step. The dataflow must have received exactly the input up to the position.
-    fn publish_if_large(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+    pub(super) fn publish_if_large(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         step.reservation.get_or_insert_with(|| self.context.memory.begin_large_step());
         let bytes_max = self.context.memory.step_bytes_max() / 2;
         let dirty_bytes = self.input.upstreams().dirty_bytes() + self.state.dirty_bytes();

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use datafusion::arrow::datatypes::Schema;
 use daybook_dataflow::AffectedRows;
 use daybook_types::Lsn;
 
 use super::Live;
 use crate::failing_rows::affected::{AFFECTED_MAX, forget_columns};
+use crate::shared::SharedView;
+use crate::view_input::ViewInput;
 
 /// For the number of an upstream view and some of its rows, the rows of the result that they affect. It has the answers of
 /// the last step, because a row usually fails for many steps.
@@ -22,8 +23,7 @@ impl Live<'_> {
         for (number, view) in upstreams.iter().enumerate() {
             let of_view = view.failures.lock().periods(from.min(lsn)..=lsn, false);
             for period in of_view {
-                let schema = self.context.compiled.views[number].table.schema();
-                let input = (number, by_name(&period.rows, &view.schema, &schema));
+                let input = (number, as_planned(&period.rows, view, &self.context.compiled.views[number]));
                 let affected = earlier.get(&input).cloned().unwrap_or_else(|| self.affected_by(number, &input.1));
                 self.inherited.insert(input, affected.clone());
                 periods.extend((!affected.is_empty()).then_some((period, view, affected)));
@@ -52,11 +52,13 @@ impl Live<'_> {
     }
 }
 
-/// The upstream view can have been replaced by one with other columns since the plan was made.
-fn by_name(rows: &AffectedRows, current: &Schema, planned: &Schema) -> AffectedRows {
+/// The upstream relation can have got other columns since the plan was made.
+fn as_planned(rows: &AffectedRows, view: &SharedView, input: &ViewInput) -> AffectedRows {
+    let planned = input.table.schema();
     rows.renumbered(|column| {
-        let field = current.field(column);
-        let (index, planned) = planned.column_with_name(field.name())?;
-        (planned.data_type() == field.data_type()).then_some(index)
+        planned.fields().iter().position(|field| {
+            input.position_in(view, field.name()) == Some(column)
+                && field.data_type() == view.schema.field(column).data_type()
+        })
     })
 }

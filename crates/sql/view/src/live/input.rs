@@ -4,6 +4,7 @@
 
 mod chunks;
 mod clock;
+mod migrated;
 mod missed;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,7 @@ use crate::failing_rows::{FailingRecord, InputOffsets};
 use crate::invalid_and_late_records::RejectedRecord;
 use crate::phase::Phase;
 use crate::position::Position;
+use crate::read_columns::MigratedInput;
 use crate::run_context::RunContext;
 use crate::run_error::{RunError, USE_REMAINING_RECORDS, lost, relation_failed, state_failed};
 use crate::shared::SharedView;
@@ -58,8 +60,10 @@ pub(super) struct LiveInput<'a> {
 struct InputRelation {
     relation: Arc<Relation>,
     decoder: Decoder,
-    /// What `decoder` decodes, if that is not `relation`: see `Links::reduced_inputs`.
-    reduced: Option<Arc<Relation>>,
+    /// What `decoder` decodes, if that is not `relation`.
+    migrated: Option<Arc<MigratedInput>>,
+    /// The successors with which the state is known to agree: see `migrated.rs`.
+    checked_successors: Vec<u8>,
 }
 
 /// A partition of an input, and what is newly visible in it.
@@ -267,15 +271,10 @@ impl<'a> LiveInput<'a> {
         step: &mut Step,
     ) -> Result<(), RunError> {
         let Some(inputs) = self.topics.get(&partition.topic) else { return Ok(()) };
-        let links = self.context.shared.links();
         for index in inputs {
             let input = &mut self.inputs[*index];
-            if let Some(reduced) = links.reduced_inputs.get(index).filter(|new| input.reduced.as_ref() != Some(*new)) {
-                input.decoder = self.context.decoder(reduced)?;
-                input.reduced = Some(Arc::clone(reduced));
-            }
-
-            let decoded = input.decoder.decode_chunk(records, partition).map_err(relation_failed)?;
+            let mut decoded = input.decoder.decode_chunk(records, partition).map_err(relation_failed)?;
+            decoded.rows = input.with_planned_types(decoded.rows)?;
             step.records += records.count() as usize;
             step.input_bytes += records.expanded_bytes;
             self.context.reject(|| table_name(&input.relation), &decoded.rejected);
@@ -432,6 +431,11 @@ impl<'a> LiveInput<'a> {
         batch.put(meta, MISSED, missed).map_err(state_failed)?;
         for input in &self.inputs {
             batch.put(meta, input.decoder_key().as_bytes(), input.decoder.encode()).map_err(state_failed)?;
+            if !input.checked_successors.is_empty() {
+                batch
+                    .put(meta, input.successors_key().as_bytes(), input.checked_successors.clone())
+                    .map_err(state_failed)?;
+            }
         }
         Ok(())
     }
@@ -519,7 +523,14 @@ fn refuse_removals(context: &RunContext, input: &Relation) -> Result<(), RunErro
 
 impl InputRelation {
     fn open(context: &RunContext, relation: &Arc<Relation>, meta: &Table) -> Result<Self, RunError> {
-        let mut input = Self { relation: Arc::clone(relation), decoder: context.decoder(relation)?, reduced: None };
+        let mut input = Self {
+            relation: Arc::clone(relation),
+            decoder: context.decoder(relation)?,
+            migrated: None,
+            checked_successors: Vec::new(),
+        };
+        input.checked_successors =
+            meta.get(input.successors_key().as_bytes()).map_err(lost)?.unwrap_or_default().into();
         if let Some(state) = meta.get(input.decoder_key().as_bytes()).map_err(lost)? {
             input.decoder.restore(state).map_err(|error| RunError::Rebuild(error.to_string()))?;
         }

@@ -145,6 +145,10 @@ impl<'a> LiveOutput<'a> {
         self.write().failing.add(failure, affected, record)
     }
 
+    pub fn replace_failures(&self, failing: FailingRows) {
+        self.write().failing = failing;
+    }
+
     /// Extends the history of its own failures to `lsn`. Call this before `lsn` is published.
     pub fn note_failures(&self, lsn: Lsn) -> Result<(), RunError> {
         self.context.shared.note_failures(&mut self.write().failing, lsn)

@@ -16,6 +16,10 @@ use crate::status::ViewState;
 use crate::step::Goal;
 use crate::upstream::{Span, before, next_readable};
 
+/// The remedy for a view whose table has lost a column or its key.
+const RESTORE_OR_REPLACE: &str = "The view keeps its state, and continues if the table gets that again. Otherwise change \
+    it with CREATE OR REPLACE MATERIALIZED VIEW";
+
 impl Live<'_> {
     /// Advances to the log's current position. Returns false if there was nothing to do.
     pub(super) fn pass(&mut self) -> Result<bool, RunError> {
@@ -37,11 +41,19 @@ impl Live<'_> {
 
         let topics: Vec<TopicId> = self.input.topics().collect();
         let steps_max = self.context.options.steps_behind_max;
+        let Some(links) = self.context.shared.current_links() else { return Ok(false) };
+        if !self.can_read_columns(&links, applied)? {
+            return Ok(false);
+        }
+
         let can_step = self.phase.is_exact() && self.input.position().lsn >= *self.context.readable_from.lock();
         let cuts = if can_step { self.input.next_cuts(steps_max + 1) } else { None };
 
         let has_marks = self.input.marks.refresh(&self.context.shared);
-        let Some(links) = self.context.shared.current_links().filter(|_| has_marks) else { return Ok(false) };
+        // The cuts can include an entry that has changed the definitions.
+        if !has_marks || !self.context.shared.current_links().is_some_and(|current| Arc::ptr_eq(&current, &links)) {
+            return Ok(false);
+        }
         // An erasure can switch to a new state only while both states advance.
         let is_erasing = self.context.shared.has_erased_rows.load(Ordering::Acquire);
         let may_wait = self.phase.is_exact() && matches!(links.role, Role::Current { .. }) && !is_erasing;
@@ -89,6 +101,38 @@ impl Live<'_> {
                 Ok(true)
             }
         }
+    }
+
+    /// Whether the columns that the view reads exist, and have their values at `applied`. Reports a stall while one is gone.
+    fn can_read_columns(&mut self, links: &Links, applied: Lsn) -> Result<bool, RunError> {
+        let shared = &self.context.shared;
+        let columns = &links.columns;
+        let had_lacked = std::mem::replace(&mut self.lacks_column, columns.obstacle.is_some());
+        match &columns.obstacle {
+            _ if self.context.is_stopping() => return Ok(false),
+            Some(reason) if self.context.is_temporary => return Err(RunError::Stalled(reason.clone())),
+            Some(reason) => {
+                let stalled = ViewState::Stalled { reason: format!("{reason}. {RESTORE_OR_REPLACE}") };
+                if *shared.state.lock() != stalled {
+                    tracing::error!(view = %shared.name(), %reason, "view stalled");
+                    shared.set_state(stalled);
+                }
+            }
+            None if had_lacked => {
+                shared.set_state(if self.phase.is_exact() { ViewState::Live } else { ViewState::Opening });
+            }
+            None => {}
+        }
+
+        let last = if let Role::Replaced { at, .. } = links.role { before(at) } else { applied };
+        if !columns.are_readable_at(last) {
+            return Ok(false);
+        }
+
+        let mut readable_from = self.context.readable_from.lock();
+        *readable_from = columns.values_from.max(*readable_from);
+        drop(readable_from);
+        self.input.follow_migrations(columns).map(|()| true)
     }
 
     /// Adds a step at each mark among `cuts`. If a view is far behind, the log can have forgotten the watermarks of its
@@ -244,7 +288,11 @@ impl Live<'_> {
     /// Returns false if an upstream relation cannot be read at the cut.
     fn step_to(&mut self, cut: &Cut, spans: &[Span], skips_lsns: bool) -> Result<bool, RunError> {
         let from = self.input.position().lsn;
-        let Some(feeds) = self.input.upstreams().feeds(spans, from, cut.lsn)? else { return Ok(false) };
+        let feeds = match self.input.upstreams().feeds(spans, from, cut.lsn) {
+            Err(RunError::Reload(_)) if self.can_recompute(cut) => return self.recompute(cut, spans),
+            feeds => feeds?,
+        };
+        let Some(feeds) = feeds else { return Ok(false) };
         let skips_lsns = skips_lsns || feeds.iter().any(|feed| feed.skips_lsns(from, cut.lsn));
         if !skips_lsns {
             self.follow_clock(cut.lsn)?;

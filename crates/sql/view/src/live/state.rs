@@ -198,7 +198,7 @@ impl<'a> LiveState<'a> {
             Unstored::Nothing => false,
             Unstored::Changes => is_late,
             // A temporary view does not outlive a crash.
-            Unstored::OnlyCopy => is_late || self.context.version != Lsn(0),
+            Unstored::OnlyCopy => is_late || !self.context.is_temporary,
         }
     }
 

@@ -96,7 +96,17 @@ impl<'a> Live<'a> {
             context.shared.hold.set(lsn);
         }
         let disk = DiskBudget::new(tables.disk_bytes(), phase);
-        Ok(Self { context, phase, input, state, output, disk, inherited: Default::default(), ticked: Instant::now() })
+        Ok(Self {
+            context,
+            phase,
+            input,
+            state,
+            output,
+            disk,
+            inherited: Default::default(),
+            lacks_column: false,
+            ticked: Instant::now(),
+        })
     }
 
     /// Makes everything up to the position durable.

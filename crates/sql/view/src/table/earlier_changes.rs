@@ -5,17 +5,19 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, RecordBatch};
-use datafusion::arrow::datatypes::{FieldRef, Schema, SchemaRef};
+use datafusion::arrow::array::{Array, RecordBatch, new_null_array};
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_dataflow::ZBatch;
 use daybook_kv::{Tables, TablesBatch};
+use daybook_table::write::convert_exactly;
 use daybook_table::{Column, TableDefinition};
 use daybook_types::Lsn;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::change_history::{Change, HeldChanges, HeldStore, Piece, Shortened, ShortenedBy, Window};
 use crate::checkpoint::{META, OLDEST, RESULT};
-use crate::columns::{nullable, with_columns};
+use crate::columns::{batch_of, nullable, with_columns};
+use crate::phase::Phase;
 use crate::result::ResultRows;
 use crate::row_codec::{EncodedRows, RowCodec};
 use crate::run_context::RunContext;
@@ -26,7 +28,9 @@ const BATCH_ROWS: usize = 1024;
 
 /// Compares the old rows of a table with the new ones.
 pub(super) struct CommonColumns {
-    /// A renamed column has its new name here.
+    /// The old and the new index of each column that has the same values.
+    pub positions: Vec<(usize, usize)>,
+    /// A column that remains has its new name here, and a dropped one has none.
     old: RowCodec,
     common: RowCodec,
     /// The new columns, all nullable.
@@ -42,24 +46,26 @@ pub(super) struct CommonColumns {
 impl CommonColumns {
     /// `schema` is that of the rows of `new`.
     pub fn new(old: &TableDefinition, new: &TableDefinition, schema: &SchemaRef) -> Result<Self, RunError> {
-        let renamed = |field: &FieldRef| field.as_ref().clone().with_name(new_name(field.name(), old, new));
-        let earlier = Arc::new(Schema::new(Vec::from_iter(old.schema().fields().iter().map(renamed))));
-        let remains = |name: &str, kind| schema.field_with_name(name).is_ok_and(|field| field.data_type() == kind);
-        let fields = earlier.fields().iter().filter(|field| remains(field.name(), field.data_type())).cloned();
+        let position = |column: &Column| new.columns.iter().position(|found| found.id == column.id);
+        let renamed =
+            |column: &Column| column.field().with_name(position(column).map_or("", |at| new.columns[at].name.as_str()));
+        let earlier = Arc::new(Schema::new(Vec::from_iter(old.columns.iter().map(renamed))));
+
+        let remaining = old.columns.iter().enumerate().filter_map(|(at, column)| Some((at, position(column)?)));
+        let (positions, changed): (Vec<_>, Vec<_>) =
+            remaining.partition(|(from, to)| has_same_values(&old.columns[*from], &new.columns[*to]));
+        let fields = positions.iter().map(|(at, _)| earlier.field(*at).clone());
         let common = RowCodec::new(nullable(&Schema::new(Vec::from_iter(fields))), None).map_err(cannot_encode)?;
 
-        let is_unchanged = |column: &Column| {
-            let found = new.column(new_name(&column.name, old, new));
-            found.is_none_or(|found| found.data_type == column.data_type && reads_same_field(column, found))
-        };
-        let old_key = old.primary_key.iter().map(|at| new_name(&old.columns[*at].name, old, new));
-        let has_same_key = old_key.eq(new.primary_key.iter().map(|at| new.columns[*at].name.as_str()));
+        let old_key = old.primary_key.iter().map(|at| old.columns[*at].id);
+        let has_same_key = old_key.eq(new.primary_key.iter().map(|at| new.columns[*at].id));
 
         Ok(Self {
+            positions,
             old: RowCodec::new(earlier, None).map_err(cannot_encode)?,
             common,
             padded: RowCodec::new(nullable(schema), None).map_err(cannot_encode)?,
-            keeps_meaning: has_same_key && old.columns.iter().all(is_unchanged),
+            keeps_meaning: has_same_key && changed.is_empty(),
             has_new_values: false,
             sum: 0,
         })
@@ -104,10 +110,15 @@ impl CommonColumns {
         context: &RunContext,
         [old, new]: [&Tables; 2],
         (codec, result): (&RowCodec, &ResultRows),
-        lsn: Lsn,
+        (lsn, phase): (Lsn, Phase),
     ) -> Result<Option<Shortened>, RunError> {
-        let (window, old_store) =
-            Window::open(context.definition.retain, context.options.held_bytes_max, old, &self.old, (lsn, true))?;
+        let (window, old_store) = Window::open(
+            context.definition.retain,
+            context.options.held_bytes_max,
+            old,
+            &self.old,
+            (lsn, phase.is_exact()),
+        )?;
         let load =
             |piece: &Piece| window.load(piece, &old_store).map(|rows| rows.expect("a closed table keeps its changes"));
         let retained = || window.after(window.oldest()).into_iter().flatten();
@@ -124,9 +135,11 @@ impl CommonColumns {
         let store = HeldStore::open(new, codec)?;
         let mut held = HeldChanges::open(&store, context.options.held_bytes_max)?;
         let mut previous = window.oldest_held();
-        for piece in window.pieces_after(previous).into_iter().flatten().take_while(|piece| piece.lsn <= oldest) {
+        // In the middle of a large step, the window is empty, and the pieces of that step are held.
+        let is_held = |piece: &Piece| piece.lsn <= oldest || !phase.is_exact();
+        for piece in window.pieces_after(previous).into_iter().flatten().take_while(is_held) {
             let change = load(&piece)?;
-            let rows = with_columns(&with_columns(&change.batch.rows, self.common.schema())?, store.schema())?;
+            let rows = held_rows(&change.batch.rows, store.schema())?;
             let change = change_of(&piece, ZBatch { rows, weights: change.batch.weights.clone() });
             held.push(std::mem::replace(&mut previous, piece.lsn), &Arc::new(change));
 
@@ -207,22 +220,28 @@ impl CommonColumns {
     }
 }
 
-fn reads_same_field(old: &Column, new: &Column) -> bool {
-    old.origin == new.origin || old.value_paths().iter().any(|path| new.value_paths().contains(path))
+/// Whether two versions of a column take the same value from each record.
+fn has_same_values(old: &Column, new: &Column) -> bool {
+    let reads_same_field =
+        old.origin == new.origin || old.value_paths().iter().any(|path| new.value_paths().contains(path));
+    reads_same_field
+        && old.data_type == new.data_type
+        && old.pg_type == new.pg_type
+        && old.missing_value == new.missing_value
 }
 
-/// The name that a column of `old` has in `new`, or its own if it was dropped.
-fn new_name<'a>(name: &'a str, old: &TableDefinition, new: &'a TableDefinition) -> &'a str {
-    let Some(column) = old.column(name).filter(|_| new.column(name).is_none()) else { return name };
-    let only_in = |own: &TableDefinition, other: &TableDefinition| {
-        let is_candidate = |found: &&Column| other.column(&found.name).is_none() && reads_same_field(column, found);
-        Vec::from_iter(own.columns.iter().filter(is_candidate).map(|found| found.name.clone()))
-    };
-
-    match (&only_in(old, new)[..], &only_in(new, old)[..]) {
-        ([_], [renamed]) => new.column(renamed).map_or(name, |found| found.name.as_str()),
-        _ => name,
-    }
+/// Gives old rows the columns `schema`. A column is NULL if it is new, or if its values do not fit its new type.
+fn held_rows(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch, RunError> {
+    let columns = schema.fields().iter().map(|new| {
+        let values = rows.schema_ref().column_with_name(new.name()).and_then(|(at, old)| {
+            match old.data_type() == new.data_type() {
+                true => Some(Arc::clone(rows.column(at))),
+                false => convert_exactly(rows.column(at), old, new),
+            }
+        });
+        values.unwrap_or_else(|| new_null_array(new.data_type(), rows.num_rows()))
+    });
+    batch_of(schema, columns.collect(), rows.num_rows())
 }
 
 fn change_of(piece: &Piece, batch: ZBatch) -> Change {

@@ -20,7 +20,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub struct TableHandle {
     /// Its rows, which can be read like those of a view.
     pub rows: ViewHandle,
-    /// False if the caller has a version of the definition that makes other rows. It can then use only the records.
+    /// False if the caller has a version of the definition that makes other rows, or gives their columns other names. It
+    /// can then use only the records.
     pub has_same_rows: bool,
     pub(crate) topic: Arc<str>,
 }

@@ -50,6 +50,10 @@ impl RunContext {
         let applied = self.shard.applied();
         let topic = self.shard.catalog().topic(&table.topic).map(|topic| topic.id);
         match identity.zip(stored) {
+            // The log is still being applied. It can create the topic later, or alter the table to what is stored.
+            Some((_, stored)) if stored.position.lsn > applied => {
+                Err(RunError::Reopen("the stored rows are newer than the log".to_owned()))
+            }
             Some((identity, stored)) if Some(identity.topic) == topic => {
                 let staging = self.dir.with_file_name(TEMPORARY).join(state_name(&self.dir));
                 let written = self.write_again(table, old, identity, &stored, &staging);
@@ -58,10 +62,6 @@ impl RunContext {
                 // The next attempt and the next start remove it too.
                 let _ = fs::remove_dir_all(&staging);
                 replaced
-            }
-            // The log is still being applied, and can create the topic later.
-            Some((_, stored)) if stored.position.lsn > applied => {
-                Err(RunError::Reopen("the stored rows are newer than the log".to_owned()))
             }
             _ => {
                 drop(old);
@@ -98,7 +98,7 @@ impl RunContext {
         *self.shared.rejected.lock() = RejectedRecords::new(self.options.rejected_max);
 
         let earlier =
-            TableDefinition::parse(&identity.statement).ok().filter(|_| progress.phase.is_exact() && !is_erased);
+            TableDefinition::parse(&identity.statement).ok().filter(|_| progress.phase.was_exact() && !is_erased);
         let mut common = earlier.map(|earlier| CommonColumns::new(&earlier, table, &self.shared.schema)).transpose()?;
 
         let old_records = LastRecords::open(table, identity.topic, &self.shard, Some(&old)).map_err(relation_failed)?;
@@ -122,15 +122,22 @@ impl RunContext {
         new.records.copy_counts(&old_records, is_erased);
 
         let mut new_identity =
-            TableIdentity { erased, ..TableIdentity::new(&self.shard, &self.definition.select, identity.topic) };
+            TableIdentity { erased, ..TableIdentity::new(&self.shard, table, &self.definition.select, identity.topic) };
         let cause = if is_erased { ShortenedBy::Erasure } else { ShortenedBy::Columns };
         let mut shortened = progress.phase.was_exact().then_some(Shortened { time: stored.position.time, cause });
         if let Some(common) = &mut common
             && common.equals(&old)?
         {
-            shortened =
-                common.copy_changes(self, [&old, &new.tables], (&new.codec, &new.result), stored.position.lsn)?;
+            shortened = common.copy_changes(
+                self,
+                [&old, &new.tables],
+                (&new.codec, &new.result),
+                (stored.position.lsn, progress.phase),
+            )?;
             new_identity.history = identity.history;
+            for (old, new) in &common.positions {
+                new_identity.column_histories[*new] = identity.column_histories[*old];
+            }
         }
 
         // The rows are now those of no LSN before the erasure, so the table is readable only after its next step.

@@ -7,10 +7,10 @@ use datafusion::arrow::array::RecordBatch;
 use daybook_dataflow::ZBatch;
 use daybook_types::Lsn;
 
+use super::projection::Projection;
 use super::{Cursor, before};
 use crate::change_history::Piece;
 use crate::chunks::ColumnRows;
-use crate::columns::with_columns;
 use crate::difference::{counted_once, difference};
 use crate::error::SnapshotError;
 use crate::row_codec::RowCodec;
@@ -28,7 +28,7 @@ pub(super) enum FeedRows {
     Changes(Vec<Piece>),
     /// `old` has the consumed rows, if the view keeps no copy of them. `new` has two scans of the same rows.
     Snapshots {
-        old: Option<Box<Snapshot>>,
+        old: Option<Box<(Snapshot, Projection)>>,
         new: Box<[ColumnRows; 2]>,
     },
 }
@@ -39,6 +39,7 @@ pub(crate) struct History {
     /// A view gets a new codec whenever it opens its state.
     pub(super) opening: Arc<RowCodec>,
     pub(super) id: u64,
+    pub(super) projection: Arc<Projection>,
 }
 
 /// A feed with all that is needed to read it, so that the view can change meanwhile.
@@ -60,6 +61,14 @@ pub(crate) struct Read {
 }
 
 impl Feed {
+    /// Compares the rows at `lsn` with the consumed ones. `None` if they cannot be read.
+    pub(super) fn of_snapshots(history: History, old: Option<(Snapshot, Projection)>, lsn: Lsn) -> Option<Self> {
+        let scan = || history.view.scan_columns(lsn, history.projection.scanned_columns()).ok();
+        let rows = FeedRows::Snapshots { old: old.map(Box::new), new: Box::new([scan()?, scan()?]) };
+        // The table can have been written again since `history` was read.
+        history.view.is_opened_with(&history.opening).then_some(Self { history, rows })
+    }
+
     /// Whether a step from `from` to `to` with this input passes LSNs at which the input has changed.
     pub fn skips_lsns(&self, from: Lsn, to: Lsn) -> bool {
         match &self.rows {
@@ -97,20 +106,24 @@ impl Reading {
 
                     let change = history.view.load(&piece)?;
                     let read = Read { cursor, held_bytes: change.batch.rows.get_array_memory_size() };
-                    let rows = with_columns(&change.batch.rows, codec.schema())?;
+                    let rows = history.projection.apply(&change.batch.rows)?;
                     consume(ZBatch { rows, weights: change.batch.weights.clone() }, read)?;
                 }
             }
             FeedRows::Snapshots { old, new } => {
-                let narrow = |rows: Result<RecordBatch, SnapshotError>| match rows {
+                let narrow = |rows: Result<RecordBatch, SnapshotError>, projection: &Projection| match rows {
                     _ if context.is_stopping() => Err(RunError::Stopped),
-                    Ok(rows) => with_columns(&rows, codec.schema()),
+                    Ok(rows) => projection.apply(&rows),
                     Err(error) if history.view.is_table => Err(RunError::Reopen(error.to_string())),
                     Err(error) => Err(RunError::Blocked(error.to_string())),
                 };
-                let replaced = counted_once(&codec, old.into_iter().flatten().map(narrow));
+                let replaced = old.map(|old| {
+                    let (rows, projection) = *old;
+                    rows.map(move |rows| narrow(rows, &projection))
+                });
+                let replaced = counted_once(&codec, replaced.into_iter().flatten());
                 let old = consumed.into_iter().flatten().chain(replaced);
-                let new = (*new).map(|rows| rows.map(narrow));
+                let new = (*new).map(|rows| rows.map(|rows| narrow(rows, &history.projection)));
                 difference(&codec, old, new, |change| consume(change, Read { cursor, held_bytes: 0 }))?;
             }
         }

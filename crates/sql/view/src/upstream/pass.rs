@@ -27,7 +27,8 @@ impl Upstreams {
                 .filter(|old| !old.view.is_table && !Arc::ptr_eq(&old.view, &link.view))?
                 .view;
             let last = before(if let Role::Replaced { at, .. } = old.links().role { at } else { link.since });
-            let is_needed = position < last && *old.state.lock() == ViewState::Live;
+            let has_values = links.columns.are_readable_at(last) && old.links().columns.are_readable_at(last);
+            let is_needed = position < last && has_values && *old.state.lock() == ViewState::Live;
             is_needed.then(|| Span { view: Arc::clone(old), first: Lsn(0), last })
         };
         let new_span =

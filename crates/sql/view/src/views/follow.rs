@@ -12,9 +12,8 @@ use std::time::{Duration, Instant};
 use daybook_account::{Account, Owner};
 use daybook_handle::{DefinitionId, DefinitionKind, Definitions, Presence};
 use daybook_query::SqlError;
-use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, retain_of};
+use daybook_sql_catalog::{Binding, CatalogItem, InputTopics, SqlCatalog, retain_of};
 use daybook_table::{Relation, TableDefinition};
-use daybook_text::sqlstate;
 use daybook_types::{Lsn, NodeId};
 
 use super::{Inner, Running, Set, StateStart};
@@ -25,12 +24,14 @@ use crate::links::{Links, REPLACED_KEPT, Role, UpstreamLink};
 use crate::names::DefinedNames;
 use crate::placement::Placement;
 use crate::planner::Planner;
+use crate::read_columns::{PresentColumns, ReadTable};
 use crate::runner::catching_panics;
 use crate::shared::{SharedView, Stop};
 use crate::sink_input::key_choice::indexes_for_sinks;
 use crate::sink_input::relations::{sink_of_outbox, sinks_of};
 use crate::state_dir::state_name;
 use crate::status::ViewState;
+use crate::table::has_same_columns;
 
 /// The plan of a running view.
 pub(super) struct Planned {
@@ -42,6 +43,7 @@ pub(super) struct Planned {
     pub stored_tables: Vec<Arc<Relation>>,
     /// The names in the query of those tables and of the views that it reads.
     results: Vec<String>,
+    tables: Arc<[ReadTable]>,
 }
 
 /// A new plan, or the reason why the view is stalled.
@@ -136,13 +138,14 @@ impl Inner {
             set.views.insert(view.name.clone(), running);
         }
 
+        set.definitions = Some(definitions);
+        set.temporary.iter().filter_map(|(_, view)| view.upgrade()).for_each(|view| set.link_temporary(&view));
+
         // A relation advances only now, when the holds of its readers are known.
         new_links.into_iter().for_each(|(relation, links)| relation.set_links(links));
 
         by_state.into_values().for_each(|dropped| self.remove(set, dropped));
         set.ending.retain(|job| !job.is_finished());
-        set.definitions = Some(definitions);
-        set.temporary.iter().filter_map(|(_, view)| view.upgrade()).for_each(|view| set.link_temporary(&view));
     }
 
     /// Whether the view `name` runs with the current definitions of itself and of everything that it reads.
@@ -170,7 +173,9 @@ impl Inner {
         let temporary = set.temporary.iter().filter_map(|(_, view)| view.upgrade());
         for view in defined.chain(temporary) {
             let links = view.links();
-            let is_affected = links.upstreams.iter().any(|link| !unchanged.contains(&link.name));
+            let tables = links.columns.tables.iter().filter_map(|table| Some(&table.present(&definitions)?.name));
+            let is_affected =
+                links.upstreams.iter().map(|link| &link.name).chain(tables).any(|name| !unchanged.contains(name));
             if !is_affected && !Arc::ptr_eq(&links.definitions, definitions.stored()) {
                 view.set_links(Links { definitions: Arc::clone(definitions.stored()), ..Links::clone(&links) });
             }
@@ -228,7 +233,6 @@ impl Inner {
 
         let account = Account::open(Owner::View { id, name: view.name.clone(), is_planning: true });
         account.run(|| catching_panics(|| self.plan(basis, view, binding, definitions))).map_err(|error| {
-            let error = with_current_columns(error, binding, definitions);
             format!("its query can't be planned: {error}; change it with CREATE OR REPLACE MATERIALIZED VIEW")
         })
     }
@@ -264,11 +268,15 @@ impl Inner {
             _ if known.shared.is_elsewhere() != (presence == Presence::Elsewhere) => false,
             (Some(old), Ok((new, _))) if old.view.is_table => {
                 (old.view.retain, old.view.keeps_every_lsn) == (new.view.retain, new.view.keeps_every_lsn)
-                    && old.table().zip(new.table()).is_some_and(|(old, new)| old.decodes_like(new))
+                    && old.table().zip(new.table()).is_some_and(|(old, new)| has_same_columns(old, new))
             }
             (Some(old), Ok((new, _))) => {
                 let renamed = ViewDefinition { name: new.view.name.clone(), ..old.view.clone() };
-                renamed == new.view && old.inputs == new.inputs && old.shape.has_same_state(&new.shape)
+                let has_same_topics = InputTopics::of(&old.stored_tables) == InputTopics::of(&new.stored_tables);
+                renamed == new.view
+                    && old.inputs == new.inputs
+                    && has_same_topics
+                    && old.shape.has_same_state(&new.shape)
             }
             (None, Err(_)) => known.shared.name() == definition.name,
             _ => false,
@@ -290,7 +298,7 @@ impl Inner {
 
         let start = StateStart {
             removal,
-            version: binding.version(definitions),
+            is_temporary: false,
             created: binding.origin_lsn(),
             // A table follows the topic that has its name now.
             moved_to: match definition.is_stored_table() {
@@ -302,7 +310,12 @@ impl Inner {
         };
 
         let plan = plan.map(|(planned, compiled)| {
-            let shared = self.shared(&planned.view, Arc::clone(&planned.shape.schema), planned.shape.key.clone());
+            let shared = self.shared(
+                &planned.view,
+                Arc::clone(&planned.shape.schema),
+                planned.shape.key.clone(),
+                planned.table(),
+            );
             (planned, compiled, shared)
         });
         let earlier = known.as_ref().map(|known| Arc::downgrade(&known.shared)).unwrap_or_default();
@@ -372,7 +385,8 @@ impl Inner {
         let shape = Arc::new(compiled.shape()?);
         let inputs = compiled.inputs.clone();
         let results = compiled.views.iter().map(|input| input.name.clone()).collect();
-        Ok((Planned { basis, view, shape, inputs, stored_tables: compiled.stored_tables(), results }, compiled))
+        let tables = Arc::clone(&compiled.tables);
+        Ok((Planned { basis, view, shape, inputs, stored_tables: compiled.stored_tables(), results, tables }, compiled))
     }
 }
 
@@ -408,13 +422,12 @@ impl Set {
         };
         let origin = binding.origin.as_ref().map(|origin| origin.lsn).unwrap_or_default();
 
-        let inputs = running.planned.iter().flat_map(|planned| planned.inputs.iter().enumerate());
-        let reduced_inputs =
-            inputs.filter_map(|(at, input)| Some((at, reduced(input, binding, definitions)?))).collect();
+        let tables = running.planned.as_ref().map(|planned| Arc::clone(&planned.tables));
+        let columns = PresentColumns::of(tables.unwrap_or_default(), definitions);
         let sinks = sinks_of(&shared.name(), definitions).map(|(name, _)| name.clone()).collect();
         let definitions = Arc::clone(definitions.stored());
         let upstreams = upstreams.collect();
-        Links { id: None, definitions, upstreams, sinks, indexes, reduced_inputs, role, origin }
+        Links { id: None, definitions, upstreams, sinks, indexes, columns, role, origin }
     }
 
     /// A temporary view follows a renamed view. It keeps its link to a dropped one, and stops with that view.
@@ -428,7 +441,13 @@ impl Set {
             self.link(temporary, name, &definitions).unwrap_or_else(|| old.clone())
         };
         let upstreams = links.upstreams.iter().map(renew).collect();
-        temporary.set_links(Links { definitions: Arc::clone(definitions.stored()), upstreams, ..Links::default() });
+        let columns = PresentColumns::of(Arc::clone(&links.columns.tables), &definitions);
+        temporary.set_links(Links {
+            definitions: Arc::clone(definitions.stored()),
+            upstreams,
+            columns,
+            ..Links::default()
+        });
     }
 
     pub(super) fn link(&self, reader: &SharedView, name: &str, definitions: &SqlCatalog) -> Option<UpstreamLink> {
@@ -437,19 +456,6 @@ impl Set {
         let since = if view.is_table { Lsn(0) } else { known.unwrap_or(definitions.get(name)?.altered) };
         Some(UpstreamLink { name: name.to_owned(), view, since })
     }
-}
-
-/// `input` without the values of the columns that its table has lost since the view was bound, if it has lost any.
-fn reduced(input: &Relation, binding: &Binding, definitions: &SqlCatalog) -> Option<Arc<Relation>> {
-    let Relation::Table { definition: bound, .. } = input else { return None };
-    // The binding of a replacement is newer than the log, unless an erasure builds it.
-    if binding.future_name.is_some() && binding.first_origin.is_none() {
-        return None;
-    }
-
-    let current = definitions.get(&binding.inputs.get(&bound.name)?.name)?;
-    let current = current.table().ok().filter(|table| current.captured().is_none() && table.topic == bound.topic)?;
-    Some(Arc::new(Relation::table(bound.without_values_dropped_in(current)?)))
 }
 
 /// The tables with keys, and then the materialized views, each after those that it reads.
@@ -479,18 +485,4 @@ impl Running {
 
 fn account_id(binding: &Binding) -> u64 {
     xxhash_rust::xxh3::xxh3_64(binding.state().unwrap_or_default().as_bytes()).max(1)
-}
-
-/// The planner lists the columns that the view sees. A replacement also sees those that were added since.
-fn with_current_columns(error: SqlError, binding: &Binding, definitions: &SqlCatalog) -> SqlError {
-    let tables = binding.inputs.values().filter_map(|input| {
-        let table = definitions.get(&input.name)?.captured()?;
-        Some(format!("\"{}\" now has the columns {}", input.name, table.column_names().join(", ")))
-    });
-    let tables: Vec<_> = tables.collect();
-
-    if error.sqlstate != sqlstate::UNDEFINED_COLUMN || tables.is_empty() {
-        return error;
-    }
-    error.with_hint(tables.join("; "))
 }

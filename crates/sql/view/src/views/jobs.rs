@@ -6,6 +6,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_account::{Account, Interruption, Owner};
 use daybook_sql_catalog::CatalogItem;
+use daybook_table::TableDefinition;
 use daybook_types::Lsn;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -34,18 +35,25 @@ impl Inner {
             retain: self.options.retain,
             ..Default::default()
         };
-        let shared = self.shared(&view, Arc::new(Schema::empty()), None);
+        let shared = self.shared(&view, Arc::new(Schema::empty()), None, None);
         shared.set_state(ViewState::Stalled { reason });
         Running { planned: None, shared, job: None, account: None, dir }
     }
 
-    pub(super) fn shared(&self, view: &ViewDefinition, schema: SchemaRef, key: Option<Vec<usize>>) -> Arc<SharedView> {
+    pub(super) fn shared(
+        &self,
+        view: &ViewDefinition,
+        schema: SchemaRef,
+        key: Option<Vec<usize>>,
+        table: Option<&TableDefinition>,
+    ) -> Arc<SharedView> {
         let interest = self.wake_ups.register();
         Arc::new(SharedView {
             name: Mutex::new(view.name.clone()),
             schema,
             key,
             is_table: view.is_table,
+            table: table.cloned().map(Box::new),
             topic: view.topic.as_ref().map(|(topic, _)| topic.clone()),
             kept: parking_lot::RwLock::new(None),
             rejected: Mutex::new(RejectedRecords::new(self.options.rejected_max)),
@@ -79,7 +87,7 @@ impl Inner {
 
     pub(super) fn run(
         &self,
-        StateStart { version, created, is_new, moved_to, is_successor, removal }: StateStart,
+        StateStart { is_temporary, created, is_new, moved_to, is_successor, removal }: StateStart,
         definition: ViewDefinition,
         compiled: Compiled,
         shared: Arc<SharedView>,
@@ -87,13 +95,13 @@ impl Inner {
         owner: Owner,
     ) -> Running {
         // A temporary view exists only on this member.
-        let other_members = self.options.other_members.clone().filter(|_| version != Lsn(0));
+        let other_members = self.options.other_members.clone().filter(|_| !is_temporary);
         let context = RunContext {
             shared: Arc::clone(&shared),
             origin: ViewOrigin { topics: compiled.topics(), lsn: created, moved_to },
             compiled,
             definition,
-            version,
+            is_temporary,
             is_new: is_new && !is_successor,
             // The statement that created the state has checked its input.
             complete_at: Mutex::new(is_new.then_some(created)),
@@ -104,10 +112,11 @@ impl Inner {
             memory: self.memory.share(),
             wake_ups: Arc::clone(&self.wake_ups),
             readable_from: Mutex::new(Lsn(0)),
+            must_compare_inputs: false.into(),
         };
 
         let account = Account::open(owner);
-        let temporary_dir = (version == Lsn(0)).then(|| dir.clone());
+        let temporary_dir = is_temporary.then(|| dir.clone());
         let job = self.pool.spawn(account.clone(), async move {
             removal.into_iter().for_each(Job::join);
             Runner::new(context).run().await;

@@ -7,12 +7,12 @@ use std::sync::atomic::Ordering;
 use datafusion::logical_expr::LogicalPlan;
 use daybook_account::{Account, Owner};
 use daybook_query::{SqlError, StoredQuery};
-use daybook_types::Lsn;
 
 use super::{StateStart, Views};
 use crate::definition::ViewDefinition;
 use crate::handle::{TemporaryView, ViewHandle};
 use crate::links::Links;
+use crate::read_columns::PresentColumns;
 use crate::state_dir::TEMPORARY;
 
 impl Views {
@@ -47,7 +47,7 @@ impl Views {
             ..Default::default()
         };
         let shape = compiled.shape()?;
-        let shared = self.inner.shared(&definition, shape.schema, shape.key);
+        let shared = self.inner.shared(&definition, shape.schema, shape.key, None);
 
         let mut set = self.inner.running.lock();
         let link =
@@ -57,12 +57,13 @@ impl Views {
             let message = absent.view.refusal(started).to_string();
             return Err(SqlError::new(daybook_text::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
-        shared.set_links(Links { upstreams, ..Links::default() });
+        let columns = PresentColumns::of(Arc::clone(&compiled.tables), &definitions);
+        shared.set_links(Links { upstreams, columns, ..Links::default() });
         set.link_temporary(&shared);
 
         let owner = Owner::TemporaryView { subscription: Account::current() };
         let start = StateStart {
-            version: Lsn(0),
+            is_temporary: true,
             created: self.inner.shard.applied(),
             is_new: true,
             moved_to: BTreeSet::new(),

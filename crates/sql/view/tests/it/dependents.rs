@@ -199,5 +199,6 @@ async fn a_source_that_changes_a_table_does_not_discard_removed_input() {
     let name = "titles".to_owned();
     let text = captured("titles", "BIGINT");
     node.propose(AlterDefinition { kind: DefinitionKind::Table, name, text, uses: vec![] }.into()).await;
-    assert!(node.stalled("seen").await.contains("its state is kept"));
+    write(&node, 3..4).await;
+    assert_eq!(node.rows("seen").await, ["4"]);
 }

@@ -33,13 +33,13 @@ fn after(layouts: &[&[(u32, &str)]]) -> Followed {
 impl Followed {
     fn follow(&mut self, upstream: &UpstreamTable) {
         self.history.register(&upstream.numbered_columns(), true);
-        self.table = self.table.follow(upstream, &self.history, 0).unwrap();
-        assert_eq!(self.table.follow(upstream, &self.history, 0), None);
+        self.table = self.table.follow(upstream, &self.history).unwrap();
+        assert_eq!(self.table.follow(upstream, &self.history), None);
         assert_eq!(CapturedTable::parse(&self.table.text("t")).as_ref(), Some(&self.table));
     }
 
     fn catch_up(&mut self, lsn: u64) {
-        self.table = self.table.with_lag(self.table.lag.ended_at(lsn), 0).unwrap();
+        self.table = self.table.with_lag(self.table.lag.ended_at(lsn)).unwrap();
     }
 
     fn columns(&self) -> String {
@@ -92,7 +92,7 @@ fn new_columns_lag_for_all_readers_and_held_changes_only_for_combined_ones() {
     assert!(!added.table.lags_at(20, true));
     assert_eq!(added.table.values_from(ColumnId(3)), Some(Lsn(20)));
 
-    let held = added.table.with_lag(added.table.lag.lacking_changes(), 0).unwrap();
+    let held = added.table.with_lag(added.table.lag.lacking_changes()).unwrap();
     assert!(held.lags_at(30, true));
     assert!(!held.lags_at(30, false));
 }

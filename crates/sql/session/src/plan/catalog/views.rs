@@ -132,6 +132,9 @@ fn row(names: &SessionNames, name: &str) -> Row {
 /// The state of a view or a table, the part of its input that it has read, and why it fails. The reason can quote values.
 pub(super) fn shown_state(status: &ViewStatus) -> (&'static str, Option<f64>, Option<String>) {
     match &status.state {
+        ViewState::Live | ViewState::Opening if status.awaits_source => {
+            ("catching up", None, Some("its source has not delivered the values of a changed column yet".to_owned()))
+        }
         ViewState::Opening => ("opening", Some(0.0), None),
         ViewState::Backfilling { done, of } => ("backfilling", Some(share(*done, *of)), None),
         ViewState::Copying { .. } => ("copying", None, None),

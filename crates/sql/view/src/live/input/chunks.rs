@@ -44,6 +44,6 @@ impl LiveInput<'_> {
     /// The input that reads the partition. Several inputs must advance together, and a chunk has the dropped columns too.
     fn cached_input(&self, new: &NewRecords) -> Option<usize> {
         let [input] = self.topics.get(&new.partition.topic)?[..] else { return None };
-        (!self.context.shared.links().reduced_inputs.contains_key(&input)).then_some(input)
+        self.inputs[input].migrated.is_none().then_some(input)
     }
 }

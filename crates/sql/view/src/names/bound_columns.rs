@@ -1,0 +1,56 @@
+//! The columns of an input as a bound view is planned with them.
+
+use datafusion::arrow::datatypes::{DataType, Field, Metadata};
+use daybook_sql_catalog::BoundType;
+use daybook_table::{Column, ColumnOrigin, TableDefinition};
+use daybook_value::{COMPARISON_KEY, PG_TYPE_KEY};
+
+use crate::columns::{has_same_type, without_labels};
+
+/// Adapts the `bound` statement of a captured table. The columns that `takes_type` accepts get their present types.
+pub(super) fn captured_table(
+    bound: &TableDefinition,
+    present: &TableDefinition,
+    takes_type: impl Fn(&str) -> bool,
+) -> TableDefinition {
+    let mut table = TableDefinition { topic: present.topic.clone(), format: present.format.clone(), ..bound.clone() };
+    for column in &mut table.columns {
+        let now = present.column_for(column.id);
+        if let Some(now) = now.filter(|_| takes_type(&column.name)) {
+            column.data_type = now.data_type.clone();
+            column.pg_type = now.pg_type;
+            column.comparison.clone_from(&now.comparison);
+            column.nullable |= now.nullable;
+        }
+        // Each topic numbers its fields by itself.
+        if bound.topic != present.topic {
+            column.origin = now.map_or(ColumnOrigin::AnyValue(Vec::new()), |now| now.origin.clone());
+        }
+        column.comparison = column.comparison.take().map(without_labels);
+    }
+    table
+}
+
+/// Whether `present` can have values for `column` that it could not have when it was planned.
+pub(super) fn is_retyped(column: &Column, present: &TableDefinition) -> bool {
+    let differs = |now: &Column| !has_same_type(&now.field(), &column.field()) || now.nullable && !column.nullable;
+    present.column_for(column.id).is_some_and(differs)
+}
+
+pub(super) fn bound_type(field: &Field) -> BoundType {
+    BoundType {
+        arrow: field.data_type().to_string(),
+        postgres: field.metadata().get(PG_TYPE_KEY).map(ToString::to_string),
+        comparison: field.metadata().get(COMPARISON_KEY).map(ToString::to_string),
+    }
+}
+
+/// A column of another view with the type that it had when it was bound. `None` if it still has that type.
+pub(super) fn with_bound_type(present: &Field, bound: &BoundType) -> Option<Field> {
+    let marks = [(PG_TYPE_KEY, &bound.postgres), (COMPARISON_KEY, &bound.comparison)];
+    let marks = marks.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value.clone()?)));
+
+    let data_type = bound.arrow.parse::<DataType>().ok()?;
+    let field = Field::new(present.name(), data_type, true).with_metadata(Metadata::from_iter(marks));
+    (!has_same_type(&field, present)).then_some(field)
+}
