@@ -56,6 +56,8 @@ pub enum SubscriptionError {
          smaller transactions or raise sql.view_memory_bytes_max"
     )]
     TooLarge { table: String, lsn: Lsn },
+    #[error("the subscription cannot continue: {reason}")]
+    ColumnChanged { reason: String },
     #[error(transparent)]
     View(#[from] SnapshotError),
 }

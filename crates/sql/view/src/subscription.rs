@@ -39,7 +39,7 @@ const TAKEN_BYTES_MAX: usize = 64 * 1024;
 /// Follows one view or table.
 pub struct Subscription {
     view: Arc<SharedView>,
-    /// The columns at its start.
+    /// The columns at its start. After a migration, those that it does not read are NULL.
     schema: SchemaRef,
     continuation: Option<Box<Continuation>>,
     /// `None` if it follows all rows.
@@ -84,6 +84,13 @@ impl ViewHandle {
         let mut subscription = self.subscribe(from);
         subscription.route = selection.map(|selection| Route::new(&subscription.view, selection));
         subscription
+    }
+
+    /// The error for the client of a temporary view, if a table has lost a column that its query reads.
+    pub fn lost_column(&self) -> Option<SubscriptionError> {
+        let links = self.shared.links();
+        let reason = links.columns.obstacle.clone().filter(|_| links.id.is_none())?;
+        Some(SubscriptionError::ColumnChanged { reason })
     }
 
     /// Whether the changes after `from` are retained, and are those of at most `steps_max` steps.
@@ -194,6 +201,8 @@ impl Subscription {
     /// before. Otherwise it returns the rows that enter and leave, and continues with the changes after `at`.
     pub fn select(&mut self, at: Lsn, keys: &RowSelection) -> Result<Option<Vec<ZBatch>>, SnapshotError> {
         let view = self.view();
+        let renumbered = self.keys_in_present_run(keys)?;
+        let keys = renumbered.as_ref().unwrap_or(keys);
         let Some(route) = &mut self.route else { return Ok(None) };
         let switched = route.selection.switched_by(keys);
         if switched.is_empty() {
@@ -209,7 +218,7 @@ impl Subscription {
         self.at = at;
         self.taken.clear();
         self.forget_held_step();
-        changes.into_iter().map(|rows| self.without_new_columns(rows)).collect::<Result<_, _>>().map(Some)
+        changes.into_iter().map(|rows| self.with_own_columns(rows)).collect::<Result<_, _>>().map(Some)
     }
 
     /// Fails if the relation no longer has the rows that were read from it, for example after an erasure.
@@ -219,11 +228,8 @@ impl Subscription {
 
     async fn next_event(&mut self, goal: Option<Lsn>) -> Result<SubscriptionEvent, SubscriptionError> {
         loop {
-            if let Some(mut change) = self.taken.pop_front() {
+            if let Some(change) = self.taken.pop_front() {
                 self.check_history()?;
-                if change.batch.rows.num_columns() > self.schema.fields().len() {
-                    change = Arc::new(Change { batch: self.without_new_columns(change.batch.clone())?, ..*change });
-                }
                 return Ok(SubscriptionEvent::Change(change));
             }
             if self.has_reached(goal) {
@@ -237,7 +243,7 @@ impl Subscription {
                 continue;
             }
             let taken = match self.take() {
-                Err(_) if self.follow_latest_run() => continue,
+                Err(_) if self.follow_latest_run()? => continue,
                 taken => taken?,
             };
             // A large step takes long to read, and the statement must notice a cancellation meanwhile.
@@ -272,7 +278,7 @@ impl Subscription {
         let view = Arc::clone(&self.view);
         let guard = view.kept.read();
         if view.is_stopped() {
-            return Err(view.refusal(self.at).into());
+            return Err(self.view().lost_column().unwrap_or_else(|| view.refusal(self.at).into()));
         }
         let Some(kept) = guard.as_ref().filter(|kept| kept.is_readable(&view.shard)) else {
             drop(guard);
@@ -281,11 +287,12 @@ impl Subscription {
 
         self.history.get_or_insert(kept.history());
         self.check_history_of(kept)?;
+        self.check_column_history(kept)?;
         if self.at < view.named_since() {
             return Err(self.fell_behind(view.named_since()));
         }
 
-        self.take_from_inbox();
+        self.take_from_inbox()?;
         if !self.taken.is_empty() {
             return Ok(Taken::Part);
         }
@@ -319,12 +326,13 @@ impl Subscription {
         self.at = self.taken.back().map_or(from, |change| change.lsn);
     }
 
-    fn take_from_inbox(&mut self) {
+    fn take_from_inbox(&mut self) -> Result<(), SnapshotError> {
         if let Some(route) = &self.route {
             let (reached, changes) = route.take(Some(self.at).filter(|_| self.has_begun));
             self.at = self.at.max(reached);
-            self.taken.extend(changes);
+            changes.into_iter().try_for_each(|change| self.add_taken(change))?;
         }
+        Ok(())
     }
 
     fn take_from_window(&mut self, kept: &Published) -> Result<Taken, SubscriptionError> {
@@ -345,7 +353,7 @@ impl Subscription {
                 Some(selection) => selection.part_of(&change).map_err(|error| self.view.unreadable(error))?,
                 None => Some(change),
             };
-            self.taken.extend(selected);
+            selected.into_iter().try_for_each(|change| self.add_taken(change))?;
             self.at = piece.lsn;
         }
 

@@ -62,12 +62,12 @@ async fn a_view_gets_the_rows_that_the_column_has_hidden() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_subscription_to_the_table_ends() {
+async fn a_subscription_that_reads_the_column_ends() {
     let node = Node::start().await;
     let mut client = node.client();
     let mut subscriber = node.client();
     client.done("CREATE TABLE t (a int, b int NOT NULL)").await;
-    let Answer::Changes { rows, .. } = subscriber.answer("SUBSCRIBE (SELECT a FROM t)", &[]).await.unwrap() else {
+    let Answer::Changes { rows, .. } = subscriber.answer("SUBSCRIBE (SELECT b FROM t)", &[]).await.unwrap() else {
         panic!()
     };
 

@@ -1,26 +1,29 @@
-//! Lets a subscription to a table continue after a step that is too large for the window, and after ADD COLUMN.
+//! Lets a subscription to a table continue after a step that is too large for the window, and after a migration.
 //!
 //! While a table has such subscriptions, it holds each large step for a fixed time, so a slow client cannot keep it on disk.
-//! An altered table runs again with the same history, and the subscription moves to that run with its own columns.
+//! An altered table runs again with the same history, and the subscription moves to that run with its own columns. It finds
+//! them by their ids, and ends only if one that it reads has lost its values or its type.
 //!
 //! Invariant: the subscriber gets a step as one change, without the rows that have existed only within it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use datafusion::arrow::array::new_null_array;
 use daybook_dataflow::ZBatch;
 use daybook_types::Lsn;
 
 use super::router::route::Route;
-use super::{Subscription, Taken};
+use super::{RowSelection, Subscription, Taken};
 use crate::change_history::{Change, Piece};
-use crate::columns::with_columns;
+use crate::columns::{batch_of, nullable, with_columns};
 use crate::error::{SnapshotError, SubscriptionError};
 use crate::holds::subscribers::Subscribers;
 use crate::published::Published;
 use crate::row_codec::RowCodec;
 use crate::run_error::{RunError, cannot_encode};
+use crate::shared::SharedView;
 
 /// Returns false for changes that have no effect on the subscriber's result, whatever other changes their step has.
 pub type ChangeFilter = Box<dyn Fn(&ZBatch) -> bool + Send + Sync>;
@@ -29,6 +32,12 @@ pub(super) struct Continuation {
     subscribers: Arc<Subscribers>,
     has_effect: ChangeFilter,
     step: Option<HeldStep>,
+    /// The index in the present run of each column that the subscriber reads, by its index at the start.
+    positions: BTreeMap<usize, usize>,
+    /// The history of those columns. `None` until the table is open.
+    column_history: Option<u64>,
+    /// Whether it has left the run with which it began.
+    has_moved: bool,
 }
 
 /// A step that has left the window, and is read one piece at a time.
@@ -41,8 +50,9 @@ pub(super) struct HeldStep {
 }
 
 impl Subscription {
-    /// Makes a new subscription to a table continue after large transactions and added columns. Has no effect for a view.
-    pub fn continuing(mut self, has_effect: ChangeFilter) -> Self {
+    /// Makes a new subscription to a table continue after large transactions and migrations. `columns` are those that
+    /// the subscriber reads. Has no effect for a view.
+    pub fn continuing(mut self, columns: Vec<usize>, has_effect: ChangeFilter) -> Self {
         // Held changes do not extend the history in which a subscription can begin.
         let is_retained = self.view.kept.read().as_ref().is_none_or(|kept| kept.window.oldest() <= self.at);
         if !self.view.is_table || !is_retained {
@@ -54,32 +64,79 @@ impl Subscription {
         holders.subscribers = Arc::downgrade(&subscribers);
         drop(holders);
 
-        self.continuation = Some(Box::new(Continuation { subscribers, has_effect, step: None }));
+        let column_history = self.view.kept.read().as_ref().map(|kept| kept.history_of(columns.iter().copied()));
+        let positions = columns.into_iter().map(|column| (column, column)).collect();
+        let continuation =
+            Continuation { subscribers, has_effect, step: None, positions, column_history, has_moved: false };
+        self.continuation = Some(Box::new(continuation));
         self
     }
 
-    /// Moves from a closed table to its latest run. Returns false if there is none that begins with the same columns.
-    pub(super) fn follow_latest_run(&mut self) -> bool {
-        let Some(continuation) = &mut self.continuation else { return false };
-        let Some(next) = continuation.subscribers.latest_run() else { return false };
-        let has_columns = next.schema.fields().starts_with(self.schema.fields());
+    /// Moves from a closed table to its latest run. Returns false if there is none.
+    pub(super) fn follow_latest_run(&mut self) -> Result<bool, SubscriptionError> {
+        let Some(next) = self.continuation.as_ref().and_then(|own| own.subscribers.latest_run()) else {
+            return Ok(false);
+        };
         let has_history = self.history.is_some() && self.view.copies.load(Ordering::Acquire) == self.copies;
-        if !self.view.is_stopped() || Arc::ptr_eq(&next, &self.view) || !has_columns || !has_history {
-            return false;
+        if !self.view.is_stopped() || Arc::ptr_eq(&next, &self.view) || !has_history {
+            return Ok(false);
         }
 
+        self.take_from_inbox()?;
+        let old = Arc::clone(&self.view);
+        let continuation = self.continuation.as_mut().expect("only a continuing subscription knows the latest run");
+        for position in continuation.positions.values_mut() {
+            let column = old.schema.field(*position).name();
+            *position = position_in(&next, &old, *position).ok_or_else(|| SubscriptionError::ColumnChanged {
+                reason: format!("column \"{column}\" of table \"{}\" was dropped or altered", next.name()),
+            })?;
+        }
         continuation.step = None;
-        self.take_from_inbox();
-        self.route = self.selection().cloned().map(|selection| Route::new(&next, selection));
+        continuation.has_moved = true;
+
+        if let Some(selection) = self.selection() {
+            let Some(selection) = selection.renumbered(|column| position_in(&next, &old, column)) else {
+                return Ok(false);
+            };
+            self.route = Some(Route::new(&next, selection));
+        }
+        self.schema = nullable(&self.schema);
         self.lsn = next.lsn.subscribe();
         self.copies = 0;
         self.view = next;
-        true
+        Ok(true)
     }
 
-    /// Removes the columns that the table has gained since the subscription began.
-    pub(super) fn without_new_columns(&self, batch: ZBatch) -> Result<ZBatch, SnapshotError> {
-        if batch.rows.num_columns() == self.schema.fields().len() {
+    /// Fails if a migration has given other values to a column that the subscriber reads.
+    pub(super) fn check_column_history(&mut self, kept: &Published) -> Result<(), SubscriptionError> {
+        let Some(continuation) = &mut self.continuation else { return Ok(()) };
+        let history = kept.history_of(continuation.positions.values().copied());
+        if *continuation.column_history.get_or_insert(history) == history {
+            Ok(())
+        } else {
+            Err(self.fell_behind(kept.lsn))
+        }
+    }
+
+    /// The subscriber's `keys` with the numbers that their columns have now. `None` if these cannot have changed.
+    pub(super) fn keys_in_present_run(&self, keys: &RowSelection) -> Result<Option<RowSelection>, SnapshotError> {
+        let Some(positions) = self.moved_positions() else { return Ok(None) };
+        let renumbered = keys.renumbered(|column| positions.get(&column).copied());
+        renumbered.map(Some).ok_or_else(|| self.view.unreadable("it was altered; subscribe again"))
+    }
+
+    /// Adds a change of the present run to those that the subscriber gets next.
+    pub(super) fn add_taken(&mut self, mut change: Arc<Change>) -> Result<(), SnapshotError> {
+        if self.moved_positions().is_some() {
+            change = Arc::new(Change { batch: self.with_own_columns(change.batch.clone())?, ..*change });
+        }
+        self.taken.push_back(change);
+        Ok(())
+    }
+
+    /// Gives rows of the present run the columns with which the subscription began.
+    pub(super) fn with_own_columns(&self, batch: ZBatch) -> Result<ZBatch, SnapshotError> {
+        if self.moved_positions().is_none() {
             return Ok(batch);
         }
         self.narrowed(batch).map_err(|error| self.view.unreadable(error))
@@ -139,14 +196,34 @@ impl Subscription {
 
     /// Gives `batch` the schema of the subscription. An update of other columns is then no change.
     fn narrowed(&self, batch: ZBatch) -> Result<ZBatch, RunError> {
-        let has_others = batch.rows.num_columns() > self.schema.fields().len();
-        let batch = ZBatch { rows: with_columns(&batch.rows, &self.schema)?, ..batch };
-        if !has_others {
-            return Ok(batch);
-        }
+        let Some(positions) = self.moved_positions() else {
+            return Ok(ZBatch { rows: with_columns(&batch.rows, &self.schema)?, ..batch });
+        };
+
+        let columns = self.schema.fields().iter().enumerate().map(|(at, field)| match positions.get(&at) {
+            Some(position) => Arc::clone(batch.rows.column(*position)),
+            None => new_null_array(field.data_type(), batch.len()),
+        });
+        let rows = batch_of(&self.schema, columns.collect(), batch.len())?;
+        let batch = ZBatch { rows, ..batch };
 
         let codec = RowCodec::new(Arc::clone(&self.schema), None).map_err(cannot_encode)?;
         let encoded = codec.encode(&batch.rows).map_err(cannot_encode)?;
         Ok(batch.merge_equal(|index| encoded.row(index)).map_err(cannot_encode)?.0)
     }
+
+    fn moved_positions(&self) -> Option<&BTreeMap<usize, usize>> {
+        self.continuation.as_ref().filter(|own| own.has_moved).map(|own| &own.positions)
+    }
+}
+
+/// The index in the run `next` of a column of the run `old`. `None` if it is gone, or can have values that it had not.
+fn position_in(next: &SharedView, old: &SharedView, column: usize) -> Option<usize> {
+    let old = &old.table.as_ref()?.columns[column];
+    next.table.as_ref()?.columns.iter().position(|new| {
+        new.id == old.id
+            && new.data_type == old.data_type
+            && new.pg_type == old.pg_type
+            && (old.nullable || !new.nullable)
+    })
 }

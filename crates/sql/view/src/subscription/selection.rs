@@ -52,6 +52,16 @@ impl RowSelection {
         })
     }
 
+    /// The same keys in a relation whose columns have other numbers. `None` if it lacks one of their columns.
+    pub(super) fn renumbered(&self, new_number: impl Fn(usize) -> Option<usize>) -> Option<Self> {
+        let mut renumbered = Self::default();
+        for (columns, keys) in &self.keys {
+            let columns = columns.iter().copied().map(&new_number).collect::<Option<_>>()?;
+            renumbered.keys.insert(columns, keys.clone());
+        }
+        Some(renumbered)
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[usize], &[u8], i64)> {
         self.keys
             .iter()

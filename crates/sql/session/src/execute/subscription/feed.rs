@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::event::{LiveEvent, Reporting};
-use super::inputs::Inputs;
+use super::inputs::{Inputs, ended};
 use super::plan::{Positions, ResultSource, SubscriptionPlan};
 use super::recheck_rights::Guard;
 use crate::context::notices::Notices;
@@ -298,7 +298,10 @@ impl LiveResult {
 
 async fn wait_for_inputs(source: &ResultSource, lsn: Lsn, notices: &Notices) -> Result<(), SqlError> {
     let waits = Vec::from_iter(source.inputs.iter().map(|input| wait_for_input(&input.view, lsn, notices)));
-    futures::future::try_join_all(waits).await.map(drop).map_err(|error| snapshot_error(&error))
+    futures::future::try_join_all(waits).await.map(drop).map_err(|error| {
+        let lost_column = source.temporary.as_ref().and_then(|view| view.lost_column());
+        lost_column.map_or_else(|| snapshot_error(&error), |lost| ended(&lost))
+    })
 }
 
 async fn wait_for_input(view: &ViewHandle, lsn: Lsn, notices: &Notices) -> Result<(), SnapshotError> {

@@ -20,6 +20,8 @@ use crate::scan::scan_error::snapshot_error;
 pub(super) struct InputPlan {
     pub scan: usize,
     pub view: ViewHandle,
+    /// The columns that the scan reads.
+    pub columns: Vec<usize>,
     /// `None` if it needs all rows.
     pub keys: Option<Keys>,
 }
@@ -42,12 +44,12 @@ struct Input {
 
 impl Inputs {
     /// Subscribes to the changes after `at`. A subscription that cannot be reset passes its computation as `continued`,
-    /// and then also follows large transactions and added columns.
+    /// and then also follows large transactions and migrations.
     pub fn open(plans: &[InputPlan], at: Lsn, continued: Option<&Computation>) -> Self {
         let open = |plan: &InputPlan| {
             let mut subscription = plan.view.subscribe_to(at, plan.keys.as_ref().map(|keys| keys.constant.clone()));
             if let Some(computation) = continued {
-                subscription = subscription.continuing(computation.change_filter());
+                subscription = subscription.continuing(plan.columns.clone(), computation.change_filter());
             }
             Input { subscription, pending: VecDeque::new(), reached: None }
         };
@@ -158,11 +160,14 @@ impl Input {
     }
 }
 
-fn ended(error: &SubscriptionError) -> SqlError {
+pub(super) fn ended(error: &SubscriptionError) -> SqlError {
     match error {
         SubscriptionError::FellBehind { .. } | SubscriptionError::TooLarge { .. } => {
             SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, error.to_string())
                 .with_hint("SUBSCRIBE … WITH (RESUME) sends the current rows instead of this error")
+        }
+        SubscriptionError::ColumnChanged { .. } => {
+            SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string()).with_hint("subscribe again")
         }
         SubscriptionError::View(error) => snapshot_error(error),
     }

@@ -28,8 +28,9 @@ const TERMS_MAX: usize = 1024;
 /// The router encodes each changed row once for each set of columns.
 const COLUMN_SETS_MAX: usize = 8;
 
-/// The source of each scan in a plan, and the relation that it reads. Their index is the number of the scan.
-pub(super) struct Scans(pub Vec<(Arc<dyn TableSource>, ViewHandle)>);
+/// The source of each scan in a plan, and the relation and the columns that it reads. Their index is the number of the
+/// scan.
+pub(super) struct Scans(pub Vec<(Arc<dyn TableSource>, ViewHandle, Vec<usize>)>);
 
 /// The keys of one scan.
 pub(super) struct Keys {
@@ -95,18 +96,26 @@ pub(super) fn input_plans(plan: &LogicalPlan, scans: &Scans) -> Option<Vec<Input
             let columns = BTreeSet::from_iter(search.in_plan(policy).iter().flatten().flat_map(Term::columns));
             view = view.comparing_only(Vec::from_iter(columns));
         }
-        inputs.push(InputPlan { scan, keys: Some(Keys::new(terms, &view).ok()?), view });
+        inputs.push(InputPlan {
+            scan,
+            columns: scans.0[scan].2.clone(),
+            keys: Some(Keys::new(terms, &view).ok()?),
+            view,
+        });
         open.retain(|other| *other != scan);
     }
 
-    inputs.extend(open.into_iter().map(|scan| InputPlan { scan, view: scans.0[scan].1.clone(), keys: None }));
+    for scan in open {
+        let (_, view, columns) = scans.0[scan].clone();
+        inputs.push(InputPlan { scan, view, columns, keys: None });
+    }
     inputs.shrink_to_fit();
     Some(inputs)
 }
 
 impl Scans {
     pub fn number_of(&self, scan: &TableScan) -> Option<usize> {
-        self.0.iter().position(|(source, _)| Arc::ptr_eq(source, &scan.source))
+        self.0.iter().position(|(source, ..)| Arc::ptr_eq(source, &scan.source))
     }
 }
 

@@ -128,8 +128,8 @@ pub(super) fn plan_subscription(
     Ok(SubscriptionPlan {
         columns,
         schema: Arc::clone(&planned.schema),
+        guard: Guard::new(&names, &source.inputs, policies, Arc::clone(&planned.definitions), is_resumable),
         source,
-        guard: Guard::new(&names, policies, Arc::clone(&planned.definitions), is_resumable),
         captured: planned.captured.clone(),
         positions: Positions { fingerprint: hasher.finish(), timelines },
         sends_snapshot: subscribe.options.snapshot,
@@ -257,7 +257,8 @@ fn over_temporary_view(select: &StoredQuery, names: &SessionNames) -> Result<Res
         return Err(changed_restrictions());
     }
 
-    let input = InputPlan { scan: 0, view: ViewHandle::clone(&temporary), keys: None };
+    let columns = (0..temporary.schema().fields().len()).collect();
+    let input = InputPlan { scan: 0, columns, view: ViewHandle::clone(&temporary), keys: None };
     Ok(ResultSource { inputs: vec![input], computation: Computation::Rows(Vec::new()), temporary: Some(temporary) })
 }
 
@@ -268,7 +269,8 @@ fn with_separate_scans(plan: LogicalPlan) -> Option<(LogicalPlan, Scans)> {
     let plan = transform_plan(plan, &mut |node| {
         let LogicalPlan::TableScan(scan) = node else { return Ok(Transformed::no(node)) };
         let source = provider_as_source(Arc::new(EmptyTable::new(scan.source.schema())));
-        scans.push(stored_rows(&scan).map(|(view, _)| (Arc::clone(&source), view)));
+        let columns = scan.projection.clone().unwrap_or_else(|| (0..scan.source.schema().fields().len()).collect());
+        scans.push(stored_rows(&scan).map(|(view, _)| (Arc::clone(&source), view, columns)));
         // The filters of such a scan are copies of those above it.
         Ok(Transformed::yes(LogicalPlan::TableScan(TableScan { source, filters: Vec::new(), ..scan })))
     });

@@ -9,9 +9,10 @@ use daybook_catalog::Catalog;
 use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
-use daybook_table::TableDefinition;
+use daybook_table::{Column, TableDefinition};
 use daybook_text::sqlstate;
 
+use super::inputs::InputPlan;
 use crate::authorize::privileges::Privileges;
 use crate::authorize::privileges::readable::Readable;
 use crate::plan::applied_policies::AppliedPolicies;
@@ -26,6 +27,8 @@ pub(super) struct Guard {
     /// Those of the session, whose transaction can have changed some.
     of_session: Arc<SqlCatalog>,
     names: Vec<String>,
+    /// The columns of stored rows that it reads itself, and not through a view: the name of the relation, and the index.
+    columns: Vec<(String, usize)>,
     reads: Vec<Readable>,
     view_inputs: Vec<Readable>,
     /// If so, any changed definition fails the check, because the subscription can start again with the new one.
@@ -38,17 +41,20 @@ impl Guard {
     /// Records the definitions, rights and policies on which the query that was planned with `names` depends.
     pub fn new(
         names: &SessionNames,
+        inputs: &[InputPlan],
         policies: AppliedPolicies,
         of_session: Arc<SqlCatalog>,
         is_resumable: bool,
     ) -> Self {
         let uses = names.uses();
+        let columns = inputs.iter().flat_map(|input| input.columns.iter().map(|column| (input.view.name(), *column)));
         Self {
             privileges: names.privileges.clone(),
             policies,
             committed: Arc::clone(&names.definitions),
             of_session,
             names: uses.definitions,
+            columns: columns.collect(),
             reads: uses.reads,
             view_inputs: uses.view_inputs,
             is_resumable,
@@ -141,8 +147,8 @@ impl Guard {
         // The subscription follows a materialized view through its replacements.
         let has_same_rows = old.kind == DefinitionKind::MaterializedView || old.text == new.text;
         let tables = old.table().ok().zip(current.get(&new.name).and_then(|new| new.table().ok()));
-        let is_extended = tables.is_some_and(|(old, new)| self.ignores_added_columns(old, new));
-        !is_taken && (has_same_rows || is_extended || may_keep_plan)
+        let is_followed = tables.is_some_and(|(old, new)| self.follows_table(old, new));
+        !is_taken && (has_same_rows || is_followed || may_keep_plan)
     }
 
     /// Whether `name` is an append-only table that can have been truncated since the start. No record describes that
@@ -159,16 +165,17 @@ impl Guard {
         is_stored_again || own_topic.is_some_and(|topic| shard.topic_history(topic.id).trimmed > old.altered)
     }
 
-    /// Whether `new` has further columns after those of `old`, and the subscription continues without them.
-    fn ignores_added_columns(&self, old: &TableDefinition, new: &TableDefinition) -> bool {
-        !self.is_resumable
-            && old.topic == new.topic
-            && old.columns.len() < new.columns.len()
-            && new.schema().fields().starts_with(old.schema().fields())
+    /// Whether the subscription continues with `new`, a later version of the table `old`. Its inputs then end it if they
+    /// lose a column that it reads.
+    fn follows_table(&self, old: &TableDefinition, new: &TableDefinition) -> bool {
+        match self.is_resumable {
+            true => old == new,
+            false => old.topic == new.topic && old.envelope == new.envelope,
+        }
     }
 
-    /// A subscription decodes a table as it was planned. After `DROP COLUMN` or a change of `NOT NULL`, it would take its
-    /// rows from other records than the table. Its plan can also contain the order of the labels of a captured enum.
+    /// A subscription decodes an append-only table as it was planned. After a change of `NOT NULL`, it would take its rows
+    /// from other records than the table. Its plan can also contain the order of the labels of a captured enum.
     fn has_changed_columns(&self, name: &str, current: &SqlCatalog) -> bool {
         let old = self.committed.get(name).filter(|old| old.kind == DefinitionKind::Table);
         let is_captured = old.is_some_and(|old| old.captured().is_some());
@@ -177,11 +184,15 @@ impl Guard {
         let (Some(Ok(old)), Some(Ok(new))) = (old.map(|old| old.table()), new.map(|new| new.table())) else {
             return false;
         };
-        if is_captured {
-            let has_same_columns = old.schema() == new.schema();
-            return !has_same_columns && !self.ignores_added_columns(old, new);
-        }
-        !old.columns.iter().all(|column| new.columns.contains(column))
+        let has_changed = |(at, column): (usize, &Column)| match new.columns.iter().find(|now| now.id == column.id) {
+            Some(now) if is_captured => {
+                now.comparison != column.comparison && self.columns.contains(&(name.to_owned(), at))
+            }
+            Some(now) => now.nullable != column.nullable,
+            // A table over a producer's topic now has the records that it had omitted.
+            None => !column.nullable && !is_captured && old.own_topic.is_none(),
+        };
+        old.columns.iter().enumerate().any(has_changed)
     }
 }
 

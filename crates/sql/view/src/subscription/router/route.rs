@@ -90,7 +90,7 @@ impl Drop for Route {
 
 fn reader_after(view: &Arc<SharedView>, lsn: Lsn) -> Subscription {
     let reader = Subscription { needed: NeededRows::none(), ..Subscription::new(Arc::clone(view), lsn) };
-    reader.continuing(Box::new(|_| true))
+    reader.continuing(Vec::new(), Box::new(|_| true))
 }
 
 /// `reader` follows all rows, also while some fail.
