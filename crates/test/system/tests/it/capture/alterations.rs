@@ -116,7 +116,7 @@ async fn a_view_over_a_dropped_column_can_be_replaced_also_if_records_are_gone()
     pair.change("ALTER TABLE t DROP n, ADD w int DEFAULT 4").await;
     pair.expect("SELECT state FROM daybook.views", &["stalled"]).await;
     let error = format!("{:?}", try_rows(&pair.here, "SELECT * FROM v").await);
-    assert!(error.contains("now has the columns id, price, note, w"), "{error}");
+    assert!(error.contains("which was dropped"), "{error}");
     rows(&pair.here, &view("w")).await;
     pair.expect("SELECT * FROM v", &["8"]).await;
 
