@@ -14,7 +14,7 @@ use daybook_handle::{Erasure, LocationState, Selector, ShardHandle};
 use daybook_listen::route::{Client, Json, Page, Paging, Path, Permission, Problem, Route, Routes, State, detached};
 use daybook_types::{Offset, PartitionIndex};
 use daybook_upkeep::erasure::{EraseError, Request};
-use daybook_view::{ErasureRequest, ViewStates};
+use daybook_view::{ErasureRequest, SqlCatalog, ViewStates};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -135,11 +135,25 @@ impl ErasureApi {
             .finish()
     }
 
+    /// A user knows the topic of one of our own tables by the columns of that table, whose fields can have other names.
+    fn translate_columns(&self, request: &mut Request) {
+        let definitions = SqlCatalog::new(self.shard.definitions());
+        let table = definitions.tables().find(|table| table.own_topic.is_some() && table.topic == request.topic);
+        let Some(table) = table else { return };
+
+        let with_field = |at: usize| Some((table.columns[at].name.as_str(), table.columns[at].field_name()?));
+        request.translate_keys(&Vec::from_iter(table.primary_key.iter().copied().filter_map(with_field)));
+
+        let dropped = table.dropped_fields.iter().map(|field| (field.as_str(), field.as_str()));
+        request.translate_fields(&Vec::from_iter((0..table.columns.len()).filter_map(with_field).chain(dropped)));
+    }
+
     async fn erase(&self, user: &str, request: EraseRequest) -> Result<EraseAnswer, Problem> {
         let selectors = request.selectors()?;
         let EraseRequest { topic, fields, rebuild, keep, now, dry_run, .. } = request;
-        let mut plan =
-            daybook_upkeep::erasure::plan(&self.shard, Request { topic, selectors, fields }).await.map_err(problem)?;
+        let mut request = Request { topic, selectors, fields };
+        self.translate_columns(&mut request);
+        let mut plan = daybook_upkeep::erasure::plan(&self.shard, request).await.map_err(problem)?;
 
         let topics = plan.erasure.rules.iter().map(|rule| rule.topic).collect();
         let fields = plan.erasure.rules.iter().flat_map(|rule| rule.fields.clone()).collect();

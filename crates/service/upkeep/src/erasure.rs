@@ -6,7 +6,7 @@
 //!
 //! Where to look:
 //!
-//! - Checking a request: `plan.rs`, `scan.rs`.
+//! - Checking a request: `plan.rs`, `scan.rs`, `renamed_columns.rs`.
 //! - Removing the bytes, and reporting when that is done: `eraser.rs`, `segments.rs`.
 
 mod eraser;

@@ -13,7 +13,7 @@ use daybook_types::{Lsn, Offset, PartitionIndex};
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::erasure::renamed_columns::{fields_by_version, stored_key};
+use crate::erasure::renamed_columns::{fields_by_version, key_fields};
 use crate::erasure::scan::{Matches, has_keyed_state, scan};
 
 /// The selectors of one request.
@@ -85,13 +85,7 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
 
     let history = ShardClient::from(shard.clone()).schema_history(topic.id);
     let fields_by_version = fields_by_version(&history, &fields);
-    for selector in &mut request.selectors {
-        if let Selector::Key(key) = selector
-            && let Some(stored) = stored_key(&history, key)
-        {
-            *key = stored;
-        }
-    }
+    request.translate_keys(&key_fields(&history));
 
     let mut selectors = request.selectors.clone();
     if topic.settings.streams && fields.is_empty() {

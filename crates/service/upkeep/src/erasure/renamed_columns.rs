@@ -1,4 +1,4 @@
-//! Finds the columns that a request names in the older records of a captured table (decision 236).
+//! Finds the columns that a request names in records that have other names for them (decision 236).
 //!
 //! A user knows the present names. Suppose that `mail` was renamed to `email`, and the key column `id` to `user_id`. Then
 //! `$.after.email` must also erase `$.after.mail` in older records, and `{"user_id":7}` means the key `{"id":7}`.
@@ -6,8 +6,51 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use daybook_format::{JsonPath, Step};
+use daybook_record::erasure_rule::Selector;
 use daybook_types::{ColumnId, SchemaHistory, TableVersion};
 use serde_json::value::RawValue;
+
+use crate::erasure::Request;
+
+/// The name of a column, and the field that has its value.
+type ColumnField<'a> = (&'a str, &'a str);
+
+impl Request {
+    /// Replaces the names of columns in JSON keys by their fields. `key` has the order that keys have.
+    pub fn translate_keys(&mut self, key: &[ColumnField<'_>]) {
+        for selector in &mut self.selectors {
+            if let Selector::Key(given) = selector
+                && let Some(stored) = stored_key(key, given)
+            {
+                *given = stored;
+            }
+        }
+    }
+
+    /// Replaces the name of a column at the start of a path by each of its fields.
+    pub fn translate_fields(&mut self, columns: &[ColumnField<'_>]) {
+        for given in std::mem::take(&mut self.fields) {
+            let steps = JsonPath::parse(&given.trim_start().replace("[*]", "")).unwrap_or_default().steps;
+            let is_named =
+                |name: &str| matches!(steps.first(), Some(Step::Field(first)) if first.eq_ignore_ascii_case(name));
+            let named = Vec::from_iter(columns.iter().filter(|(name, _)| is_named(name)));
+            if named.iter().all(|(name, field)| name == field) {
+                self.fields.push(given);
+                continue;
+            }
+
+            let rest = JsonPath { steps: steps[1..].to_vec() };
+            self.fields.extend(named.into_iter().map(|(_, field)| rest.below(field).to_string()));
+        }
+    }
+}
+
+/// The key columns of a captured table.
+pub(crate) fn key_fields(history: &SchemaHistory) -> Vec<ColumnField<'_>> {
+    let columns = history.current_columns().iter();
+    columns.filter_map(|column| Some((column.name.as_str(), history.key_field(column.id)?))).collect()
+}
 
 /// The value for [`ErasureRule::fields_by_version`](daybook_record::erasure_rule::ErasureRule::fields_by_version).
 pub(crate) fn fields_by_version(
@@ -37,16 +80,15 @@ pub(crate) fn fields_by_version(
     by_version
 }
 
-/// The key as records have it, if `key` has the present names of key columns of which one was renamed.
-pub(crate) fn stored_key(history: &SchemaHistory, key: &[u8]) -> Option<Bytes> {
-    let given: BTreeMap<String, &RawValue> = serde_json::from_slice(key).ok()?;
+/// The key as records have it, if `given` has the present names of key columns of which one was renamed.
+pub(crate) fn stored_key(key: &[ColumnField<'_>], given: &[u8]) -> Option<Bytes> {
+    let given: BTreeMap<String, &RawValue> = serde_json::from_slice(given).ok()?;
 
     let mut is_renamed = false;
     let mut fields = Vec::new();
-    for column in history.current_columns() {
-        let Some(value) = given.get(&column.name) else { continue };
-        let field = history.key_field(column.id)?;
-        is_renamed |= field != column.name;
+    for &(name, field) in key {
+        let Some(value) = given.get(name) else { continue };
+        is_renamed |= field != name;
         fields.push(format!("{}:{value}", serde_json::Value::from(field)));
     }
     (is_renamed && fields.len() == given.len()).then(|| format!("{{{}}}", fields.join(",")).into())
