@@ -1,6 +1,7 @@
 //! Turns a request into an erasure and its tombstones. Messages name records by offset, never by key or value.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_catalog::Topic;
@@ -13,7 +14,7 @@ use daybook_types::{Lsn, Offset, PartitionIndex};
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::erasure::renamed_columns::{fields_by_version, key_fields};
+use crate::erasure::renamed_columns::{fields_by_version, key_fields, stored_key};
 use crate::erasure::scan::{Matches, has_keyed_state, scan};
 
 /// The selectors of one request.
@@ -35,7 +36,7 @@ pub struct Request {
 #[derive(Debug, Default)]
 pub struct Plan {
     pub erasure: Erasure,
-    /// The topic of the request, and then those that have its dead letters.
+    /// The topic of the request, and then those that have its dead letters or earlier rows of its table.
     pub found: Vec<Found>,
     pub warnings: Vec<String>,
     tombstones: Vec<Command>,
@@ -83,6 +84,7 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
         catalog.topic(&request.topic).ok_or_else(|| EraseError::UnknownTopic { topic: request.topic.clone() })?;
     let fields = check(topic, &request).map_err(EraseError::Invalid)?;
 
+    let written_keys = Vec::from_iter(keys(&request.selectors).cloned());
     let history = ShardClient::from(shard.clone()).schema_history(topic.id);
     let fields_by_version = fields_by_version(&history, &fields);
     request.translate_keys(&key_fields(&history));
@@ -116,6 +118,13 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
         plan.warnings.push(format!("{location}: {reason}"));
     }
     plan.add(shard, topic, rule.clone(), &matches)?;
+
+    // A topic that is still captured has a table of its own in the database, so the report only names it.
+    for other in catalog.topics_of_same_table(&request.topic) {
+        if written_keys.len() == request.selectors.len() && shard.capturing_source(other.name.as_str()).is_none() {
+            plan.add_former_topic(shard, &other, &written_keys, &rule.fields).await?;
+        }
+    }
 
     // A mirror or a client can also have written letters, and the catalog does not know those.
     let known = Vec::from_iter(catalog.letter_topics(&request.topic).iter().map(|other| other.id));
@@ -193,6 +202,32 @@ impl Plan {
             Some(Outcome::Erase(lsn)) => Ok(lsn),
             _ => Err(ProposeError::Unknown.into()),
         }
+    }
+
+    /// Erases the same keys in a topic that a captured table has left. If that finds nothing, its rows can have other keys
+    /// or fields, so it is left for the report.
+    async fn add_former_topic(
+        &mut self,
+        shard: &ShardHandle,
+        topic: &Arc<Topic>,
+        keys: &[Bytes],
+        fields: &[Vec<String>],
+    ) -> Result<(), EraseError> {
+        let history = ShardClient::from(shard.clone()).schema_history(topic.id);
+        let selector =
+            |key: &Bytes| Selector::Key(stored_key(&key_fields(&history), key).unwrap_or_else(|| key.clone()));
+        let rule = ErasureRule {
+            fields: fields.to_vec(),
+            fields_by_version: fields_by_version(&history, fields),
+            keeps_keys: fields.is_empty(),
+            ..ErasureRule::new(topic.id, topic.name.as_str(), &Vec::from_iter(keys.iter().map(selector)))
+        };
+
+        let matches = scan(shard, topic, &rule).await?;
+        if matches.records > 0 && matches.used_fields.len() == fields.len() && check_matches(topic, &matches).is_ok() {
+            self.add(shard, topic, rule, &matches)?;
+        }
+        Ok(())
     }
 
     fn add(
