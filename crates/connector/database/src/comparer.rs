@@ -186,7 +186,7 @@ impl Comparer {
     fn update(&mut self, writer: &StepWriter, tables: Vec<ComparedTable>) -> BTreeMap<String, ComparedTable> {
         let source = &writer.source;
         // The events of an outbox are compared by their ids.
-        let tables = tables.into_iter().filter(|table| source.takes(&table.name));
+        let tables = tables.into_iter().filter(|table| !source.is_outbox(&table.name));
         let mut tables = BTreeMap::from_iter(tables.map(|table| (table.topic.clone(), table)));
 
         let known = self.comparisons.iter().map(|(topic, comparison)| (topic, comparison.reason));

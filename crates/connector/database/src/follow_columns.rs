@@ -4,14 +4,16 @@
 //! behind cannot return a table to an earlier definition. The definition can therefore be ahead of the rows. It then has a
 //! lag, which ends when the table has everything that the database had committed at that time (decision 203).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use daybook_command::{AlterDefinition, ChangeDefinitions, DefinitionChange};
 use daybook_connector_api::source::{CaptureError, SourceContext, Upstream, ensure_table_topic, register_tables};
-use daybook_connector_statements::source::{CapturedTable, CaughtUp, DatabaseSource, Polled, SourceTable, TableName};
+use daybook_connector_statements::source::{
+    CapturedTable, CaughtUp, DatabaseSource, Lineage, Polled, SourceTable, TableName,
+};
 use daybook_handle::{DefinitionKind, Definitions, ShardClient};
 use daybook_sql_catalog::{CatalogItem, CatalogReader, SqlCatalog};
 use daybook_types::Lsn;
@@ -20,26 +22,29 @@ use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tracing::info;
 
+use crate::follow_tables::{UpstreamTables, note_same_table};
+use crate::rename_tables::rename_tables;
 use crate::{Changes, Step, StepWriter, tables_for_sinks};
 
 /// A migration can alter all tables, and each entry makes every reader of the definitions read them again.
 const TABLES_PER_ENTRY_MAX: usize = 100;
 
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// No step shows that a stopped table has continued.
+/// No step shows that a stopped table has continued, or that an access rule no longer prevents a rename.
 const NEW_TABLES_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct ColumnFollower<'a> {
     upstream: &'a dyn Upstream,
     context: SourceContext,
-    source: Arc<DatabaseSource>,
+    /// With the lineage of `progress`.
+    source: DatabaseSource,
     definitions: watch::Receiver<Arc<Definitions>>,
     catalog: CatalogReader,
     /// The progress of the capture when its columns last changed.
     progress: Bytes,
     /// Tables created up to this LSN were compared with upstream since then.
     compared: Lsn,
-    /// The new topics of renamed tables. A table moves to one only when it has all rows.
+    /// The new topics of tables, as after a change of the option `topic`. A table moves to one only when it has all rows.
     awaited: Vec<String>,
     /// The topics that those tables have until then.
     former: BTreeSet<String>,
@@ -58,8 +63,8 @@ type Alteration = (Arc<CatalogItem>, CapturedTable);
 impl<'a> ColumnFollower<'a> {
     pub fn new(upstream: &'a dyn Upstream, writer: &StepWriter) -> Self {
         let context = writer.context.clone();
-        let source = Arc::clone(&writer.source);
         let progress = writer.progress();
+        let source = writer.source.with_lineage(Lineage::of_progress(&progress));
         let mut definitions = context.shard().watch_definitions();
         definitions.mark_changed();
         let catalog = CatalogReader::new(context.shard().clone().into());
@@ -92,7 +97,10 @@ impl<'a> ColumnFollower<'a> {
                 Ok(()) = self.definitions.changed() => self.follow().await?,
                 () = any_copied(&self.context, &self.awaited), if !self.awaited.is_empty() => self.follow().await?,
                 Some(caught_up) = self.catch_up.join_next() => self.update_lags(caught_up.ok()).await?,
-                _ = self.new_tables_check.tick() => self.create_tables().await?,
+                _ = self.new_tables_check.tick() => {
+                        self.follow_names().await?;
+                        self.create_tables().await?;
+                    }
                 step = &mut next => return step,
             }
         }
@@ -108,6 +116,7 @@ impl<'a> ColumnFollower<'a> {
     ) -> Result<(), CaptureError> {
         if let Some(progress) = capture.take_column_change().or_else(|| has_new_versions.then(|| self.progress.clone()))
         {
+            self.source.lineage = Lineage::of_progress(&progress);
             self.progress = progress;
             self.compared = Lsn(0);
             self.follow().await?;
@@ -131,7 +140,15 @@ impl<'a> ColumnFollower<'a> {
     async fn follow(&mut self) -> Result<(), CaptureError> {
         self.attempted.clear();
         self.follow_columns().await?;
+        self.follow_names().await?;
         self.update_lags(None).await
+    }
+
+    async fn follow_names(&mut self) -> Result<(), CaptureError> {
+        for (topic, other) in self.source.related_topics() {
+            note_same_table(self.context.shard(), &topic, &other).await?;
+        }
+        rename_tables(&self.context, &self.catalog).await
     }
 
     async fn create_tables(&mut self) -> Result<(), CaptureError> {
@@ -182,17 +199,16 @@ impl<'a> ColumnFollower<'a> {
         let Some(newest) = newest else { return Ok(()) };
         let upstream = self.upstream.tables(&self.context, &self.progress).await?;
         let definitions = self.catalog.current();
-        let by_name = BTreeMap::from_iter(upstream.iter().map(|found| (&found.name, found)));
-        let by_oid = BTreeMap::from_iter(upstream.iter().map(|found| (found.oid, found)));
+        let upstream = UpstreamTables::new(&self.source, &definitions, &upstream);
 
         let mut is_complete = true;
         let mut alterations = Vec::new();
         let mut followed = Vec::new();
         for (definition, table) in self.pending(&definitions).into_iter().filter(|(table, _)| table.created <= newest) {
-            let found = by_name.get(&table.upstream).or_else(|| by_oid.get(&table.oid)).copied();
-            let found = found.filter(|found| !found.columns.is_empty());
-            if let Some(found) =
-                found.filter(|found| found.topic != table.topic && is_being_copied(&self.context, &found.topic))
+            let found = upstream.find(&definition, &table).filter(|found| !found.columns.is_empty());
+            if let Some(found) = found
+                .as_ref()
+                .filter(|found| found.topic != table.topic && is_being_copied(&self.context, &found.topic))
             {
                 self.awaited.push(found.topic.clone());
                 self.former.insert(table.topic.clone());
@@ -203,7 +219,11 @@ impl<'a> ColumnFollower<'a> {
                 alterations.extend(table.mark_missing().map(|next| (definition, next)));
                 continue;
             };
-            match ensure_table_topic(self.context.shard(), &self.source, &found.topic, found.has_key()).await {
+            if found.topic != table.topic {
+                note_same_table(self.context.shard(), &found.topic, &table.topic).await?;
+            }
+            let topic = ensure_table_topic(self.context.shard(), &self.source, &found.topic, found.has_key()).await;
+            match topic {
                 // The writer meets the same error, and stops the table.
                 Err(error) if error.concerns_table => is_complete = false,
                 Ok(_) if found.is_ahead => is_complete = false,
@@ -211,16 +231,17 @@ impl<'a> ColumnFollower<'a> {
             }
         }
 
-        let present = Vec::from_iter(followed.iter().map(|(_, _, found, _)| (*found).clone()));
+        let present = Vec::from_iter(followed.iter().map(|(_, _, found, _)| found.clone()));
         register_tables(self.context.shard(), &self.source, &present).await?;
         let shard = ShardClient::from(self.context.shard().clone());
         for (definition, table, found, topic) in followed {
-            if let Some(next) = table.follow(found, &shard.schema_history(topic)) {
+            if let Some(mut next) = table.follow(&found, &shard.schema_history(topic)) {
                 info!(
                     source = self.source.name,
                     table = definition.name,
                     "altering the table to match its upstream columns"
                 );
+                next.check_name(&definition.name, &table);
                 alterations.push((definition, next));
             }
         }

@@ -11,7 +11,7 @@
 //! - A second copy, and its difference: `comparisons`, `comparer`
 //! - Why one table stops, and when it continues: `stopped_tables`, `refused_topics`
 //! - What a source does after a failover or a restore: `lost_position`
-//! - The SQL tables of a source: `follow_columns`, `tables_for_sinks`
+//! - The SQL tables of a source: `follow_columns`, `follow_tables`, `rename_tables`, `tables_for_sinks`
 //! - `WAIT FOR SOURCE`: `wait_for_source`
 //! - The rows that cascades of foreign keys change: `row_index`
 
@@ -20,10 +20,12 @@ mod comparisons;
 mod debezium_envelope;
 mod dialect;
 mod follow_columns;
+mod follow_tables;
 mod lost_position;
 mod outbox;
 mod outbox_duplicates;
 mod refused_topics;
+mod rename_tables;
 mod row_conversion;
 mod row_index;
 mod row_template;

@@ -102,7 +102,8 @@ impl Table {
     ) -> Self {
         assert!(least.is_empty() || least.len() == columns.len(), "each column has a treatment");
         let outline = Vec::from_iter(columns.iter().map(|column| (column.name.as_str(), column.is_key)));
-        let mut treatments = source.treatments(oid, &name, &outline);
+        let numbers = Vec::from_iter(columns.iter().map(|column| column.number));
+        let mut treatments = source.treatments_with_numbers(oid, &name, &outline, &numbers);
         treatments.iter_mut().zip(least).for_each(|(treatment, least)| *treatment = (*least).max(*treatment));
 
         let withholds_key =

@@ -61,7 +61,7 @@ pub(crate) fn wanted(
     let is_included = |name: &TableName| sinks.iter().any(|sink| !sink.excludes(&name.schema, &name.table));
     let status = context.status.borrow();
     let running = status.tables.iter().filter(|table| table.stop.is_none()).map(|table| &table.name);
-    running.filter(|name| !followed.contains(name) && source.takes(name) && is_included(name)).cloned().collect()
+    running.filter(|name| !followed.contains(name) && !source.is_outbox(name) && is_included(name)).cloned().collect()
 }
 
 /// Creates the SQL table of `upstream` for the owner of the source. Does nothing if its name is taken or reserved.
@@ -73,7 +73,7 @@ pub(crate) async fn create(
 ) -> Result<(), CaptureError> {
     let TableName { schema, table } = &upstream.name;
     let name = stored_name(Some(schema), table);
-    let is_renamed = tables_of(source, definitions).any(|known| known.oid == upstream.oid);
+    let is_renamed = tables_of(source, definitions).any(|known| known.topic == upstream.topic);
     let Some(of_source) = definitions.get(&source.name) else { return Ok(()) };
     if is_renamed || definitions.get(&name).is_some() || !is_ordinary(&upstream.name) {
         return Ok(());
@@ -122,7 +122,7 @@ fn tables_of<'d>(source: &DatabaseSource, definitions: &'d SqlCatalog) -> impl I
 }
 
 /// The stored names of other kinds of definitions have a period or parentheses.
-fn is_ordinary(TableName { schema, table }: &TableName) -> bool {
+pub(crate) fn is_ordinary(TableName { schema, table }: &TableName) -> bool {
     let is_reserved = |part: &str| part.contains(['.', '(']) || part.starts_with("pg_");
     let is_system_schema = schema.starts_with("daybook_") || SYSTEM_SCHEMAS.contains(&schema.as_str());
     !is_reserved(schema) && !is_reserved(table) && !is_system_schema

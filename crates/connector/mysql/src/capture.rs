@@ -5,6 +5,7 @@ mod cascades;
 mod comparisons;
 mod copy;
 mod masks_and_grants;
+mod renamed_tables;
 mod rows;
 mod stop_tables;
 mod tables;
@@ -24,6 +25,7 @@ use tokio::time::{Instant, timeout_at};
 use self::altered_columns::ColumnChecks;
 use self::cascades::CascadeState;
 use self::copy::Copier;
+use self::renamed_tables::UnexplainedNames;
 use self::rows::MappedTable;
 use self::transactions::Transaction;
 use crate::binlog::{Binlog, FilePosition};
@@ -49,6 +51,7 @@ pub(crate) struct Capture {
     connection: Connection,
     context: SourceContext,
     catalog: Catalog,
+    unexplained: UnexplainedNames,
     column_checks: ColumnChecks,
     cascades: CascadeState,
     charsets: Charsets,
@@ -130,6 +133,7 @@ impl Capture {
             comparison_inputs: ComparisonInputs::new(context),
             context: context.clone(),
             catalog: Catalog::default(),
+            unexplained: UnexplainedNames::default(),
             column_checks: ColumnChecks::default(),
             cascades: CascadeState::default(),
             charsets: Charsets::default(),
@@ -197,6 +201,7 @@ impl Capture {
             if self.output.due().is_some() {
                 self.output.flush(&self.progress).await;
             }
+            self.progress.lineage.confirm_names();
             self.report();
             let (last_step, stored) = self.output.last_step();
             self.rounds.finish(&self.binlog.position, &self.monitor.status.borrow(), last_step, stored);
@@ -214,7 +219,7 @@ impl Capture {
             self.monitor.has_moved = false;
         }
 
-        if self.monitor.awaits_release && self.has_read_backlog() {
+        if (self.monitor.awaits_release && self.has_read_backlog()) || self.unexplained.is_due(self.binlog.position) {
             self.monitor.catalog_due = now;
         }
         let checks_lag = now >= self.monitor.lag_due;

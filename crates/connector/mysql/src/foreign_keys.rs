@@ -162,7 +162,7 @@ impl Cascades {
     }
 
     /// Changes with the keys that can lead to a change of the table. 0 if it has none.
-    pub fn fingerprint(&self, table: &TableName) -> u32 {
+    pub fn fingerprint(&self, source: &DatabaseSource, table: &TableName) -> u32 {
         let Some(child) = self.by_child.get(table) else { return 0 };
         if child.obstacle.is_some() {
             return NOT_FOLLOWED;
@@ -170,6 +170,8 @@ impl Cascades {
 
         let describe = |at: &usize| {
             let ForeignKey { child, columns, parent, parent_columns, on_delete, on_update } = &self.keys[*at].key;
+            // Unlike its name, the topic of a table survives a rename.
+            let [child, parent] = [child, parent].map(|name| source.topic_of(name));
             let actions = [on_delete, on_update].map(|action| action.map_or(0, |action| action as u8 + 1));
             format!("{child}|{}|{parent}|{}|{}{}", columns.join(","), parent_columns.join(","), actions[0], actions[1])
         };

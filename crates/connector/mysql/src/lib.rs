@@ -3,7 +3,7 @@
 //! The position is a set of GTIDs, which is stored with the rows. Existing rows are copied in chunks, and each chunk is
 //! written at the position in the binlog where it was current (`docs/decisions/0114-copying-mysql-tables.md`).
 //!
-//! - Options and the server: `kind`, `connection`, `server_settings`, `table_definitions`, `grants`
+//! - Options and the server: `kind`, `connection`, `server_settings`, `table_definitions`, `generated_columns`, `grants`
 //! - One run: `capture`, `output`, `progress`
 //! - Reading the binlog: `binlog`, `binlog_bytes`, `gtid`, `statement`, `xa`
 //! - Values and records: `types_and_values`, `charset`, `collation`, `records`
@@ -21,6 +21,7 @@ mod column_changes;
 mod connection;
 mod failover_check;
 mod foreign_keys;
+mod generated_columns;
 mod grants;
 mod gtid;
 mod kind;
@@ -39,7 +40,7 @@ mod xa;
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_connector_api::source::{CaptureError, SourceContext, Upstream};
-use daybook_connector_statements::source::{DatabaseSource, UpstreamTable};
+use daybook_connector_statements::source::{DatabaseSource, Lineage, UpstreamTable};
 use daybook_database::StepWriter;
 
 use crate::binlog::Binlog;
@@ -85,21 +86,21 @@ impl Upstream for MySqlUpstream {
     }
 
     async fn tables(&self, context: &SourceContext, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
-        let source = DatabaseSource::of(&context.source)?;
+        let source = DatabaseSource::of(&context.source)?.with_lineage(Lineage::of_progress(progress));
         let catalog = Catalog::read(&mut Connection::open(&source).await?, &source).await?;
         let mut progress = if progress.is_empty() { Progress::default() } else { Progress::read(progress)? };
         let facts = catalog.facts(&source, &progress);
         progress.lineage.observe(&source, &facts, false);
         let source = source.with_lineage(progress.lineage);
-        Ok(catalog
+
+        // The catalog can already have another name for a known table.
+        let known = progress
             .tables
-            .values()
-            .filter(|table| source.takes(&table.name))
-            .map(|table| match progress.tables.get(&table.name).map(|known| &known.columns) {
-                Some(columns) => columns.table(&table.name).upstream(&source, Some(columns)),
-                None => table.upstream(&source, None),
-            })
-            .collect())
+            .iter()
+            .map(|(name, known)| known.columns.table(name).upstream(&source, Some(&known.columns)));
+        let new = catalog.tables.values().filter(|table| !progress.tables.contains_key(&table.name));
+        let tables = known.chain(new.map(|table| table.upstream(&source, None)));
+        Ok(tables.filter(|table| source.takes(&table.name)).collect())
     }
 }
 

@@ -84,6 +84,11 @@ impl NumberedColumns {
         self.columns.iter().find(|column| is_same_name(&column.name, name))
     }
 
+    /// The name of each column, and whether it is part of the key.
+    pub fn outline(&self) -> Vec<(&str, bool)> {
+        self.columns.iter().map(|column| (column.name.as_str(), column.key_field.is_some())).collect()
+    }
+
     pub fn has_key(&self) -> bool {
         !self.key().is_empty()
     }

@@ -88,7 +88,9 @@ impl Statement {
                 Self::CreateTable { name: tokens.table()?, effect, begins }
             }
             "ALTER" if tokens.eat("TABLE") => alter(tokens, may_remove_rows)?,
-            "DROP" | "RENAME" if tokens.eat("TABLE TABLES") => Self::Tables(Effect::ReplacesRows, tokens.tables()),
+            "DROP" if tokens.eat("TABLE TABLES") => Self::Tables(Effect::ReplacesRows, tokens.tables()),
+            // The capture decides whether a renamed table replaces another.
+            "RENAME" if tokens.eat("TABLE TABLES") => Self::Tables(Effect::KeepsRows, tokens.tables()),
             "DROP" | "CREATE" if (verb == "DROP" || may_remove_rows) && tokens.eat("DATABASE SCHEMA") => {
                 tokens.eat_all("IF EXISTS");
                 Self::DropDatabase(tokens.name()?.to_owned())
@@ -133,7 +135,7 @@ fn clause_effect(mut clause: Tokens<'_>, names: &mut Vec<TableName>) -> Effect {
         "RENAME" if !clause.eat("COLUMN") => {
             clause.eat("TO AS");
             names.extend(clause.table());
-            Effect::ReplacesRows
+            Effect::KeepsRows
         }
         "EXCHANGE" | "CONVERT" if clause.skip_past("TABLE") => {
             names.extend(clause.table());

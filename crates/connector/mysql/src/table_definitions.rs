@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{
-    ColumnFacts, DatabaseSource, SourceColumn, TableFacts, TableName, TableOutline, UpstreamTable, check_selection,
+    ColumnFacts, DatabaseSource, GeneratedColumn, SourceColumn, TableFacts, TableName, TableOutline, UpstreamTable,
+    check_selection,
 };
 use daybook_database::Shape;
 
@@ -14,6 +15,7 @@ use crate::charset::Charset;
 use crate::column_changes::ColumnAttributes;
 use crate::connection::{Connection, quote_table};
 use crate::foreign_keys::ForeignKey;
+use crate::generated_columns;
 use crate::numbered_columns::NumberedColumns;
 use crate::progress::Progress;
 use crate::records::{RowFormat, is_outbox};
@@ -29,6 +31,7 @@ pub(crate) struct Catalog {
     unsupported: BTreeMap<TableName, String>,
     /// All tables of the databases, selected or not.
     outlines: Vec<TableOutline>,
+    generated: BTreeMap<TableName, Vec<GeneratedColumn>>,
 }
 
 #[derive(Debug)]
@@ -74,6 +77,7 @@ impl Catalog {
             let columns = table.columns.iter().map(|column| column.name.clone()).collect();
             let key = table.key().map(|column| column.name.clone()).collect();
             catalog.outlines.push(TableOutline { name: name.clone(), columns, key });
+            catalog.generated.insert(name.clone(), generated_columns::of_table(&table));
 
             match table.obstacle.take() {
                 _ if !selects(source, connection, &name) => {}
@@ -137,6 +141,7 @@ impl Catalog {
                 id: 0,
                 name: name.clone(),
                 columns: columns.iter().map(column).collect(),
+                generated: self.generated.get(name).cloned().unwrap_or_default(),
                 parents: Vec::new(),
                 is_selected: self.tables.contains_key(name) && source.takes(name),
                 is_known: progress.tables.contains_key(name),
@@ -241,20 +246,23 @@ impl CatalogTable {
 
 /// Whether the options include a table. `*.*` means the database of the URL, or without one all user databases.
 pub(crate) fn selects(source: &DatabaseSource, connection: &Connection, name: &TableName) -> bool {
-    let is_in_default = match &connection.database {
+    let is_in_default = |name: &TableName| match &connection.database {
         Some(database) => *database == name.schema,
         None => !SYSTEM_DATABASES.contains(&name.schema.as_str()),
     };
+    let is_matched = |name: &TableName| {
+        source.tables.iter().any(|tables| tables.takes(name) && (tables.schema.is_some() || is_in_default(name)))
+    };
     is_outbox(source, name)
         || source.names(name)
-        || (source.selection(name).is_some()
-            && source.tables.iter().any(|tables| tables.takes(name) && (tables.schema.is_some() || is_in_default)))
+        || (source.selection(name).is_some() && (is_matched(name) || source.selected_as(name).is_some_and(is_matched)))
 }
 
 /// The end of a condition that is true for every database with a selected table.
 fn databases(connection: &Connection, source: &DatabaseSource) -> String {
     let names = source.tables.iter().map(|tables| tables.schema.as_ref().or(connection.database.as_ref()));
     let names = names.chain(source.outbox.iter().map(|outbox| Some(&outbox.table.schema)));
+    let names = names.chain(source.moved_selections().map(|(_, present)| Some(&present.schema)));
 
     match names.collect::<Option<BTreeSet<_>>>().filter(|names| !names.is_empty()) {
         Some(names) => {

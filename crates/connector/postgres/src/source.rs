@@ -11,7 +11,7 @@
 //! - Options, creating and dropping a source: `kind`, `upstream`, `setup_and_cleanup`
 //! - The server: `connection`, `error`, `slot`, `publication`, `replication_stream`
 //! - One run: `capture`, `assemble_transactions`, `progress`, `stop_tables`
-//! - Tables: `catalog`, `table`; which may be published in `replica_identity`; grants in `table_facts`
+//! - Tables: `catalog`, `table`; which may be published in `replica_identity`; grants in `table_facts`, `renamed_tables`
 //! - `ALTER TABLE`: `column_changes`; second copies in `assemble_transactions/comparisons`
 //! - Children of `INHERITS`: `inheritance`, `assemble_transactions/children`
 //! - Copying rows: `copy_with_changes`, `copy_workers`, `copy_query`, `transaction_visibility`
@@ -35,6 +35,7 @@ mod kind;
 mod numeric_and_array_types;
 mod progress;
 mod publication;
+mod renamed_tables;
 mod replica_identity;
 mod replication_stream;
 mod setup_and_cleanup;

@@ -5,7 +5,7 @@
 //! - Statements: `statement`, `verify_and_wait`
 //! - Options: `definition`, `kind`, `database`
 //! - Which tables are captured: `selection`, `exclude_tables`, `scratch_tables`, `check_selection`
-//! - What is withheld after a rename or a migration, and which tables wait: `lineage`
+//! - Which table is which after a migration, what is withheld then, and which tables wait: `lineage`
 //! - The topic and the SQL table of a captured table: `topic_names`, `captured_table`
 //! - Running sources: `control`, `status`, `comparison`, `table_lag`
 
@@ -40,7 +40,7 @@ pub use database::{ChosenServer, DatabaseSource, Outbox, SkippedOperations, Snap
 pub use daybook_text::{SqlError, quote_identifier};
 pub use definition::{Promotion, SourceDefinition};
 pub use kind::{DATABASE_OPTIONS, MIRROR_OPTIONS, SourceKind};
-pub use lineage::{ColumnFacts, Lineage, NameChange, TableFacts, Treatment};
+pub use lineage::{ColumnFacts, GeneratedColumn, Lineage, NameChange, TableFacts, TableMoves, Treatment};
 pub use selection::{ColumnName, TableName, TableSelection};
 pub use statement::{Alteration, SourceStatement};
 pub use status::{CopyingRows, KnownDifference, SourceState, SourceStatus, SourceTable, TableStop};

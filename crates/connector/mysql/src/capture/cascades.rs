@@ -105,11 +105,11 @@ impl Capture {
 
         // The catalog is ahead of the binlog, so the changes before now may have met other keys.
         let known = progress.tables.iter().filter(|(name, _)| catalog.tables.contains_key(*name));
-        let changed = known.filter(|(name, table)| table.cascades != cascades.plan.fingerprint(name));
+        let changed = known.filter(|(name, table)| table.cascades != cascades.plan.fingerprint(source, name));
         for name in Vec::from_iter(changed.map(|(name, _)| name.clone())) {
             let is_unpublished = progress.tables.reason(&name).is_none_or(ComparisonReason::holds_changes);
             let Some(table) = progress.tables.get_mut(&name) else { continue };
-            table.cascades = cascades.plan.fingerprint(&name);
+            table.cascades = cascades.plan.fingerprint(source, &name);
 
             let will_be_copied = table.awaits_replacement() && is_unpublished;
             if cascades.plan.is_followed(&name) && !will_be_copied && source.snapshot == SnapshotMode::Initial {

@@ -9,6 +9,7 @@ use daybook_database::{Obstacles, Table};
 use tokio::time::Instant;
 
 use super::Capture;
+use super::transactions::Transaction;
 use crate::binlog::table_map::MappedColumn;
 use crate::records::is_outbox;
 use crate::statement::Names;
@@ -16,7 +17,12 @@ use crate::table_definitions::{Catalog, selects};
 
 impl Capture {
     /// Follows a statement in the binlog.
-    pub(super) async fn follow_names(&mut self, text: &str, database: &str) -> Result<(), CaptureError> {
+    pub(super) async fn follow_names(
+        &mut self,
+        open: &mut Transaction,
+        text: &str,
+        database: &str,
+    ) -> Result<(), CaptureError> {
         let names = Names::parse(text, database, self.connection.folds_names);
         if names.changes_grants {
             // A session keeps the global privileges and the roles with which it began.
@@ -43,6 +49,7 @@ impl Capture {
         if self.take_lineage() || creates_scratch {
             self.monitor.catalog_due = Instant::now();
         }
+        open.changes.effects.extend(self.move_tables(&names.changes));
         Ok(())
     }
 
@@ -102,7 +109,7 @@ impl Capture {
     }
 
     /// Returns whether the lineage has changed.
-    fn take_lineage(&mut self) -> bool {
+    pub(super) fn take_lineage(&mut self) -> bool {
         let has_changed = self.progress.lineage != self.source.lineage;
         if has_changed {
             self.source.lineage = self.progress.lineage.clone();

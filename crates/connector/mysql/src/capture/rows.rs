@@ -39,6 +39,7 @@ impl Capture {
         // If this fails, the id must not name the table that had it before.
         self.mapped.remove(&id);
         let map = TableMap::parse(definition)?;
+        self.progress.lineage.confirm_name(&map.name);
         self.mapped.insert(id, MappedTable { definition: definition.to_vec(), name: map.name.clone(), format: None });
         if self.progress.tables.is_running(&map.name)
             && let Some(mut columns) = map.columns(self.connection.flavor)?

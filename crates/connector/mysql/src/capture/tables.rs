@@ -78,27 +78,28 @@ impl Capture {
     pub(super) async fn read_catalog(&mut self, effects: &[(TableName, Effect)]) -> Result<(), CaptureError> {
         let Self { connection, source, progress, .. } = self;
         wait_until_executed(connection, &progress.captured).await?;
-        let catalog = Catalog::read(connection, source).await?;
+        let mut catalog = Catalog::read(connection, source).await?;
         catalog.check_captured(source)?;
         self.monitor.server_warnings = server_settings::check(connection, &catalog).await?;
 
+        self.postpone_unknown_tables(&mut catalog).await?;
         let obstacles = self.observe_tables(&catalog);
         self.output.source = Some(self.source.clone());
         self.stopped.retry(Instant::now());
         self.set_obstacles(obstacles)?;
         let Self { connection, source, progress, comparison_inputs, .. } = self;
 
-        // The changes of a dropped table are captured until the binlog reaches the statement that dropped it.
-        progress.tables.retain(|name, table| {
-            let is_replaced =
-                || effects.iter().any(|(changed, effect)| changed == name && *effect == Effect::ReplacesRows);
+        // The changes of a dropped or renamed table are captured until the binlog reaches that statement.
+        progress.tables.retain(|name, _| {
             let is_wanted = || selects(source, connection, name) && !catalog.is_unsupported(name);
-            catalog.tables.contains_key(name) || (table.phase.is_complete() && is_wanted() && !is_replaced())
+            let remains = catalog.tables.contains_key(name) || (self.unexplained.contains(name) && is_wanted());
+            self.output.has_column_change |= !remains;
+            remains
         });
 
         for (name, found) in &catalog.tables {
             let asked = source.copied_again.iter().filter(|again| *again == name).count();
-            let options = options_fingerprint(source, found);
+            let options = options_fingerprint(source, found, progress.tables.get(name));
             if progress.tables.get(name).is_some_and(|table| table.asked == asked && table.options == options) {
                 continue;
             }
@@ -210,12 +211,11 @@ impl Capture {
     }
 }
 
-fn options_fingerprint(source: &DatabaseSource, table: &CatalogTable) -> u32 {
+fn options_fingerprint(source: &DatabaseSource, table: &CatalogTable, known: Option<&TableProgress>) -> u32 {
     let columns = Vec::from_iter(table.columns.iter().map(|column| (column.name.as_str(), column.is_key)));
-    let mut summary = source.treatment_summary(0, &table.name, &columns);
-    if summary.is_empty() {
-        summary = format!("{}||", source.topic_of(&table.name));
-    }
+    // The lineage has the names of the position in the binlog, and the catalog can be ahead of that.
+    let logged = known.map(|known| known.columns.outline());
+    let mut summary = source.treatment_summary(0, &table.name, logged.as_ref().unwrap_or(&columns));
 
     // A column that is granted later looks like a new one, but has values.
     summary.extend(columns.iter().filter(|_| table.has_only_column_grants).map(|(name, _)| format!("|{name}")));

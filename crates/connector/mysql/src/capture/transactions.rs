@@ -141,7 +141,7 @@ impl Capture {
         {
             let text = self.text_of(query).await?;
             self.alter_columns(&text, &query.database);
-            self.follow_names(&text, &query.database).await?;
+            self.follow_names(open, &text, &query.database).await?;
         }
 
         let changes = &mut open.changes;

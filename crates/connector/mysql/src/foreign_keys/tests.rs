@@ -13,12 +13,15 @@ fn name(table: &str) -> TableName {
     TableName { schema: "d".to_owned(), table: table.to_owned() }
 }
 
-/// Each table has the columns `id` and `parent`, and is given with what follows `REFERENCES`.
-fn cascades(tables: &[(&str, &str)], options: &[(&str, &str)]) -> Cascades {
+fn source(options: &[(&str, &str)]) -> DatabaseSource {
     let options = [("from", "mysql"), ("connection", "mysql://db/d")].into_iter().chain(options.iter().copied());
     let options = options.map(|(name, value)| (name, value.to_owned()));
-    let source = DatabaseSource::from_options("my", options, &[KIND.source]).unwrap();
+    DatabaseSource::from_options("my", options, &[KIND.source]).unwrap()
+}
 
+/// Each table has the columns `id` and `parent`, and is given with what follows `REFERENCES`.
+fn cascades(tables: &[(&str, &str)], options: &[(&str, &str)]) -> Cascades {
+    let source = source(options);
     let mut catalog = Catalog::default();
     for (own, reference) in tables {
         let mut table = CatalogTable::new(name(own));
@@ -74,6 +77,8 @@ fn a_fingerprint_covers_the_keys_before_a_table() {
     let new = cascades(&changed, &[]);
 
     let tables = CHAIN.iter().map(|(table, _)| *table);
-    let differing = tables.filter(|table| old.fingerprint(&name(table)) != new.fingerprint(&name(table)));
+    let source = source(&[]);
+    let differing =
+        tables.filter(|table| old.fingerprint(&source, &name(table)) != new.fingerprint(&source, &name(table)));
     assert_eq!(String::from_iter(differing), "bcf");
 }

@@ -1,6 +1,6 @@
 //! Finds the tables and columns that a statement in the binlog creates, renames and drops, and its changes of grants.
 
-use daybook_connector_statements::source::{NameChange, TableName};
+use daybook_connector_statements::source::{GeneratedColumn, NameChange, TableName};
 
 use super::tokens::{Token, Tokens, tokenize};
 
@@ -83,6 +83,7 @@ impl Reader {
         if let [Token::Symbol('('), rest @ ..] = tokens.rest {
             tokens.rest = rest;
         }
+        let generated = generated_columns(&table, tokens.clauses());
         let change = if tokens.eat("LIKE") {
             NameChange::CreateLike { table, like: self.table(&mut tokens)? }
         } else {
@@ -91,6 +92,7 @@ impl Reader {
             NameChange::Create { table, columns: tokens.clauses().filter_map(column).collect() }
         };
         self.names.changes.push(change);
+        self.names.changes.extend(generated);
         Some(())
     }
 
@@ -108,7 +110,9 @@ impl Reader {
             changes.extend(column_change(clause));
             of_table.extend(self.table_change(&table, clause));
         }
+        let generated = generated_columns(&table, tokens.clauses().filter_map(definitions).flat_map(Tokens::clauses));
         self.names.changes.extend((!changes.is_empty()).then_some(NameChange::Columns { table, changes }));
+        self.names.changes.extend(generated);
         self.names.changes.extend(of_table);
         Some(())
     }
@@ -145,6 +149,49 @@ fn column_change(mut clause: Tokens<'_>) -> Option<(String, Option<String>)> {
     let old = clause.name().filter(|_| is_change)?.to_owned();
     clause.eat("TO");
     Some((old, if drops { None } else { Some(clause.name()?.to_owned()) }))
+}
+
+/// The definitions of columns in a clause of `ALTER TABLE`.
+fn definitions(mut clause: Tokens<'_>) -> Option<Tokens<'_>> {
+    let has_old_name = clause.eat("CHANGE");
+    if !has_old_name && !clause.eat("ADD MODIFY") {
+        return None;
+    }
+
+    clause.eat_all("COLUMN IF NOT EXISTS");
+    if has_old_name {
+        clause.name();
+    }
+    if let [Token::Symbol('('), listed @ .., Token::Symbol(')')] = clause.rest {
+        clause.rest = listed;
+    }
+    Some(clause)
+}
+
+fn generated_columns<'a>(table: &TableName, definitions: impl Iterator<Item = Tokens<'a>>) -> Option<NameChange> {
+    let columns = Vec::from_iter(definitions.filter_map(generated_column));
+    (!columns.is_empty()).then(|| NameChange::Generated { table: table.clone(), columns })
+}
+
+/// Reads `name type … AS (expression) …`.
+fn generated_column(mut definition: Tokens<'_>) -> Option<GeneratedColumn> {
+    let name = definition.name()?.to_owned();
+    let start = definition.rest.windows(2).position(|pair| pair[0].is("AS") && pair[1] == Token::Symbol('('))?;
+
+    let mut inputs = Vec::new();
+    let mut depth = 0;
+    for pair in definition.rest[start + 1..].windows(2) {
+        match pair {
+            [Token::Symbol('('), _] => depth += 1,
+            [Token::Symbol(')'), _] if depth == 1 => break,
+            [Token::Symbol(')'), _] => depth -= 1,
+            [_, Token::Symbol('(')] => {}
+            [Token::Word(word), _] => inputs.push((*word).to_owned()),
+            [Token::QuotedName(word), _] => inputs.push(word.clone()),
+            _ => {}
+        }
+    }
+    Some(GeneratedColumn { number: 0, name, inputs })
 }
 
 #[cfg(test)]

@@ -346,9 +346,11 @@ impl Assembly {
 
     /// The initial progress of a newly published table.
     pub fn begin(&mut self, table: &CatalogTable) -> Result<TableProgress, CaptureError> {
-        let filter = crate::source::publication::filter(&self.source, table);
+        let filter = crate::source::publication::numbered_filter(&self.source, table);
+        let name = self.observed_name(table.oid);
         let treatment = treatment_fingerprint(&self.source, table);
-        let progress = TableProgress { filter, treatment, layout: Some(Layout::of(table)), ..TableProgress::default() };
+        let progress =
+            TableProgress { name, filter, treatment, layout: Some(Layout::of(table)), ..TableProgress::default() };
         self.has_column_change = true;
         if self.source.snapshot == SnapshotMode::Never {
             return Ok(progress);

@@ -344,8 +344,9 @@ impl Capture {
     /// Finds new and dropped tables. Returns warnings for the user.
     fn look_at_tables(&mut self) -> Result<Vec<String>, CaptureError> {
         let assembly = &mut self.assembly;
-        let tables = catalog::tables(&mut assembly.connection)?;
+        let mut tables = catalog::tables(&mut assembly.connection)?;
         let mut warnings = assembly.observe_tables()?;
+        assembly.take_names(&mut tables);
         self.source = Arc::clone(&assembly.source);
         self.copier.source = Arc::clone(&assembly.source);
         let mut taken = publication::keep_up(&mut assembly.connection, &self.source, &assembly.progress, tables)?;
@@ -355,15 +356,17 @@ impl Capture {
         assembly.set_obstacles(taken.tables.values(), taken.obstacles)?;
 
         for (oid, table) in &taken.tables {
-            let filter = publication::filter(&self.source, table);
+            let filter = publication::numbered_filter(&self.source, table);
             let entry = taken.entries.get(oid).copied().unwrap_or_default();
             let is_past_first_copy = assembly.progress.tables.phase(oid).is_some_and(Phase::is_past_first_copy);
-            let known = assembly.progress.tables.get_mut(oid).filter(|known| known.filter == filter);
+            let known =
+                assembly.progress.tables.get_mut(oid).filter(|known| known.filter == filter && !known.has_other_topic);
             let asked = self.source.copied_again.iter().filter(|name| **name == table.name).count() as u32;
             match known {
                 // The change stream may have described the table before this check.
                 Some(known) if known.entry == entry || known.entry == 0 => {
                     known.entry = entry;
+                    known.name = Some(table.name.clone());
                     if is_past_first_copy && asked > std::mem::replace(&mut known.asked, asked) {
                         assembly.progress.compare(*oid, ComparisonReason::Request);
                     }

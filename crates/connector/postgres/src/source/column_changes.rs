@@ -115,8 +115,7 @@ impl Hashes {
         last_label: u32,
         widened_by: Option<u32>,
     ) -> Self {
-        // A renamed table has another topic.
-        let mut names = table.name.to_string();
+        let mut names = String::new();
         let mut versions = String::new();
         for CatalogColumn { number, name, type_oid, type_parts, altered_by, .. } in columns {
             let type_oid = if *type_oid == TEXT && widened_by == Some(*altered_by) { VARCHAR } else { *type_oid };

@@ -299,6 +299,7 @@ fn recover(
         progress.tables.clear();
         progress.lineage.forget_ids();
         progress.limited.clear();
+        progress.departed.clear();
     } else if source.snapshot == SnapshotMode::Initial {
         let outbox = if lost.loss.skips_changes() { None } else { outbox_oid(queries, source)? };
         for oid in Vec::from_iter(progress.tables.keys().copied().filter(|oid| Some(*oid) != outbox)) {

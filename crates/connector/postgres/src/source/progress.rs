@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use daybook_connector_statements::source::{ComparisonReason, CopyingRows, DatabaseSource, Lineage, SourceTable};
+use daybook_connector_statements::source::{
+    ComparisonReason, CopyingRows, DatabaseSource, Lineage, SourceTable, TableName,
+};
 use daybook_database::{Phase, TableEvent, TableState, TrackedTables, read_progress};
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +38,9 @@ pub(crate) struct Progress {
     /// The oids of the tables that the user may not select as a whole. Some were dropped, which is why they are stored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub limited: Vec<u32>,
+    /// The oids of the tables that were dropped or have left their topics, with their names until then. The newest is first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub departed: Vec<(u32, TableName)>,
     /// Whether a copy still needs its key and its first transaction, which come with the next check of the catalog.
     #[serde(skip)]
     pub has_new_copies: bool,
@@ -43,6 +48,12 @@ pub(crate) struct Progress {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TableProgress {
+    /// Its name in the lineage. `None` if the catalog does not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<TableName>,
+    /// Whether a replacement has given it another topic, so that the next check of the catalog must begin it again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_other_topic: bool,
     /// The fingerprint of the last emitted name and columns; 0 if none was emitted.
     #[serde(rename = "c", default, skip_serializing_if = "is_zero")]
     pub described: u32,
@@ -50,7 +61,7 @@ pub(crate) struct TableProgress {
     /// checked.
     #[serde(rename = "e", default, skip_serializing_if = "is_zero")]
     pub entry: u32,
-    /// Only rows of which this is true are published.
+    /// Only rows of which this is true are published. It has the numbers of the columns instead of their names.
     #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
     #[serde(rename = "r", default, skip_serializing_if = "Phase::is_following")]
@@ -109,7 +120,8 @@ impl Progress {
         let status = |table: &CatalogTable| {
             let copied = self.tables.phase(&table.oid)?.copied_rows();
             let copying = copied.map(|copied| CopyingRows { copied, of_about: table.rows_about.max(copied) });
-            Some(SourceTable { name: table.name.clone(), topic: source.topic_of(&table.name), copying, stop: None })
+            let name = self.tables.get(&table.oid)?.name.as_ref().unwrap_or(&table.name);
+            Some(SourceTable { name: name.clone(), topic: source.topic_of(name), copying, stop: None })
         };
         tables.values().filter_map(status).collect()
     }

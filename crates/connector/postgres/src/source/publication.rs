@@ -64,8 +64,19 @@ pub(crate) fn names(source: &DatabaseSource) -> Vec<String> {
     names
 }
 
+/// The condition for the rows of a table, with the names that its columns have in `table`.
 pub(crate) fn filter(source: &DatabaseSource, table: &CatalogTable) -> Option<String> {
-    table.published_filter.clone().or_else(|| source.row_filter(table.oid, &table.name))
+    let spell = |number: u32, name: &str| {
+        let column = table.columns.iter().find(|column| column.number == number);
+        quote_identifier(column.map_or(name, |column| &column.name))
+    };
+    table.published_filter.clone().or_else(|| source.spelled_row_filter(table.oid, &table.name, spell))
+}
+
+/// The condition in a form that changes only if it selects other rows, and not if a column is renamed.
+pub(crate) fn numbered_filter(source: &DatabaseSource, table: &CatalogTable) -> Option<String> {
+    let of_options = || source.spelled_row_filter(table.oid, &table.name, |number, _| format!("#{number}"));
+    table.published_filter.clone().or_else(of_options)
 }
 
 /// Whether the table is the source's outbox, of which only new rows count.
@@ -224,7 +235,8 @@ fn read_restrictions(
 fn missing(source: &DatabaseSource, tables: &BTreeMap<u32, CatalogTable>) -> Vec<String> {
     let named = source.tables.iter().filter_map(TableSelection::name);
     let named = named.chain(source.outbox.as_ref().map(|outbox| outbox.table.clone()));
-    let existing = BTreeSet::from_iter(tables.values().map(|table| &table.name));
+    let mut existing = BTreeSet::from_iter(tables.values().map(|table| &table.name));
+    existing.extend(tables.values().filter_map(|table| source.selected_as(&table.name)));
     let missing = named.filter(|name| !existing.contains(name));
     missing.map(|name| format!("{name} does not exist; it will be captured as soon as it is created")).collect()
 }
@@ -292,7 +304,7 @@ impl Own<'_> {
             let is_right = tables.get(&oid).is_some_and(|table| {
                 let known = self.progress.tables.get(&oid);
                 publication == names[self.publication_index(table)]
-                    && known.is_none_or(|known| known.filter == filter(self.source, table))
+                    && known.is_none_or(|known| known.filter == numbered_filter(self.source, table))
             });
             if is_right {
                 present.insert(oid);

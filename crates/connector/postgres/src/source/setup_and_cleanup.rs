@@ -142,7 +142,7 @@ pub fn upstream_tables(source: &DatabaseSource, progress: &Bytes) -> Result<Vec<
     let mut types = Types::default();
     let mut tables = Vec::new();
     let mut catalog = catalog::tables(connection)?;
-    let source = &table_facts::observed(connection, source, &progress)?;
+    let source = &table_facts::observed(connection, source, &mut progress, &mut catalog)?;
     if !source.owns_publication {
         let (published, _) = publication::published(connection, &source.publication)?;
         catalog.retain(|oid, _| published.contains_key(oid));

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use daybook_connector_statements::source::{ColumnFacts, DatabaseSource, TableFacts, TableName, quote_identifier};
+use daybook_connector_statements::source::{
+    ColumnFacts, DatabaseSource, GeneratedColumn, TableFacts, TableName, quote_identifier,
+};
 
 use crate::source::CaptureError;
 use crate::source::catalog::CatalogTable;
@@ -17,7 +19,7 @@ pub(crate) struct GrantedTable {
     /// Without what depends on the source.
     pub facts: TableFacts,
     /// It is neither a partition nor unlogged.
-    can_be_captured: bool,
+    pub can_be_captured: bool,
     /// As `GRANT` names it.
     user: String,
     has_usage: bool,
@@ -43,7 +45,13 @@ const FACTS: &str = "SELECT c.oid, n.nspname, c.relname, c.relpersistence = 'p' 
                    FROM pg_catalog.pg_type t WHERE t.oid = a.atttypid),
                   pg_catalog.has_column_privilege(c.oid, a.attnum, 'SELECT') IS NOT FALSE) ORDER BY a.attnum)
         FROM pg_catalog.pg_attribute a
-        WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '')
+        WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''),
+       (SELECT json_agg(json_build_array(a.attnum, a.attname, ARRAY(
+                  SELECT input.attname FROM pg_catalog.pg_attribute input
+                  WHERE input.attrelid = c.oid AND strpos(d.adbin::text, ':varattno ' || input.attnum || ' ') > 0
+                  ORDER BY input.attnum)) ORDER BY a.attnum)
+        FROM pg_catalog.pg_attrdef d JOIN pg_catalog.pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
+        WHERE d.adrelid = c.oid AND a.attgenerated <> '')
 FROM options, pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 LEFT JOIN LATERAL (SELECT (i.indkey::int2[])[0:i.indnkeyatts - 1] AS numbers FROM pg_catalog.pg_index i
                    WHERE i.indrelid = c.oid AND i.indimmediate
@@ -73,15 +81,28 @@ pub(crate) fn for_source(tables: &GrantedTables, source: &DatabaseSource, progre
     tables.values().map(facts).collect()
 }
 
-/// The source with the lineage that its capture will have after the next check of the catalog.
+/// The source with the lineage that its capture will have after the next check of the catalog. The tables of `catalog`
+/// get the names of that lineage.
 pub(crate) fn observed(
     connection: &mut Connection,
     source: &DatabaseSource,
-    progress: &Progress,
+    progress: &mut Progress,
+    catalog: &mut BTreeMap<u32, CatalogTable>,
 ) -> Result<DatabaseSource, CaptureError> {
+    let tables = read(connection, source, None)?;
+    take_names(&tables, catalog);
+    progress.follow_names(&source.with_lineage(progress.lineage.clone()), &tables);
+
+    let source = source.with_lineage(progress.lineage.clone());
     let mut lineage = progress.lineage.clone();
-    lineage.observe(source, &for_source(&read(connection, source, None)?, source, progress), false);
+    lineage.observe(&source, &for_source(&tables, &source, progress), false);
     Ok(source.with_lineage(lineage))
+}
+
+/// Updates an earlier reading of the catalog for the tables that were renamed or dropped since. With its former name, a
+/// table could get the topic of another.
+pub(crate) fn take_names(newer: &GrantedTables, catalog: &mut BTreeMap<u32, CatalogTable>) {
+    catalog.retain(|oid, table| newer.get(oid).inspect(|found| table.name.clone_from(&found.facts.name)).is_some());
 }
 
 /// Whether the names in a query of `table` have referred to that table and to those columns. Call it while the query's lock
@@ -141,7 +162,9 @@ impl GrantedTable {
 
     fn of(row: &[Option<String>]) -> Option<Self> {
         let [Some(oid), Some(schema), Some(table), Some(can_be_captured), more @ ..] = row else { return None };
-        let [Some(usage), Some(grant), Some(user), published, parents, columns] = more else { return None };
+        let [Some(usage), Some(grant), Some(user), published, parents, columns, generated] = more else { return None };
+        let generated: Vec<(u32, String, Vec<String>)> =
+            serde_json::from_str(generated.as_deref().unwrap_or("[]")).ok()?;
         let columns: Vec<(u32, String, bool, u32, bool)> =
             serde_json::from_str(columns.as_deref().unwrap_or("[]")).ok()?;
         let published = published.as_deref().and_then(|numbers| serde_json::from_str(numbers).ok());
@@ -154,6 +177,10 @@ impl GrantedTable {
             id: oid.parse().ok()?,
             name: TableName { schema: schema.clone(), table: table.clone() },
             columns: columns.into_iter().map(column).collect(),
+            generated: generated
+                .into_iter()
+                .map(|(number, name, inputs)| GeneratedColumn { number, name, inputs })
+                .collect(),
             parents: serde_json::from_str(parents.as_deref().unwrap_or("[]")).ok()?,
             is_selected: false,
             is_known: false,

@@ -222,7 +222,7 @@ async fn a_masked_column_is_hidden_under_each_of_its_names() {
     client.batch_execute(changes).await.unwrap();
     consumer.catch_up(&client).await;
     assert_eq!(consumer.rows("shop.public.t")[r#"{"id":1}"#]["mail"], "****");
-    assert_eq!(consumer.rows("shop.public.u")[r#"{"id":2}"#]["mail"], "****");
+    assert_eq!(consumer.rows("shop.public.t")[r#"{"id":2}"#]["mail"], "****");
 }
 
 #[tokio::test(flavor = "multi_thread")]

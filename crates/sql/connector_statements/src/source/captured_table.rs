@@ -5,7 +5,7 @@
 
 mod successors;
 
-use daybook_text::{quote_identifier, sqlstate};
+use daybook_text::{quote_identifier, sqlstate, stored_name};
 use daybook_types::{ColumnId, Lsn, SchemaHistory, SchemaType, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,9 @@ pub struct CapturedTable {
     /// The first name of the source.
     pub source: String,
     pub upstream: TableName,
+    /// The SQL name, while the table waits to get the new name of its upstream table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outdated_name: Option<String>,
     /// The oid of the upstream table.
     pub oid: u32,
     /// Whether the source no longer captures the upstream table, so that the rows can be out of date.
@@ -90,6 +93,7 @@ impl CapturedTable {
         Ok(Self {
             source: source.to_owned(),
             upstream: table.name.clone(),
+            outdated_name: None,
             oid: table.oid,
             is_missing: false,
             lag: TableLag::default(),
@@ -131,6 +135,18 @@ impl CapturedTable {
             quote_identifier(&self.topic),
             self.format.map_or("JSON".to_owned(), with_registry),
         )
+    }
+
+    /// The name of the upstream table, in the form in which the name of a SQL table is stored.
+    pub fn upstream_sql_name(&self) -> String {
+        stored_name(Some(&self.upstream.schema), &self.upstream.table)
+    }
+
+    /// Notes whether the SQL table `name` must be renamed. It keeps a name that the user has chosen. `earlier` is its
+    /// definition before this one.
+    pub fn check_name(&mut self, name: &str, earlier: &Self) {
+        let follows_upstream = earlier.upstream_sql_name() == name || earlier.outdated_name.as_deref() == Some(name);
+        self.outdated_name = (follows_upstream && self.upstream_sql_name() != name).then(|| name.to_owned());
     }
 
     /// The columns for which the user has chosen a type, each with that type.

@@ -14,6 +14,9 @@ pub struct TableOutline {
 pub fn check_selection(source: &DatabaseSource, tables: &[TableOutline], is_new: bool) -> Result<(), SqlError> {
     // What the source already follows can have another name by now.
     let is_followed = |selection: &TableSelection| {
+        if selection.columns.is_empty() && source.has_moved(selection) {
+            return true;
+        }
         let Some(name) = selection.name() else { return false };
         let has_only_condition = selection.filter.is_some() && selection.columns.is_empty();
         source.lineage.has_list(&name, &selection.columns)

@@ -16,6 +16,7 @@ use crate::source::{
 
 /// The longest name of a slot or a publication, in bytes (PostgreSQL's `NAMEDATALEN` less one).
 const PG_NAME_BYTES_MAX: usize = 63;
+pub(crate) const DEFAULT_TOPIC: &str = "{source}.{schema}.{table}";
 
 /// A database whose changes are captured into the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -151,7 +152,7 @@ impl DatabaseSource {
         }
         let copied_again = list(&options.text_or("copied_again", ""), TableName::read);
         let mask = list(&options.text_or("mask", ""), ColumnName::read);
-        let topic = options.text_or("topic", "{source}.{schema}.{table}");
+        let topic = options.text_or("topic", DEFAULT_TOPIC);
         if !topic.contains("{table}") {
             return Err(SqlError::invalid_parameter("topic must contain {table}: every table has a topic of its own"));
         }
@@ -211,15 +212,24 @@ impl DatabaseSource {
 
     /// Whether the table's rows are captured as records. Outbox rows become events instead.
     pub fn takes(&self, table: &TableName) -> bool {
-        self.selection(table).is_some() && self.outbox.as_ref().is_none_or(|outbox| outbox.table != *table)
+        self.selection(table).is_some() && !self.is_outbox(table)
     }
 
-    /// The most specific selection that matches the table.
+    pub fn is_outbox(&self, table: &TableName) -> bool {
+        self.outbox.as_ref().is_some_and(|outbox| outbox.table == *table)
+    }
+
+    /// The most specific selection that matches the table, or the name under which it was selected before a rename.
     pub fn selection(&self, table: &TableName) -> Option<&TableSelection> {
         match self.named.get(table) {
             Some(at) => self.tables.get(*at),
             None if self.excludes(table) || self.skips_scratch(table) => None,
-            None => self.tables.iter().find(|selection| selection.takes(table)),
+            None => {
+                let earlier = self.selected_as(table).filter(|earlier| !self.excludes(earlier));
+                let named = earlier.and_then(|earlier| self.tables.get(*self.named.get(earlier)?));
+                let matching = |name: &TableName| self.tables.iter().find(|selection| selection.takes(name));
+                named.or_else(|| matching(table)).or_else(|| matching(earlier?))
+            }
         }
     }
 
@@ -278,6 +288,12 @@ impl DatabaseSource {
             }
         }
         notices
+    }
+
+    /// Returns a copy with one more request to copy this table.
+    pub(crate) fn with_copy_of(&self, table: &TableName) -> Result<SourceDefinition, SqlError> {
+        let all = Vec::from_iter(self.copied_again.iter().chain([table]).map(TableName::to_string));
+        self.with("copied_again", Some(all.join(", ")))
     }
 
     /// Returns a copy with other tables.

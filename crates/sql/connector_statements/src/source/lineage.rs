@@ -1,4 +1,5 @@
-//! Follows the columns and rows that a source withholds through changes of its database (decision 195).
+//! Follows the tables of a source, and the columns and rows that it withholds, through changes of its database
+//! (decisions 195 and 241).
 //!
 //! The options name a column as it was called when they were written. A [`Lineage`] records where that column is now. It is
 //! part of the stored progress, so it changes together with the position.
@@ -6,18 +7,25 @@
 //! Invariant: a column that may hold the values of a withheld column is withheld too. In doubt, too much is withheld.
 
 mod catalog;
+mod condition_columns;
 mod decisions;
+mod generated_columns;
 mod observe;
+mod present_options;
 mod row_rules;
 mod statements;
+mod table_names;
 mod treatment;
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::generated_columns::GeneratedColumn;
 use self::row_rules::RowRules;
 pub use self::statements::NameChange;
+pub use self::table_names::TableMoves;
+pub(crate) use self::table_names::{TableIdentity, TableNames};
 pub use self::treatment::Treatment;
 use crate::source::TableName;
 use crate::source::topic_names::TopicHolders;
@@ -41,6 +49,8 @@ pub struct Lineage {
     migrated: Vec<TableName>,
     #[serde(skip_serializing_if = "TopicHolders::is_empty")]
     pub(crate) topics: TopicHolders,
+    #[serde(skip_serializing_if = "TableNames::is_empty")]
+    pub(crate) names: TableNames,
 }
 
 /// A table in the catalog of the database, selected or not.
@@ -50,6 +60,8 @@ pub struct TableFacts {
     pub id: u32,
     pub name: TableName,
     pub columns: Vec<ColumnFacts>,
+    /// `columns` has them too, if the source captures generated columns.
+    pub generated: Vec<GeneratedColumn>,
     /// The ids of the tables from which it inherits, or of which it is a partition.
     pub parents: Vec<u32>,
     /// Whether the source captures it into a topic of its own.
@@ -80,6 +92,9 @@ struct Followed {
     #[serde(default, skip_serializing_if = "is_default")]
     id: u32,
     columns: Vec<FollowedColumn>,
+    /// Where the columns of `listed` are now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    published: Vec<FollowedColumn>,
     /// The hashes of the table's column names, from when it last had all of `columns`.
     seen: BTreeSet<u32>,
     /// The ids of its partitions and children, at any depth.
@@ -113,6 +128,9 @@ struct FollowedColumn {
     number: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     is_dropped: bool,
+    /// It is computed from the column `origin`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    is_generated: bool,
 }
 
 impl Lineage {
@@ -129,6 +147,11 @@ impl Lineage {
 
     pub fn is_empty(&self) -> bool {
         is_default(self)
+    }
+
+    /// Whether the source has read its catalog before.
+    pub fn has_begun(&self) -> bool {
+        self.has_begun
     }
 
     /// Discards the ids of tables and columns, and keeps their names. Call it when the source continues in another
@@ -192,6 +215,16 @@ impl Followed {
         self.columns.iter().any(|column| is_same_name(&column.name, name))
     }
 
+    /// Whether a column with this name is withheld, also because it has taken the first name of a withheld one.
+    fn covers(&self, name: &str) -> bool {
+        self.withholds(name) || (!self.waits() && self.columns.iter().any(|column| column.has_had(name)))
+    }
+
+    /// Whether this is a listed column, under any name. `number` is 0 if it is not known.
+    fn publishes(&self, number: u32, name: &str) -> bool {
+        self.published.iter().any(|column| (number != 0 && column.number == number) || is_same_name(&column.name, name))
+    }
+
     /// A column that is not among `names`, although the source has not seen it being dropped or renamed. After a restore, it
     /// can have its first name again.
     fn missing<'a>(&self, names: impl Iterator<Item = &'a str> + Clone) -> Option<&FollowedColumn> {
@@ -201,18 +234,23 @@ impl Followed {
                 .iter()
                 .any(|other| other.name == column.origin && other.origin == column.origin && is_present(other))
         };
-        self.columns.iter().find(|column| !column.is_dropped && !is_present(column) && !is_restored(column))
+        let mut expected = self.columns.iter().filter(|column| !column.is_dropped && !column.is_generated);
+        expected.find(|column| !is_present(column) && !is_restored(column))
     }
 
     /// The entry for another table, in which only the names identify the columns.
     fn moved_to(&self, id: u32, table: &TableName) -> Self {
-        let columns = self.columns.iter().map(|column| FollowedColumn { number: 0, ..column.clone() }).collect();
-        Self { id, table: table.clone(), columns, members: BTreeSet::new(), is_gone: false, ..self.clone() }
+        let mut moved = Self { id, table: table.clone(), members: BTreeSet::new(), is_gone: false, ..self.clone() };
+        moved.columns.iter_mut().chain(&mut moved.published).for_each(|column| column.number = 0);
+        moved
     }
 
     /// Adds the columns of `other` that this entry does not follow under any name. Returns whether there were any.
     fn take_columns(&mut self, other: &Self) -> bool {
-        let is_new = |new: &&FollowedColumn| self.columns.iter().all(|old| old.origin != new.origin);
+        let is_new = |new: &&FollowedColumn| {
+            let is_same = |old: &FollowedColumn| old.origin == new.origin && old.is_generated == new.is_generated;
+            !self.columns.iter().any(is_same)
+        };
         let new = Vec::from_iter(other.columns.iter().filter(is_new).cloned());
         let has_new = !new.is_empty();
         if has_new {
@@ -225,7 +263,7 @@ impl Followed {
 
 impl FollowedColumn {
     fn new(name: &str) -> Self {
-        Self { origin: name.to_owned(), name: name.to_owned(), number: 0, is_dropped: false }
+        Self { origin: name.to_owned(), name: name.to_owned(), number: 0, is_dropped: false, is_generated: false }
     }
 }
 

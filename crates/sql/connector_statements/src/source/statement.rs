@@ -185,11 +185,7 @@ impl SourceDefinition {
                 let error = SqlError::invalid_parameter(format!("the source {} does not capture {name}", self.name));
                 Err(error.with_hint(format!("ALTER SOURCE {} ADD TABLE {name}", quoted(&self.name))))
             }
-            Alteration::CopyTable(name) => {
-                let earlier = database()?.copied_again;
-                let all = earlier.iter().chain([name]).map(TableName::to_string);
-                self.with("copied_again", Some(all.collect::<Vec<_>>().join(", ")))
-            }
+            Alteration::CopyTable(name) => database()?.with_copy_of(name),
             Alteration::Set(options) => {
                 let connection = options.iter().find(|(option, _)| option == USING_OPTION);
                 let mut altered = connection.map_or_else(|| self.clone(), |(_, name)| self.using(name));

@@ -58,6 +58,8 @@ pub struct SourceStatus {
     pub differences: Vec<(String, KnownDifference)>,
     /// Each names a cause and a remedy.
     pub warnings: Vec<String>,
+    /// The same for the SQL tables that cannot get the new names of their upstream tables.
+    pub name_warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -175,7 +177,7 @@ impl SourceStatus {
         lines
     }
 
-    /// Whether the changes of a topic wait for the end of a copy. The former topic of a renamed table is not listed.
+    /// Whether the changes of a topic wait for the end of a copy. A topic that its table has left is not listed.
     pub fn holds(&self, topic: &str) -> bool {
         self.state == SourceState::Copying
             && (self.holds_all

@@ -1,7 +1,8 @@
 //! Gives each table of a source a topic of its own (decision 195).
 //!
 //! The *plain* name is the option `topic` with `_` for each character that a topic cannot have. If the plain names of
-//! several tables collide, all but their holder get a suffix that depends only on the table's name.
+//! several tables collide, all but their holder get a suffix that depends only on the table's name. That is its
+//! first name, so a rename changes no topic. A new table with the first name of a renamed one gets a suffix too.
 //!
 //! Invariant: once a table has a topic, no other table changes its name.
 
@@ -10,6 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::source::database::legal_topic;
+use crate::source::lineage::{TableIdentity, TableNames};
 use crate::source::{DatabaseSource, TableFacts, TableName};
 
 const TOPIC_BYTES_MAX: usize = 249;
@@ -32,15 +34,19 @@ struct Claim {
 impl DatabaseSource {
     /// The topic of a table's records.
     pub fn topic_of(&self, table: &TableName) -> String {
+        self.topic_of_identity(&self.lineage.names.identity(table))
+    }
+
+    pub(crate) fn topic_of_identity(&self, TableIdentity(table, number): &TableIdentity) -> String {
         let mut topic = legal_topic(&self.written_topic(table));
         let holders = self.lineage.topics.0.get(&collision_key(&topic));
         let is_free = holders.is_none_or(|holders| holders.contains(&short_hash(&table.to_string())));
-        if is_free && topic.len() <= TOPIC_BYTES_MAX && topic != self.description_topic() {
+        if *number == 0 && is_free && topic.len() <= TOPIC_BYTES_MAX && topic != self.description_topic() {
             return topic;
         }
 
         topic.truncate(TOPIC_BYTES_MAX - SUFFIX_BYTES);
-        format!("{topic}-{:08x}", short_hash(&table.to_string()))
+        format!("{topic}-{:08x}", short_hash(&table.to_string()).wrapping_add(*number))
     }
 
     fn written_topic(&self, table: &TableName) -> String {
@@ -54,12 +60,13 @@ impl TopicHolders {
         self.0.is_empty()
     }
 
-    pub fn assign(&mut self, source: &DatabaseSource, tables: &[TableFacts]) {
+    pub fn assign(&mut self, source: &DatabaseSource, names: &TableNames, tables: &[TableFacts]) {
         let mut claims = BTreeMap::<_, Vec<_>>::new();
         // The rows of an outbox that are not valid events go to its topic.
         let selected = tables.iter().filter(|table| table.is_selected).map(|table| (&table.name, table.is_known));
         for (name, is_known) in selected.chain(source.outbox.iter().map(|outbox| (&outbox.table, true))) {
-            let plain = legal_topic(&source.written_topic(name));
+            let TableIdentity(name, 0) = names.identity(name) else { continue };
+            let plain = legal_topic(&source.written_topic(&name));
             let is_exact = [&name.schema, &name.table].into_iter().all(|part| legal_topic(part) == *part);
             let key = collision_key(&plain);
             claims.entry(key).or_default().push(Claim {

@@ -9,7 +9,7 @@ use datafusion::execution::disk_manager::DiskManagerBuilder;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use daybook_auth::{Access, Identity, Limit};
 use daybook_connector_statements::sink::{SinkControl, SinkDefinition, SinkInput};
-use daybook_connector_statements::source::{DatabaseSource, SourceControl};
+use daybook_connector_statements::source::{DatabaseSource, Lineage, SourceControl, SourceDefinition};
 use daybook_distance::Distances;
 use daybook_handle::ShardClient;
 use daybook_query::{QueryMemory, SpillFiles, SqlError};
@@ -165,6 +165,12 @@ impl EngineContext {
             .with_hint("subscribe again on another member"))
     }
 
+    /// The options of a source that reads a database, with what it has learned about renames there.
+    pub(crate) fn database_source(&self, source: &SourceDefinition) -> Result<DatabaseSource, SqlError> {
+        let database = DatabaseSource::of(source)?;
+        Ok(database.with_lineage(Lineage::of_progress(&self.shard.source_progress(source.name.clone()))))
+    }
+
     /// If the source of `sink` captures tables that have no SQL table: their names, and the remedy.
     pub(crate) fn omitted_tables(&self, sink: &SinkDefinition) -> Option<String> {
         let SinkInput::Source(name) = &sink.input else { return None };
@@ -177,8 +183,9 @@ impl EngineContext {
         let followed = BTreeSet::from_iter(tables.iter().filter_map(|table| Some(&table.captured()?.upstream)));
 
         let mut omitted = Vec::from_iter(status.tables.iter().map(|table| &table.name));
-        omitted
-            .retain(|name| !followed.contains(name) && source.takes(name) && !sink.excludes(&name.schema, &name.table));
+        omitted.retain(|name| {
+            !followed.contains(name) && !source.is_outbox(name) && !sink.excludes(&name.schema, &name.table)
+        });
         if omitted.is_empty() {
             return None;
         }

@@ -156,7 +156,11 @@ async fn wait_for_source(shared: &EngineContext, settings: &Settings, name: &str
 
 async fn alter_source(session: &mut SessionState, name: &str, alteration: &Alteration) -> Result<Notices, SqlError> {
     let (before, altered) = defined_source(&session.shared, name)?;
-    let source = before.altered(alteration)?;
+    let database = session.shared.database_source(&before).ok();
+    let source = match &database {
+        Some(database) => database.altered_by_present_names(alteration)?,
+        None => before.altered(alteration)?,
+    };
     let mut notices = Vec::new();
     let uses = uses_of_source(&session.definitions(), &source)?;
     match alteration {
@@ -166,12 +170,9 @@ async fn alter_source(session: &mut SessionState, name: &str, alteration: &Alter
         _ => notices = source_control(&session.shared)?.examine(&source, false).await?,
     }
 
-    if let (Ok(old), Ok(new)) = (DatabaseSource::of(&before), DatabaseSource::of(&source)) {
-        // Only the running source knows whether the name of a topic has a suffix.
-        let tables = source_control(&session.shared)?.status(name).unwrap_or_default().tables;
+    if let (Some(old), Ok(new)) = (database, DatabaseSource::of(&source)) {
         notices.extend(new.new_mask_notices(&old, |table| {
-            let listed = tables.iter().find(|listed| listed.name == *table);
-            let topic = listed.map_or_else(|| old.topic_of(table), |listed| listed.topic.clone());
+            let topic = old.topic_of(table);
             session.shared.shard.catalog().topic(&topic).is_some().then_some(topic)
         }));
     }

@@ -75,11 +75,12 @@ impl Assembly {
         lsn: u64,
     ) -> Result<(), CaptureError> {
         self.observe_if_changed(oid)?;
-        let is_outbox = self.source.outbox.as_ref().is_some_and(|outbox| outbox.table == name);
-        if !is_outbox && !self.source.takes(&name) {
+        self.progress.lineage.confirm_name(&name);
+        let Some(name) = self.captured_name(oid, name) else {
             self.described.insert(oid, None);
             return Ok(());
-        }
+        };
+        let is_outbox = self.source.is_outbox(&name);
         self.types.learn(&mut self.connection, columns.iter().map(|column| column.type_id))?;
         if let Some(known) = self.tables.get(&oid) {
             self.unchecked.insert(oid);

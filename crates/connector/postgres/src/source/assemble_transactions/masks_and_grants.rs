@@ -2,7 +2,7 @@
 //!
 //! The lineage has the names of the current catalog, so the columns of a change are matched by their positions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_connector_statements::source::{ComparisonReason, DatabaseSource, SnapshotMode, TableName, Treatment};
@@ -48,8 +48,11 @@ impl Assembly {
         let has_caught_up = self.withholding.release_lsn.is_some_and(|lsn| self.progress.lsn >= lsn);
 
         let tables = table_facts::read(&mut self.connection, &self.source, None)?;
-        let facts = table_facts::for_source(&tables, &self.source, &self.progress);
-        self.progress.lineage.observe(&self.source, &facts, has_caught_up);
+        self.progress.follow_names(&self.source, &tables);
+        table_facts::take_names(&tables, &mut self.tables);
+        let source = self.source.with_lineage(self.progress.lineage.clone());
+        let facts = table_facts::for_source(&tables, &source, &self.progress);
+        self.progress.lineage.observe(&source, &facts, has_caught_up);
 
         let limited = &mut self.progress.limited;
         limited.retain(|oid| !tables.contains_key(oid));
@@ -63,12 +66,29 @@ impl Assembly {
         if has_new_lineage {
             self.source = Arc::new(self.source.with_lineage(self.progress.lineage.clone()));
             self.has_column_change = true;
+            // A name can have another topic now.
+            self.reported = None;
         }
         if has_new_lineage || tables != self.withholding.tables {
             self.withholding.tables = tables;
             self.treat_described_again();
         }
         Ok(self.source.withholding_warnings(&facts))
+    }
+
+    /// Gives the tables the names that [`Self::observe_tables`] has found.
+    pub fn take_names(&self, tables: &mut BTreeMap<u32, CatalogTable>) {
+        table_facts::take_names(&self.withholding.tables, tables);
+    }
+
+    pub(super) fn observed_name(&self, oid: u32) -> Option<TableName> {
+        self.withholding.tables.get(&oid).map(|table| table.facts.name.clone())
+    }
+
+    /// The name under which the changes of a table are captured, or `None` if they are not.
+    pub(super) fn captured_name(&self, oid: u32, streamed: TableName) -> Option<TableName> {
+        let name = self.progress.name_of_changes(&self.source, &self.withholding.tables, oid, streamed);
+        name.filter(|name| self.source.takes(name) || self.source.is_outbox(name))
     }
 
     /// The tables that wait for a decision or a grant.
@@ -161,8 +181,9 @@ impl Assembly {
                 key_field: column.key_field.clone(),
                 missing_value: column.missing_value.clone(),
             });
-            let treated = self.logged_table(table.oid, table.name.clone(), columns.collect());
-            self.described.insert(table.oid, Some(Arc::new(treated)));
+            let name = self.captured_name(table.oid, table.name.clone());
+            let treated = name.map(|name| self.logged_table(table.oid, name, columns.collect()));
+            self.described.insert(table.oid, treated.map(Arc::new));
         }
     }
 }

@@ -73,6 +73,7 @@ impl Capture {
         let lsn = self.assembly.progress.lsn;
         if self.clients.rounds.is_reached(&lsn) {
             self.flush()?;
+            self.assembly.progress.lineage.confirm_names();
             self.report(|_| ());
             let last_step = self.assembly.last.number;
             let stored = self.kept.subscribe();

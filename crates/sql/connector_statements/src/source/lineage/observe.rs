@@ -19,7 +19,7 @@ impl Lineage {
         }
 
         self.follow_ids(&catalog);
-        self.bind_options(source, &catalog);
+        self.bind_options(source);
         self.bind_names(&catalog);
         self.follow_columns(&catalog);
         while self.follow_relatives(&catalog) {
@@ -29,7 +29,8 @@ impl Lineage {
         self.row_rules.observe(source, &catalog);
         self.find_suspects(source, tables);
         self.forget_oldest();
-        self.topics.assign(source, tables);
+        self.names.observe(tables);
+        self.topics.assign(source, &self.names, tables);
         self.has_begun = true;
     }
 
@@ -59,7 +60,7 @@ impl Lineage {
     }
 
     /// Begins to follow new masks and column lists.
-    fn bind_options(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
+    fn bind_options(&mut self, source: &DatabaseSource) {
         let masks = source.mask.iter().map(|mask| (mask.table.clone(), &[][..], Some(&mask.column)));
         let lists = source.tables.iter().filter(|selection| !selection.columns.is_empty());
         let lists = lists.filter_map(|selection| Some((selection.name()?, &selection.columns[..], None)));
@@ -73,11 +74,8 @@ impl Lineage {
             }
 
             let Some(masked) = masked else { continue };
-            // After a rename, another column can take the name that the option has.
-            let exists = catalog.by_name.get(&origin).is_some_and(|table| table.column(masked).is_some());
             for entry in self.followed.iter_mut().filter(|entry| is_own(entry)) {
-                let is_followed = entry.columns.iter().any(|column| column.origin == *masked);
-                if !is_followed || (exists && !entry.is_gone && !entry.withholds(masked)) {
+                if entry.columns.iter().all(|column| column.origin != *masked) {
                     entry.columns.push(FollowedColumn::new(masked));
                 }
             }
@@ -153,6 +151,7 @@ impl Followed {
             table: origin.clone(),
             id: 0,
             columns: Vec::new(),
+            published: listed.iter().map(|name| FollowedColumn::new(name)).collect(),
             seen: BTreeSet::new(),
             members: BTreeSet::new(),
             kinship: Kinship::Same,
@@ -170,7 +169,7 @@ impl Followed {
         }
     }
 
-    fn is_in_options(&self, source: &DatabaseSource) -> bool {
+    pub(super) fn is_in_options(&self, source: &DatabaseSource) -> bool {
         if self.listed.is_empty() {
             return !self.columns.is_empty();
         }
@@ -178,9 +177,18 @@ impl Followed {
         named.any(|selection| selection.columns == self.listed)
     }
 
+    /// Begins to follow a column, if it has taken the first name of a withheld one.
+    pub(super) fn follow_reused_name(&mut self, number: u32, name: &str) {
+        let earlier = self.columns.iter().find(|column| column.has_had(name));
+        if let Some(earlier) = earlier.filter(|_| !self.withholds(name) && !self.waits()) {
+            let origin = earlier.origin.clone();
+            self.columns.push(FollowedColumn { origin, number, ..FollowedColumn::new(name) });
+        }
+    }
+
     fn follow_columns(&mut self, table: &TableFacts) {
         // Without ids, the catalog can be ahead of the statements that rename and drop columns.
-        for column in self.columns.iter_mut().filter(|_| table.id != 0) {
+        for column in self.columns.iter_mut().chain(&mut self.published).filter(|_| table.id != 0) {
             let by_number = table.columns.iter().find(|found| found.number == column.number);
             match by_number.or_else(|| table.column(&column.name)) {
                 Some(found) => {
@@ -192,9 +200,16 @@ impl Followed {
             }
         }
 
+        // After a rename, another column can take the first name of a withheld one.
+        for found in &table.columns {
+            self.follow_reused_name(found.number, &found.name);
+        }
+        self.follow_generated(&table.generated);
+
         let has_list = self.kinship == Kinship::Same && !self.listed.is_empty();
         for found in table.columns.iter().filter(|found| has_list && !found.is_key) {
-            if !self.listed.contains(&found.name) && !self.withholds(&found.name) {
+            let is_listed = self.listed.contains(&found.name) || self.publishes(found.number, &found.name);
+            if !is_listed && !self.withholds(&found.name) {
                 self.columns.push(FollowedColumn { number: found.number, ..FollowedColumn::new(&found.name) });
             }
         }

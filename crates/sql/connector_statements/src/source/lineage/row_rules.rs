@@ -5,9 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use daybook_text::quote_identifier;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Catalog;
+use super::condition_columns::BoundCondition;
 use super::{NameChange, REMEMBERED_MAX, is_default};
 use crate::source::exclude_tables::Exclusion;
 use crate::source::scratch_tables::is_scratch;
@@ -36,6 +38,9 @@ struct FollowedRule {
     /// The oldest is first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     aliases: Vec<Alias>,
+    /// For a condition, its columns in each table. Those of dropped tables remain until another table takes the rule.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    bound: Vec<BoundCondition>,
 }
 
 /// A name that the rule does not match, but that one of its tables has or had. A table that takes it inherits the rule.
@@ -51,14 +56,35 @@ struct Alias {
 
 impl DatabaseSource {
     /// Returns the condition that the captured rows of a table must satisfy. It includes the conditions that the options
-    /// have for earlier names of the table.
+    /// have for earlier names of the table, and has the present names of the columns.
     pub fn row_filter(&self, id: u32, table: &TableName) -> Option<String> {
+        self.spelled_row_filter(id, table, |_, name| quote_identifier(name))
+    }
+
+    /// The same with `spell(number, present name)` in place of each column.
+    pub fn spelled_row_filter(
+        &self,
+        id: u32,
+        table: &TableName,
+        spell: impl Fn(u32, &str) -> String,
+    ) -> Option<String> {
         let origins = self.lineage.row_rules.0.iter().filter_map(|entry| match &entry.rule {
             Rule::Condition(origin) if entry.ids.contains(&id) || entry.has_alias(id, table) => Some(origin),
             _ => None,
         });
-        let conditions = origins.chain([table]).filter_map(|name| self.selection(name)?.filter.clone());
+        let conditions = origins.chain([table]).filter_map(|origin| {
+            let text = self.written_filter(origin)?;
+            let rule = Rule::Condition(origin.clone());
+            let mut bound =
+                self.lineage.row_rules.0.iter().filter(|entry| entry.rule == rule).flat_map(|entry| &entry.bound);
+            let bound = bound.find(|bound| bound.id == id && bound.text == *text);
+            Some(bound.map_or_else(|| text.clone(), |bound| bound.spelled(&spell)))
+        });
         BTreeSet::from_iter(conditions).into_iter().reduce(|all, next| format!("({all}) AND ({next})"))
+    }
+
+    fn written_filter(&self, name: &TableName) -> Option<&String> {
+        self.selection(name).filter(|_| self.names(name))?.filter.as_ref()
     }
 }
 
@@ -74,6 +100,21 @@ impl RowRules {
         self.0.iter().any(|entry| entry.rule == rule && !entry.aliases.is_empty())
     }
 
+    /// The existing tables that were excluded under another name.
+    pub fn excluded_aliases(&self) -> impl Iterator<Item = &TableName> {
+        self.0.iter().filter(|entry| matches!(entry.rule, Rule::Exclusion(_))).flat_map(FollowedRule::existing_aliases)
+    }
+
+    /// The existing tables that have the condition of another name.
+    pub fn filtered_aliases(&self) -> impl Iterator<Item = &TableName> {
+        self.0.iter().filter(|entry| matches!(entry.rule, Rule::Condition(_))).flat_map(FollowedRule::existing_aliases)
+    }
+
+    /// The id of the table with this name, or 0 if it has no condition.
+    pub fn filtered_id(&self, table: &TableName) -> u32 {
+        self.0.iter().flat_map(|entry| &entry.bound).find(|bound| bound.table == *table).map_or(0, |bound| bound.id)
+    }
+
     /// Follows the changes that the catalog shows. In a database without ids, it only follows the options.
     pub fn observe(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
         self.bind_options(source);
@@ -83,6 +124,7 @@ impl RowRules {
         for entry in &mut self.0 {
             entry.follow_ids(source, catalog);
             entry.follow_names(source, catalog);
+            entry.follow_columns(source, catalog);
             entry.forget_oldest();
         }
     }
@@ -100,6 +142,7 @@ impl RowRules {
         for entry in &mut self.0 {
             entry.ids.clear();
             entry.members.clear();
+            entry.bound.iter_mut().for_each(|bound| bound.id = 0);
             entry.aliases.iter_mut().for_each(|alias| alias.id = 0);
         }
     }
@@ -116,7 +159,13 @@ impl RowRules {
         }
         for rule in rules {
             if self.0.iter().all(|entry| entry.rule != rule) {
-                self.0.push(FollowedRule { rule, ids: BTreeSet::new(), members: BTreeSet::new(), aliases: Vec::new() });
+                self.0.push(FollowedRule {
+                    rule,
+                    ids: BTreeSet::new(),
+                    members: BTreeSet::new(),
+                    aliases: Vec::new(),
+                    bound: Vec::new(),
+                });
             }
         }
     }
@@ -142,8 +191,14 @@ impl FollowedRule {
         self.aliases.iter().any(|alias| alias.name == *table || (id != 0 && alias.id == id))
     }
 
+    fn existing_aliases(&self) -> impl Iterator<Item = &TableName> {
+        self.aliases.iter().filter(|alias| !alias.is_gone).map(|alias| &alias.name)
+    }
+
     fn applies_to_name(&self, source: &DatabaseSource, table: &TableName) -> bool {
-        self.rule.matches(source, table) || self.has_alias(0, table)
+        let is_selected_by_rule =
+            matches!(&self.rule, Rule::Condition(origin) if source.selected_as(table) == Some(origin));
+        self.rule.matches(source, table) || self.has_alias(0, table) || is_selected_by_rule
     }
 
     fn follow_ids(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
@@ -171,6 +226,24 @@ impl FollowedRule {
         }
         for table in Vec::from_iter(self.ids.iter().filter_map(|id| catalog.by_id.get(id))) {
             self.note_name(source, table.id, &table.name);
+        }
+    }
+
+    fn follow_columns(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
+        let Rule::Condition(origin) = &self.rule else { return };
+        let Some(text) = source.written_filter(origin) else { return };
+        self.bound.retain(|bound| bound.text == *text);
+
+        let mut existing = Vec::new();
+        for table in self.ids.iter().filter_map(|id| catalog.by_id.get(id)) {
+            let own = self.bound.iter().find(|bound| bound.id == table.id).cloned();
+            let earlier = self.bound.iter().find(|bound| bound.table == table.name).or(self.bound.last());
+            let mut bound = own.unwrap_or_else(|| BoundCondition::new(text, table, earlier));
+            bound.follow(table);
+            existing.push(bound);
+        }
+        if !existing.is_empty() {
+            self.bound = existing;
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The statements must be applied in the order of the database's log, each exactly once.
 
-use super::{ColumnFacts, Followed, Kinship, Lineage, TableFacts, is_same_name, name_hash};
+use super::{ColumnFacts, Followed, GeneratedColumn, Kinship, Lineage, TableFacts, is_same_name, name_hash};
 use crate::source::scratch_tables::{is_copy_of, is_scratch};
 use crate::source::{DatabaseSource, TableName};
 
@@ -30,6 +30,11 @@ pub enum NameChange {
         table: TableName,
         changes: Vec<(String, Option<String>)>,
     },
+    /// The statement defines these columns by expressions.
+    Generated {
+        table: TableName,
+        columns: Vec<GeneratedColumn>,
+    },
 }
 
 impl Lineage {
@@ -50,6 +55,7 @@ impl Lineage {
                     id: 0,
                     name: table.clone(),
                     columns: columns.iter().map(column).collect(),
+                    generated: Vec::new(),
                     parents: Vec::new(),
                     is_selected: is_selected(table),
                     is_known: false,
@@ -73,6 +79,10 @@ impl Lineage {
             NameChange::Columns { table, changes } => {
                 let entries = self.followed.iter_mut().filter(|entry| entry.table == *table);
                 entries.for_each(|entry| entry.change_columns(changes));
+            }
+            NameChange::Generated { table, columns } => {
+                let entries = self.followed.iter_mut().filter(|entry| entry.table == *table);
+                entries.for_each(|entry| entry.follow_generated(columns));
             }
         }
         self.forget_oldest();
@@ -135,7 +145,10 @@ impl Lineage {
     /// Adds an entry whose column names are newer than those that the name of its table remembers.
     fn replace(&mut self, mut new: Followed) {
         if let Some(at) = self.followed.iter().position(|old| old.table == new.table && old.has_rule_of(&new)) {
-            let old = self.followed.remove(at);
+            let mut old = self.followed.remove(at);
+            // The catalog can have shown the new name of a listed column before its table replaced the old one.
+            let is_new_name = |name: &str| new.publishes(0, name) && new.listed.iter().all(|listed| listed != name);
+            old.columns.retain(|column| !is_new_name(&column.name));
             new.take_columns(&old);
             if old.kinship == Kinship::Same {
                 new.kinship = Kinship::Same;
@@ -147,7 +160,17 @@ impl Lineage {
 
 impl Followed {
     fn change_columns(&mut self, changes: &[(String, Option<String>)]) {
-        for column in &mut self.columns {
+        for (old, new) in changes {
+            self.follow_reused_name(0, old);
+
+            // If the catalog has shown the new name of a listed column before this statement, it was taken for a new column.
+            let is_free = |new: &&String| changes.iter().all(|(other, _)| !is_same_name(other, new));
+            if let Some(new) = new.as_ref().filter(is_free).filter(|_| self.publishes(0, old)) {
+                self.columns.retain(|column| column.is_dropped || !is_same_name(&column.name, new));
+            }
+        }
+
+        for column in self.columns.iter_mut().chain(&mut self.published) {
             match changes.iter().find(|(old, _)| is_same_name(old, &column.name)) {
                 Some((_, Some(new))) => {
                     column.name = new.clone();

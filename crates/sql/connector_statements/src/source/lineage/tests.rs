@@ -23,7 +23,15 @@ fn table(id: u32, table: &str, columns: &str) -> TableFacts {
         row_type: 0,
     };
     let columns = columns.split(' ').zip(1..).filter(|(name, _)| *name != "-").map(column).collect();
-    TableFacts { id, name: name(table), columns, parents: Vec::new(), is_selected: true, is_known: false }
+    TableFacts {
+        id,
+        name: name(table),
+        columns,
+        generated: Vec::new(),
+        parents: Vec::new(),
+        is_selected: true,
+        is_known: false,
+    }
 }
 
 fn child(parent: u32, table: TableFacts) -> TableFacts {
@@ -136,9 +144,11 @@ fn ids_of_another_database_are_not_followed() {
 fn a_column_list_follows_its_table_and_its_omitted_columns() {
     let mut capture = Capture::new("tables = '*.*, users (name)'", vec![table(1, "users", "id name secret")]);
     capture.expect(vec![table(1, "people", "id name secret later")], &["id name - -"]);
-    capture.expect(vec![table(1, "users", "id other name later")], &["id - - -"]);
-    capture
-        .expect(vec![table(1, "users", "id other name later"), table(2, "old", "id secret")], &["id - - -", "stopped"]);
+    capture.expect(vec![table(1, "users", "id other name later")], &["id other - -"]);
+    capture.expect(
+        vec![table(1, "users", "id other name later"), table(2, "old", "id secret")],
+        &["id other - -", "stopped"],
+    );
 
     let mut keyed = table(1, "users", "id other name later");
     keyed.columns[3].is_key = true;
@@ -302,18 +312,18 @@ fn a_condition_follows_its_table_until_the_options_remove_it() {
     let options = "tables = '*.*, orders WHERE (id > 5), sales WHERE (id < 9)'";
     let mut capture = Capture::new(options, vec![table(1, "orders", "id")]);
     capture.observe(vec![table(1, "old", "id"), table(2, "other", "id")]);
-    assert_eq!(capture.source.row_filter(1, &name("old")).as_deref(), Some("id > 5"));
+    assert_eq!(capture.source.row_filter(1, &name("old")).as_deref(), Some(r#""id" > 5"#));
     assert_eq!(capture.source.row_filter(2, &name("other")), None);
 
     // A restore gives the tables other ids.
     capture.source.lineage.forget_ids();
     capture.observe(vec![table(2, "old", "id"), table(1, "other", "id")]);
     capture.observe(vec![table(2, "sales", "id"), table(1, "other", "id")]);
-    assert_eq!(capture.source.row_filter(2, &name("sales")).as_deref(), Some("(id < 9) AND (id > 5)"));
+    assert_eq!(capture.source.row_filter(2, &name("sales")).as_deref(), Some(r#"("id" < 9) AND ("id" > 5)"#));
     assert_eq!(capture.source.row_filter(1, &name("other")), None);
 
     capture.alter("ALTER SOURCE s DROP TABLE orders");
-    assert_eq!(capture.source.row_filter(2, &name("sales")).as_deref(), Some("id < 9"));
+    assert_eq!(capture.source.row_filter(2, &name("sales")).as_deref(), Some(r#""id" < 9"#));
 }
 
 #[test]
@@ -338,4 +348,48 @@ fn an_exclusion_follows_statements_but_not_the_copies_of_migration_tools() {
     capture.apply(&[rename("users", "_users_old"), rename("_users_new", "users")]);
     capture.expect(vec![table(0, "wages", "id"), table(0, "users", "id")], &["stopped", "id"]);
     assert!(capture.source.lineage.waits(0, &name("between")));
+}
+
+#[test]
+fn only_the_columns_in_a_condition_get_new_names() {
+    let condition = "date(t.date) > date ''2020-01-01'' AND extract(year FROM date::date) = Year";
+    let mut capture = Capture::new(&format!("tables = 't WHERE ({condition})'"), vec![table(1, "t", "id date year")]);
+    capture.observe(vec![table(1, "t", "id year order")]);
+
+    let expected = r#"date("year") > date '2020-01-01' AND extract(year FROM "year"::date) = "order""#;
+    assert_eq!(capture.source.row_filter(1, &name("t")).as_deref(), Some(expected));
+}
+
+#[test]
+fn no_sequence_of_renames_gives_two_tables_one_topic() {
+    let names = ["a", "b", "c"].map(name);
+    // For each name, the index of the next name of its table. 3 drops it. The last number is a name to create.
+    let steps = (0..256).map(|code: usize| [code % 4, code / 4 % 4, code / 16 % 4, code / 64]);
+    let steps =
+        Vec::from_iter(steps.filter(|step| (0..3).all(|to| step.iter().filter(|other| **other == to).count() < 2)));
+    let first = Capture::new("tables = '*.*'", vec![]).source;
+
+    for seed in 0..500 {
+        let mut source = first.clone();
+        let mut existing = BTreeSet::from([0, 1]);
+        for turn in 0..12 {
+            let step = steps[name_hash(&format!("{seed} {turn}")) as usize % steps.len()];
+            let moved = existing.iter().filter(|from| step[**from] != **from);
+            let moves =
+                TableMoves::from_iter(moved.map(|from| (names[*from].clone(), names.get(step[*from]).cloned())));
+            let before = source.clone();
+            let departing =
+                source.lineage.move_tables(&before, &moves, &names.get(step[3]).cloned().into_iter().collect());
+
+            for from in existing.iter().filter(|from| !departing.contains(&names[**from])) {
+                assert_eq!(before.topic_of(&names[*from]), source.topic_of(&names[step[*from]]), "{seed} {turn}");
+            }
+            existing = existing.iter().map(|from| step[*from]).chain([step[3]]).filter(|to| *to < 3).collect();
+            let topics = BTreeSet::from_iter(existing.iter().map(|at| source.topic_of(&names[*at])));
+            assert_eq!(topics.len(), existing.len(), "{seed} {turn}");
+            if (seed + turn) % 3 == 0 {
+                source.lineage.confirm_names();
+            }
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! Decides which values of a table are published.
 
 use super::{Followed, FollowedColumn, Kinship, Lineage, TableFacts, is_same_name, name_hash};
+use crate::source::database::DEFAULT_TOPIC;
 use crate::source::{DatabaseSource, TableName};
 
 /// What happens to the values of a column. If several apply, the later variant counts.
@@ -15,10 +16,24 @@ impl DatabaseSource {
     /// The treatment of each column, which is given by its name and whether it is part of the key. If a column of the key
     /// is not published, the table cannot be captured.
     pub fn treatments(&self, id: u32, table: &TableName, columns: &[(&str, bool)]) -> Vec<Treatment> {
+        self.treatments_with_numbers(id, table, columns, &[])
+    }
+
+    /// The same for the columns of an earlier time. Their `numbers` identify a listed column whose name of that time the
+    /// catalog has never shown.
+    pub fn treatments_with_numbers(
+        &self,
+        id: u32,
+        table: &TableName,
+        columns: &[(&str, bool)],
+        numbers: &[u32],
+    ) -> Vec<Treatment> {
+        let has_list = |entry: &Followed| entry.kinship == Kinship::Same && !entry.members.contains(&id);
         let own_list = self.selection(table).map_or(&[][..], |selection| &selection.columns[..]);
+        let is_followed = self.lineage.of(id, table).any(|entry| has_list(entry) && entry.listed == own_list);
         let masks = Vec::from_iter(self.mask.iter().filter(|mask| mask.table == *table));
         let by_options = |&(name, is_key): &(&str, bool)| match masks.iter().any(|mask| mask.column == name) {
-            _ if !is_key && is_unlisted(own_list, name) => Treatment::Omit,
+            _ if !is_key && !is_followed && is_unlisted(own_list, name) => Treatment::Omit,
             true => Treatment::Mask,
             false => Treatment::Publish,
         };
@@ -26,14 +41,16 @@ impl DatabaseSource {
 
         for entry in self.lineage.of(id, table) {
             let lacks_column = entry.missing(columns.iter().map(|(name, _)| *name)).is_some();
-            let has_list = entry.kinship == Kinship::Same && !entry.members.contains(&id);
-            for (treatment, &(name, is_key)) in treatments.iter_mut().zip(columns) {
+            for (at, (treatment, &(name, is_key))) in treatments.iter_mut().zip(columns).enumerate() {
+                let number = numbers.get(at).copied().filter(|_| entry.id == id).unwrap_or(0);
+                let is_wanted = is_key || entry.publishes(number, name);
                 // PostgreSQL reserves this name for the system column that tells the children of a table apart.
                 let is_system_column = id != 0 && name == "tableoid";
                 let may_be_missing_column = lacks_column && !is_system_column && !entry.seen.contains(&name_hash(name));
-                // A column list omits a new column anyway, unless it is part of the key.
-                let is_unknown = may_be_missing_column && !(is_key && entry.treatment() == Treatment::Omit);
-                if entry.withholds(name) || is_unknown || (has_list && !is_key && is_unlisted(&entry.listed, name)) {
+                // A column list omits a new column anyway, unless it is listed or part of the key.
+                let is_unknown = may_be_missing_column && !(is_wanted && entry.treatment() == Treatment::Omit);
+                let is_omitted = has_list(entry) && !is_wanted && is_unlisted(&entry.listed, name);
+                if entry.covers(name) || is_unknown || is_omitted {
                     *treatment = entry.treatment().max(*treatment);
                 }
             }
@@ -41,21 +58,24 @@ impl DatabaseSource {
         treatments
     }
 
-    /// Changes if the topic of a table or the treatment of its existing columns does. The earlier records are then out of
-    /// date. Empty if all columns are published to the default topic.
+    /// Changes if the option `topic` or the treatment of existing columns does. The earlier records are then out of date.
+    /// A rename does not change it. Empty if all columns are published to the default topic.
     pub fn treatment_summary(&self, id: u32, table: &TableName, columns: &[(&str, bool)]) -> String {
         let listed = self.selection(table).map_or(&[][..], |selection| &selection.columns[..]);
+        let first_name = |name: &str| {
+            let mut followed =
+                self.lineage.of(id, table).flat_map(|entry| entry.published.iter().chain(&entry.columns));
+            followed.find(|column| is_same_name(&column.name, name)).map_or(name, |column| &column.origin).to_owned()
+        };
         let treated = columns.iter().zip(self.treatments(id, table, columns));
-        let withheld =
-            treated.filter(|((name, _), treatment)| *treatment != Treatment::Publish && !is_unlisted(listed, name));
-        let withheld = Vec::from_iter(withheld.map(|((name, _), _)| *name));
+        let withheld = treated.filter(|(_, treatment)| *treatment != Treatment::Publish);
+        let withheld = withheld.map(|((name, _), _)| first_name(name)).filter(|name| !is_unlisted(listed, name));
+        let withheld = Vec::from_iter(withheld);
 
-        let topic = self.topic_of(table);
-        let is_default = topic == format!("{}.{}.{}", self.first_name(), table.schema, table.table);
-        if is_default && listed.is_empty() && withheld.is_empty() {
+        if self.topic == DEFAULT_TOPIC && listed.is_empty() && withheld.is_empty() {
             return String::new();
         }
-        format!("{topic}|{}|{}", listed.join(","), withheld.join(","))
+        format!("{}|{}|{}", self.topic, listed.join(","), withheld.join(","))
     }
 }
 
@@ -69,7 +89,8 @@ impl Lineage {
     /// The treatments that follow from the positions of the columns. `logged` are the columns that `table` had at some earlier
     /// time, in their order. `denied` are the numbers of more columns to omit.
     pub fn treatments_by_position(&self, table: &TableFacts, logged: &[&str], denied: &[u32]) -> Vec<Treatment> {
-        let followed = self.numbered(table.id);
+        let is_generated = |number: u32| table.generated.iter().any(|column| column.number == number);
+        let followed = self.numbered(table.id).filter(|(_, column)| !is_generated(column.number));
         let followed =
             followed.map(|(entry, column)| (column.number, [&*column.origin, &*column.name], entry.treatment()));
         let denied = table.columns.iter().filter(|column| denied.contains(&column.number));
@@ -86,7 +107,7 @@ impl Lineage {
 
     /// Whether any table withholds a column with this name.
     pub fn withholds_name(&self, name: &str) -> bool {
-        self.followed.iter().any(|entry| entry.withholds(name))
+        self.followed.iter().any(|entry| entry.covers(name))
     }
 
     fn numbered(&self, id: u32) -> impl Iterator<Item = (&Followed, &FollowedColumn)> {

@@ -31,6 +31,10 @@ impl Dump<'_> {
                     self.comment(&format!("The source {} is omitted, because it is promoted.", item.name));
                     return Ok(false);
                 }
+                let source = match self.session.shared.database_source(source) {
+                    Ok(database) => self.with_present_tables(&database)?,
+                    Err(_) => source.clone(),
+                };
                 let options = self.options(item, source.options().values());
                 source.with_all_options(options.into_iter().collect())?.text()
             }
@@ -210,11 +214,24 @@ impl Dump<'_> {
         format!("CREATE TABLE {}{types} FROM SOURCE {source} TABLE {}", self.name_of(item), table.upstream)
     }
 
+    fn with_present_tables(&self, source: &DatabaseSource) -> Result<SourceDefinition, SqlError> {
+        // A source that does not run can have no tables in its status.
+        let status = self.session.shared.sources.as_ref().and_then(|sources| sources.status(&source.name));
+        let listed = status.iter().flat_map(|status| &status.tables).map(|table| &table.name);
+        let followed = self.definitions.all().filter_map(|item| item.captured());
+        let followed = followed.filter(|table| table.source == source.first_name() && !table.is_missing);
+        source.with_present_names(&Vec::from_iter(listed.chain(followed.map(|table| &table.upstream))))
+    }
+
     fn source_of(&self, table: &CapturedTable) -> Option<&SourceDefinition> {
         let kinds = &self.session.shared.options.source_kinds;
         let mut sources = self.definitions.of_kind(DefinitionKind::Source).filter_map(|item| item.source(kinds).ok());
         let source = sources.find(|source| source.first_name() == table.source && !table.is_missing)?;
-        DatabaseSource::of(source).ok()?.takes(&table.upstream).then_some(source)
+        // The progress can be large, and only a renamed table needs it.
+        let takes = |database: DatabaseSource| database.takes(&table.upstream);
+        let is_captured =
+            DatabaseSource::of(source).is_ok_and(takes) || self.session.shared.database_source(source).is_ok_and(takes);
+        is_captured.then_some(source)
     }
 
     /// The options of a connection, a source or a sink as the dump has them. Notes the secrets that they name.

@@ -37,7 +37,7 @@ pub(crate) async fn create_table_of_source(
     let TableOfSource { name, if_not_exists, types, source, table, label, .. } = table;
     session.transaction.refuse_in_transaction(TAG)?;
 
-    let source = DatabaseSource::of(&defined_source(&session.shared, source)?.0)?;
+    let source = session.shared.database_source(&defined_source(&session.shared, source)?.0)?;
     if !source.takes(table) {
         let error =
             SqlError::new(sqlstate::UNDEFINED_TABLE, format!("the source {} does not capture {table}", source.name));
@@ -78,7 +78,7 @@ pub(super) async fn missing_tables(
     session: &mut SessionState,
     source: &SourceDefinition,
 ) -> Result<(Vec<DefinitionChange>, Notices), SqlError> {
-    let source = DatabaseSource::of(source)?;
+    let source = session.shared.database_source(source)?;
     let control = source_control(&session.shared)?;
     let mut tables = control.tables(&source).await?;
 
@@ -86,9 +86,11 @@ pub(super) async fn missing_tables(
     // A new source copies all rows, also into a topic that an earlier one has left.
     let exists = definitions.get(&source.name).is_some();
     let captured = definitions.of_kind(DefinitionKind::Table).filter_map(|table| table.captured());
-    let followed: BTreeSet<_> =
-        captured.filter(|table| table.source == source.first_name()).map(|table| table.upstream.clone()).collect();
-    tables.retain(|table| source.takes(&table.name) && !table.columns.is_empty() && !followed.contains(&table.name));
+    let followed = Vec::from_iter(captured.filter(|table| table.source == source.first_name()));
+    let names = BTreeSet::from_iter(followed.iter().map(|table| &table.upstream));
+    let topics = BTreeSet::from_iter(followed.iter().filter(|_| exists).map(|table| &table.topic));
+    tables.retain(|table| !names.contains(&table.name) && !topics.contains(&table.topic));
+    tables.retain(|table| source.takes(&table.name) && !table.columns.is_empty());
 
     let mut creates = Vec::new();
     let mut schemas = BTreeSet::new();

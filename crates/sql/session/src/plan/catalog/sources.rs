@@ -54,7 +54,7 @@ pub(super) fn sources(privileges: &Privileges) -> SystemTable {
             let unfinished = definitions.get(&name).zip(source.filter(|source| source.promotion != Promotion::Done));
             let pause = unfinished.map(|(stored, source)| super::sinks::paused_by(stored, source.paused));
             let (reason, remedy) = status.state.reason().unzip();
-            let warnings = [status.stop_warnings(), status.warnings.clone()].concat();
+            let warnings = [status.stop_warnings(), status.warnings.clone(), status.name_warnings.clone()].concat();
             let mut row = vec![
                 texts(name),
                 ScalarValue::Utf8(source.map(|source| source.kind.name().to_owned())),

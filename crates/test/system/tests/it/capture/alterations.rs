@@ -32,7 +32,8 @@ async fn a_table_follows_its_columns_and_keeps_its_views() {
         pair.expect("SELECT * FROM total", &rows(&pair.there, "SELECT sum(n) FROM t").await).await;
     }
     pair.change("ALTER TABLE t RENAME n TO amount; ALTER TABLE t RENAME TO u; INSERT INTO u VALUES (5, 'y')").await;
-    pair.expect("SELECT amount FROM t", &["4", "5"]).await;
+    rows(&pair.here, "WAIT FOR SOURCE shop").await;
+    pair.expect("SELECT amount FROM u", &["4", "5"]).await;
     pair.expect("SELECT * FROM total", &["9"]).await;
     pair.change("ALTER TABLE u DROP amount").await;
     pair.expect("SELECT state FROM daybook.views", &["stalled", "stalled"]).await;

@@ -33,7 +33,8 @@ async fn masks_follow_renames_and_partitions_and_new_tables_wait() {
         CREATE TABLE contacts AS SELECT 'public' AS email; CREATE TABLE _pay_new AS TABLE old";
     rows(&pair.there, changes).await;
     rows(&pair.here, "ALTER SOURCE shop RESUME").await;
-    pair.expect("SELECT * FROM users", &["1|****|c"]).await;
+    rows(&pair.here, "WAIT FOR SOURCE shop").await;
+    pair.expect("SELECT * FROM crm.users", &["1|****|c"]).await;
     pair.expect(STOPPED, &["audit", "backup", "contacts"]).await;
 
     for (table, choice) in [("backup", "To mask them: "), ("audit", "To omit the table: "), ("contacts", "as it is: ")]
@@ -97,7 +98,8 @@ async fn conditions_and_exclusions_follow_renames_and_partitions() {
         ALTER TABLE secrets RENAME TO vault; INSERT INTO vault VALUES (2, 'hidden')";
     rows(&pair.there, changes).await;
     pair.expect(STOPPED, &["vault"]).await;
-    pair.expect("SELECT * FROM orders", &["11|a", "12|b"]).await;
+    rows(&pair.here, "WAIT FOR SOURCE shop").await;
+    pair.expect("SELECT * FROM crm.sales", &["11|a", "12|b"]).await;
 
     rows(&pair.here, "ALTER SOURCE shop SET (exclude_tables = 'public.vault')").await;
     pair.expect(STOPPED, NONE).await;

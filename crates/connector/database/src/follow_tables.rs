@@ -1,0 +1,84 @@
+//! Finds the upstream table of each SQL table, also after a rename or a replacement (decision 241).
+//!
+//! A table keeps its topic when it is renamed, and a table that replaces another takes over its topic. So the topic
+//! identifies it. A SQL table moves to another topic only if its own is no longer written, as after a change of the option
+//! `topic`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use daybook_command::{Derivation, DerivedFrom, NoteDerivation};
+use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::{CapturedTable, DatabaseSource, TableName, UpstreamTable};
+use daybook_handle::ShardHandle;
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_types::Lsn;
+
+/// One reading of the upstream catalog, for lookups.
+pub(crate) struct UpstreamTables<'a> {
+    source: &'a DatabaseSource,
+    definitions: &'a SqlCatalog,
+    by_name: BTreeMap<&'a TableName, &'a UpstreamTable>,
+    by_topic: BTreeMap<&'a str, &'a UpstreamTable>,
+    renamed_topics: BTreeSet<String>,
+    replacing: BTreeMap<String, &'a TableName>,
+}
+
+impl<'a> UpstreamTables<'a> {
+    /// `source` has the lineage of the capture, which can be older than `tables`.
+    pub fn new(source: &'a DatabaseSource, definitions: &'a SqlCatalog, tables: &'a [UpstreamTable]) -> Self {
+        Self {
+            source,
+            definitions,
+            by_name: tables.iter().map(|table| (&table.name, table)).collect(),
+            by_topic: tables.iter().map(|table| (table.topic.as_str(), table)).collect(),
+            renamed_topics: source.renamed_topics(),
+            replacing: source.replacing_tables(),
+        }
+    }
+
+    /// The upstream table that a SQL table follows, or `None` if that is no longer captured.
+    pub fn find(&self, definition: &CatalogItem, table: &CapturedTable) -> Option<UpstreamTable> {
+        let found = self.with_topic(definition, table).or_else(|| self.with_other_topic(definition, table))?;
+
+        // If a rename is reversed before the capture sees it, nothing would restore the name.
+        let is_name_known = self.source.topic_of(&found.name) == found.topic;
+        let name = if is_name_known { &found.name } else { &table.upstream };
+        Some(UpstreamTable { name: name.clone(), ..found.clone() })
+    }
+
+    /// A dropped source with the same name can have used the topic for another table.
+    fn with_topic(&self, definition: &CatalogItem, table: &CapturedTable) -> Option<&'a UpstreamTable> {
+        let is_of_this_source =
+            self.definitions.get(&self.source.name).is_some_and(|own| own.created <= definition.created)
+                || self.renamed_topics.contains(&table.topic)
+                || self.source.topic_of(&table.upstream) == table.topic;
+        self.by_topic.get(table.topic.as_str()).copied().filter(|_| is_of_this_source)
+    }
+
+    fn with_other_topic(&self, definition: &CatalogItem, table: &CapturedTable) -> Option<&'a UpstreamTable> {
+        let Some(name) = self.replacing.get(&table.topic) else {
+            let found = self.by_name.get(&table.upstream).copied();
+            return found.filter(|found| !(table.is_missing && self.renamed_topics.contains(&found.topic)));
+        };
+
+        // It has replaced another table, whose SQL table has its rows now. A second one is needed only for its dependents.
+        let found = *self.by_name.get(name)?;
+        let is_followed =
+            self.definitions.all().filter_map(|item| item.captured()).any(|other| other.topic == found.topic);
+        let has_dependents = self.definitions.users(&definition.name).any(|user| user.as_policy().is_none());
+        (has_dependents || !is_followed).then_some(found)
+    }
+}
+
+/// Records that the topic `other` has rows of the table that is captured into `topic`, so that an erasure reaches them.
+/// Does nothing if `other` does not exist, or if that is already known.
+pub(crate) async fn note_same_table(shard: &ShardHandle, topic: &str, other: &str) -> Result<(), CaptureError> {
+    let mut from = DerivedFrom::default();
+    from.add(topic, Derivation::SameTable, Lsn(0));
+
+    let other = shard.catalog().topic(other).filter(|other| !other.derived_from.includes(&from)).map(|other| other.id);
+    if let Some(other) = other {
+        shard.propose(NoteDerivation { topic: other, from }).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,61 @@
+//! Finds the captured tables that were renamed, replaced or dropped, by their oids (decision 241).
+//!
+//! The change stream has the names of an earlier time, some of which the catalog has never shown. So a change belongs to
+//! the name that its oid has in the catalog.
+
+use std::collections::BTreeSet;
+
+use daybook_connector_statements::source::{DatabaseSource, SnapshotMode, TableMoves, TableName};
+
+use crate::source::progress::Progress;
+use crate::source::table_facts::GrantedTables;
+
+/// How many tables [`Progress::departed`] keeps.
+const DEPARTED_MAX: usize = 32;
+
+impl Progress {
+    /// Takes the names that the tables have in `catalog`. Marks those that get another topic.
+    pub fn follow_names(&mut self, source: &DatabaseSource, catalog: &GrantedTables) {
+        let present = |oid: &u32| catalog.get(oid).map(|table| &table.facts.name);
+        let named = self.tables.iter().filter_map(|(oid, table)| Some((*oid, table.name.as_ref()?)));
+        let moved = named.clone().filter(|(oid, name)| present(oid) != Some(*name));
+        let moves = TableMoves::from_iter(moved.map(|(oid, name)| (name.clone(), present(&oid).cloned())));
+        let unknown = catalog.iter().filter(|(oid, table)| table.can_be_captured && !self.tables.contains_key(*oid));
+        let appeared = BTreeSet::from_iter(unknown.map(|(_, table)| table.facts.name.clone()));
+
+        let departing = self.lineage.move_tables(source, &moves, &appeared);
+        let changed = named.filter(|(_, name)| moves.contains_key(*name) || departing.contains(*name));
+        for (oid, name) in Vec::from_iter(changed.map(|(oid, name)| (oid, name.clone()))) {
+            let Some(table) = self.tables.get_mut(&oid) else { continue };
+            table.name = present(&oid).cloned();
+            if departing.contains(&name) {
+                table.has_other_topic = true;
+                self.departed.insert(0, (oid, name));
+            }
+        }
+        self.departed.truncate(DEPARTED_MAX);
+    }
+
+    /// The name that decides where the changes of a table go, which the stream calls `streamed`. `None` discards them.
+    pub fn name_of_changes(
+        &self,
+        source: &DatabaseSource,
+        catalog: &GrantedTables,
+        oid: u32,
+        streamed: TableName,
+    ) -> Option<TableName> {
+        let departed = self.departed.iter().find(|(other, _)| *other == oid).map(|(_, name)| name);
+        // No copy supplies these changes later.
+        let is_irreplaceable = source.snapshot == SnapshotMode::Never && departed == Some(&streamed);
+        if is_irreplaceable || source.is_outbox(&streamed) {
+            return Some(streamed);
+        }
+
+        match (catalog.get(&oid), departed) {
+            (Some(table), _) => Some(table.facts.name.clone()),
+            (None, Some(last)) if self.lineage.is_dropped(last) => Some(last.clone()),
+            // The topic of that name can belong to a table that is not compared.
+            (None, _) => (!self.lineage.is_name_of_renamed(&streamed)).then_some(streamed),
+        }
+    }
+}
