@@ -9,10 +9,12 @@
 //! (`docs/decisions/0017-copying-beside-the-changes.md`).
 //!
 //! - Options, creating and dropping a source: `kind`, `upstream`, `setup_and_cleanup`
-//! - The server: `connection`, `error`, `slot`, `publication`, `replication_stream`
+//! - The server: `connection`, `error`, `locks`, `slot`, `publication`, `replication_stream`
 //! - One run: `capture`, `assemble_transactions`, `progress`, `stop_tables`
-//! - Tables: `catalog`, `table`; which may be published in `replica_identity`; grants in `table_facts`, `renamed_tables`
-//! - `ALTER TABLE`: `column_changes`; second copies in `assemble_transactions/comparisons`
+//! - Tables: `catalog`, `table`, `renamed_tables`; which may be published in `replica_identity` and `set_replica_identity`;
+//!   grants in `table_facts`
+//! - `ALTER TABLE`: `column_changes`, `column_numbers`, `assemble_transactions/migrations`;
+//!   second copies in `assemble_transactions/comparisons`
 //! - Children of `INHERITS`: `inheritance`, `assemble_transactions/children`
 //! - Copying rows: `copy_with_changes`, `copy_workers`, `copy_query`, `transaction_visibility`
 //! - Values and types: `value_to_json`, `array_to_json`, `dialect`, `numeric_and_array_types`
@@ -23,6 +25,7 @@ mod assemble_transactions;
 mod capture;
 mod catalog;
 mod column_changes;
+mod column_numbers;
 mod connection;
 mod copy_query;
 mod copy_with_changes;
@@ -32,12 +35,14 @@ mod error;
 mod failover_check;
 mod inheritance;
 mod kind;
+mod locks;
 mod numeric_and_array_types;
 mod progress;
 mod publication;
 mod renamed_tables;
 mod replica_identity;
 mod replication_stream;
+mod set_replica_identity;
 mod setup_and_cleanup;
 mod slot;
 mod stop_tables;

@@ -36,7 +36,7 @@ pub use comparison::{ComparisonReason, RowDifference, TableDifference};
 pub use control::{
     CaughtUp, Polled, SourceColumn, SourceControl, UpstreamTable, Verified, VerifiedTable, VerifyRequest,
 };
-pub use database::{ChosenServer, DatabaseSource, Outbox, SkippedOperations, SnapshotMode};
+pub use database::{ChosenServer, DatabaseSource, Outbox, ReplicaIdentityMode, SkippedOperations, SnapshotMode};
 pub use daybook_text::{SqlError, quote_identifier};
 pub use definition::{Promotion, SourceDefinition};
 pub use kind::{DATABASE_OPTIONS, MIRROR_OPTIONS, SourceKind};

@@ -4,6 +4,8 @@ mod children;
 mod columns;
 mod comparisons;
 mod masks_and_grants;
+mod migrations;
+mod read_back;
 mod rows;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -23,9 +25,8 @@ use self::masks_and_grants::{Withholding, treatment_fingerprint};
 use self::rows::{old_values, piece, values};
 use crate::source::CaptureError;
 use crate::source::catalog::{CatalogTable, Identity};
-use crate::source::column_changes::Layout;
 use crate::source::connection::Connection;
-use crate::source::copy_query::{MustSee, becomes_visible, fence, omitted_values};
+use crate::source::copy_query::{MustSee, fence};
 use crate::source::copy_with_changes::{ChangeDecision, Copying, Seen};
 use crate::source::dialect::{ChangePosition, TransactionPosition, lsn_text};
 use crate::source::progress::{Progress, TableProgress};
@@ -65,6 +66,9 @@ pub(crate) struct Assembly {
     /// Tables as the change stream described them; `None` if the table is not captured.
     described: HashMap<u32, Option<Arc<Table>>>,
     children: children::Children,
+    migrations: migrations::Migrations,
+    /// For partitioned tables: up to which commit position a partition can have logged only the keys of old rows.
+    key_only_until: HashMap<u32, u64>,
     /// The relation that the previous message described. The first change in a partition follows its description.
     last_described: Option<u32>,
     open: Option<Transaction>,
@@ -100,7 +104,7 @@ struct Transaction {
     /// Progress changes to apply on commit: table fingerprints, and tables to be copied from the beginning.
     fingerprints: Vec<(u32, u32)>,
     truncated: Vec<u32>,
-    /// The results of `can_read_back`, by table.
+    /// For each table, whether `read_back` can query it.
     readable: HashMap<u32, bool>,
 }
 
@@ -152,6 +156,8 @@ impl Assembly {
             refusals_handled: 0,
             described: HashMap::new(),
             children: Default::default(),
+            migrations: Default::default(),
+            key_only_until: HashMap::new(),
             last_described: None,
             open: None,
             whole: Gathered::default(),
@@ -210,7 +216,7 @@ impl Assembly {
             mark: self.last,
             topics: if is_open { None } else { self.take_topics() },
             first_topics: Vec::new(),
-            described: Vec::new(),
+            described: std::mem::take(&mut self.migrations.described),
             comparisons: self
                 .progress
                 .tables
@@ -288,7 +294,7 @@ impl Assembly {
             M::Delete { relation_id, old_tuple, key_type } => {
                 self.delete(relation_id, &old_tuple, key_type == 'O' && self.logs_old_rows(relation_id), lsn)?;
             }
-            M::Truncate { relation_ids, .. } => relation_ids.into_iter().for_each(|oid| self.truncate(oid, lsn)),
+            M::Truncate { relation_ids, .. } => relation_ids.into_iter().try_for_each(|oid| self.truncate(oid, lsn))?,
             M::Message { lsn, prefix, content, .. } => self.message(&prefix, &content, lsn)?,
             // Types are looked up in the catalogue, origins make no difference.
             _ => {}
@@ -349,8 +355,13 @@ impl Assembly {
         let filter = crate::source::publication::numbered_filter(&self.source, table);
         let name = self.observed_name(table.oid);
         let treatment = treatment_fingerprint(&self.source, table);
-        let progress =
-            TableProgress { name, filter, treatment, layout: Some(Layout::of(table)), ..TableProgress::default() };
+        let progress = TableProgress {
+            name,
+            filter,
+            treatment,
+            known: Some(self.known_at_beginning(table)),
+            ..TableProgress::default()
+        };
         self.has_column_change = true;
         if self.source.snapshot == SnapshotMode::Never {
             return Ok(progress);
@@ -376,7 +387,7 @@ impl Assembly {
     }
 
     fn insert(&mut self, oid: u32, tuple: &TupleData, lsn: u64) -> Result<(), CaptureError> {
-        let Some(table) = self.table(oid) else { return Ok(()) };
+        let Some(table) = self.changed_table(oid, lsn)? else { return Ok(()) };
         let row = values(tuple);
         let source = Arc::clone(&self.source);
         if let Some(outbox) = source.outbox.as_ref().filter(|outbox| outbox.table == table.name) {
@@ -407,7 +418,7 @@ impl Assembly {
         new: &TupleData,
         lsn: u64,
     ) -> Result<(), CaptureError> {
-        let Some(table) = self.table(oid).filter(|_| !self.source.skip.update) else { return Ok(()) };
+        let Some(table) = self.changed_table(oid, lsn)?.filter(|_| !self.source.skip.update) else { return Ok(()) };
         let mut new = values(new);
         let Some(old) = old.map(|old| old_values(&table, old, is_whole)) else {
             return self.change(&table, Operation::Update, None, Some(&new), lsn);
@@ -422,35 +433,15 @@ impl Assembly {
             return self.change(&table, Operation::Update, is_whole.then_some(&old), Some(&new), lsn);
         }
         self.gone(&table, &old, lsn)?;
-        // The new key has no previous row from which a reader could take the omitted values.
-        let must_read = new.contains(&Value::Absent) && self.can_read_back(oid)?;
-        let omitted = match if must_read { omitted_values(&mut self.connection, &table, &new) } else { Ok(Vec::new()) }
-        {
-            Ok(omitted) => omitted,
-            Err(error) => return self.query_failed(oid, error),
-        };
+        let omitted = self.read_back(&table, &new)?;
         for (value, read) in new.iter_mut().filter(|value| **value == Value::Absent).zip(&omitted) {
             *value = read.as_ref().map_or(Value::Null, |text| Value::Text(text.as_bytes()));
         }
         self.change(&table, Operation::Create, None, Some(&new), lsn)
     }
 
-    /// Whether a query sees the open transaction's changes. If it does not, the table is copied again later.
-    fn can_read_back(&mut self, oid: u32) -> Result<bool, CaptureError> {
-        let Some(open) = &mut self.open else { return Ok(true) };
-        if let Some(is_visible) = open.readable.get(&oid) {
-            return Ok(*is_visible);
-        }
-        let is_visible = becomes_visible(&mut self.connection, open.xid)?;
-        open.readable.insert(oid, is_visible);
-        if !is_visible {
-            self.progress.compare(oid, ComparisonReason::MissedChanges);
-        }
-        Ok(is_visible)
-    }
-
     fn delete(&mut self, oid: u32, old: &TupleData, is_whole: bool, lsn: u64) -> Result<(), CaptureError> {
-        let Some(table) = self.table(oid).filter(|_| !self.source.skip.delete) else { return Ok(()) };
+        let Some(table) = self.changed_table(oid, lsn)?.filter(|_| !self.source.skip.delete) else { return Ok(()) };
         self.gone(&table, &old_values(&table, old, is_whole), lsn)
     }
 
@@ -464,14 +455,15 @@ impl Assembly {
         Ok(())
     }
 
-    fn truncate(&mut self, oid: u32, lsn: u64) {
-        let Some(table) = self.table(oid).filter(|_| !self.source.skip.truncate) else { return };
+    fn truncate(&mut self, oid: u32, lsn: u64) -> Result<(), CaptureError> {
+        let Some(table) = self.changed_table(oid, lsn)?.filter(|_| !self.source.skip.truncate) else { return Ok(()) };
         if self.source.outbox.as_ref().is_some_and(|outbox| outbox.table == table.name) {
-            return;
+            return Ok(());
         }
         let position = self.next_position(oid, lsn);
         self.part.push(self.envelope.record(&table, Operation::Truncate, None, None, position));
         self.open.iter_mut().for_each(|open| open.truncated.push(oid));
+        Ok(())
     }
 
     fn message(&mut self, prefix: &str, content: &[u8], lsn: u64) -> Result<(), CaptureError> {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use daybook_connector_statements::source::{
     ComparisonReason, CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceStatus, quote_identifier,
 };
-use daybook_database::{Changes, ComparisonInputs, Envelope, Keeper, Mark, Phase, Step, TableEvent};
+use daybook_database::{Changes, ComparisonInputs, Envelope, Keeper, Mark, Phase, Step};
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -19,7 +19,6 @@ use tracing::{info, warn};
 use self::wait_for_source::WaitingClients;
 use crate::source::assemble_transactions::Assembly;
 use crate::source::catalog::CatalogTable;
-use crate::source::column_changes::Layout;
 use crate::source::connection::{Connection, Purpose};
 use crate::source::copy_workers::Copier;
 use crate::source::dialect::DIALECT;
@@ -27,7 +26,7 @@ use crate::source::error::from_server;
 use crate::source::progress::{Progress, TableProgress};
 use crate::source::replication_stream::Feed;
 use crate::source::transaction_visibility::Snapshot;
-use crate::source::{CaptureError, catalog, failover_check, publication, slot};
+use crate::source::{CaptureError, catalog, failover_check, publication, set_replica_identity, slot};
 
 /// The minimum time between two steps of changes. Each step costs a write to a disk that the database may share, so
 /// changes in quick succession are combined.
@@ -106,6 +105,10 @@ impl Capture {
             capture.ready.push_back(intent);
         }
         Ok(capture)
+    }
+
+    pub(crate) fn restores(&self) -> u32 {
+        self.assembly.progress.history.restores
     }
 
     /// Returns the capture, which now takes requests for comparisons, and knows which topics have records.
@@ -349,6 +352,12 @@ impl Capture {
         assembly.take_names(&mut tables);
         self.source = Arc::clone(&assembly.source);
         self.copier.source = Arc::clone(&assembly.source);
+        warnings.extend(set_replica_identity::apply(
+            &mut assembly.connection,
+            &self.source,
+            &assembly.progress,
+            &mut tables,
+        )?);
         let mut taken = publication::keep_up(&mut assembly.connection, &self.source, &assembly.progress, tables)?;
         self.status.send_modify(|status| status.inserts_only = taken.inserts_only);
         assembly.stopped.retry(Instant::now());
@@ -382,53 +391,19 @@ impl Capture {
                 }
             }
         }
-        assembly.has_column_change |= assembly.progress.tables.keys().any(|oid| !taken.tables.contains_key(oid));
-        assembly.progress.tables.retain(|oid, _| taken.tables.contains_key(oid));
+        assembly.retain_tables(&taken.tables)?;
         assembly.tables = taken.tables;
         assembly.is_catalog_stale = false;
         let differences = assembly.set_families(taken.families);
         self.status.send_modify(|status| status.differences = differences);
-        self.look_at_columns()?;
+        warnings.extend(self.assembly.follow_tables()?);
         self.look_at_partitions()?;
         self.assembly.compare_treated_otherwise();
         self.assembly.apply_stops();
         self.assembly.prepare_copies()?;
         warnings.extend(taken.warnings);
+        warnings.extend(self.copier.check_delays(&self.assembly));
         Ok(warnings)
-    }
-
-    /// Finds altered tables, and copies their rows again if necessary.
-    fn look_at_columns(&mut self) -> Result<(), CaptureError> {
-        let Assembly { progress, tables, has_column_change, comparison_inputs, .. } = &mut self.assembly;
-        for (oid, table) in tables.iter().filter(|(_, table)| !publication::is_outbox(&self.source, table)) {
-            let Some(known) = progress.tables.get_mut(oid) else { continue };
-            let layout = Layout::of(table);
-            let unchecked = std::mem::take(&mut known.unchecked_partitions);
-            let lost_partition = unchecked.iter().any(|oid| !table.partitions.contains_key(oid));
-            let before = known.layout.replace(layout).filter(|before| lost_partition || *before != layout);
-            let Some(before) = before else { continue };
-            *has_column_change = true;
-            let may_be_truncated = !self.source.skip.truncate && before.has_replaced_partition_file(table);
-            let has_lost_rows = lost_partition || may_be_truncated;
-            let Some(reason) = before.outdated(table).max(has_lost_rows.then_some(ComparisonReason::Partitions)) else {
-                continue;
-            };
-            let source = &self.source.name;
-            let name = table.name.to_string();
-            if self.source.snapshot == SnapshotMode::Never {
-                warn!(source, table = name, "the table was altered, but snapshot = 'never' prevents copying its rows");
-                continue;
-            }
-            known.extents.retain(|name, _| table.columns.iter().any(|column| column.name == *name));
-            progress.compare(*oid, reason);
-            if reason == ComparisonReason::Replaced
-                && !comparison_inputs.has_records(&self.source.topic_of(&table.name))
-            {
-                // A renamed table has a new topic, so this is a first copy.
-                progress.tables.apply(oid, TableEvent::NoRecords);
-            }
-        }
-        Ok(())
     }
 
     /// Finds partitions that were attached with existing rows, which do not appear in the change stream.

@@ -1,12 +1,15 @@
-//! Reads table definitions from the catalog of the upstream database.
+//! Reads table definitions from the catalog of the upstream database. These queries lock none of its tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_connector_statements::source::{TableName, TableOutline};
+use serde::{Deserialize, Serialize};
 
 use crate::source::CaptureError;
 use crate::source::connection::Connection;
+use crate::source::error::ServerError;
 use crate::source::inheritance::{CatalogChild, read_children};
+use crate::source::locks;
 use crate::source::transaction_visibility::Snapshot;
 
 /// The first version that refuses updates if a replica identity has a generated column.
@@ -32,10 +35,20 @@ pub(crate) struct CatalogTable {
     pub identity: Identity,
     /// As the last ANALYZE found; 0 if there was none.
     pub rows_about: u64,
-    /// Identifies the files of the table and of its partitions or children.
-    pub files: String,
-    /// The highest column number, including generated and dropped columns.
-    pub last_column: u32,
+    /// Every transaction that the catalog showed has committed before this WAL position.
+    pub read_at: u64,
+    /// The transaction that last changed its row in `pg_class`.
+    pub altered_by: u32,
+    /// The number of its file, which changes when it is truncated or rewritten. 0 if it is partitioned.
+    pub file: u32,
+    /// The oid of its primary key constraint, or 0.
+    pub key_constraint: u32,
+    /// All columns that it ever had, in the order of their numbers.
+    pub attributes: Vec<Attribute>,
+    /// The values of added columns in older rows, by the oid of the table, partition or child, and the column's name.
+    pub missing_values: BTreeMap<(u32, String), String>,
+    /// The inherited columns that a child also defines itself. They can have values when the parent gets them.
+    pub merged_columns: BTreeSet<String>,
     /// The partitions that can hold rows: the number of each one's file, by its oid.
     pub partitions: BTreeMap<u32, u32>,
     /// In table order, without generated columns, which the change stream omits too. Also without the columns that the user
@@ -54,9 +67,31 @@ pub(crate) struct CatalogTable {
     pub published_filter: Option<String>,
 }
 
+/// A row of `pg_attribute`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub(crate) struct Attribute {
+    pub number: u32,
+    /// Empty if it was dropped.
+    pub name: String,
+    pub kind: AttributeKind,
+    pub type_oid: u32,
+    /// The bytes of a value, or a negative number if they vary. A dropped column keeps its length, but not its type.
+    pub length: i16,
+    /// The transaction that last changed the row.
+    pub altered_by: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum AttributeKind {
+    Plain,
+    Generated,
+    Dropped,
+}
+
 /// A partition that can hold rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CatalogPartition {
+    pub oid: u32,
     /// The quoted SQL name.
     pub name: String,
     pub is_logged: bool,
@@ -76,10 +111,6 @@ pub(crate) struct CatalogColumn {
     pub type_modifier: i32,
     /// The declared number of array dimensions, which PostgreSQL does not enforce.
     pub dimensions: u32,
-    /// The transaction that last changed the definition of the column.
-    pub altered_by: u32,
-    /// Whether the column was added with a default, which became its value in all existing rows.
-    pub has_initial_value: bool,
     /// Whether it has a valid NOT NULL constraint.
     pub is_required: bool,
     /// The type name as written in a cast.
@@ -117,6 +148,32 @@ impl CatalogTable {
         key
     }
 
+    pub fn key_numbers(&self) -> Vec<u32> {
+        self.key().iter().map(|column| column.number).collect()
+    }
+
+    pub fn column(&self, number: u32) -> Option<&CatalogColumn> {
+        self.columns.iter().find(|column| column.number == number)
+    }
+
+    /// The number of each file with its rows, by the oid of the table, partition or child.
+    pub fn member_files(&self) -> BTreeMap<u32, u32> {
+        let children = self.children.iter().map(|child| (child.oid, child.file));
+        let mut files = self.partitions.clone();
+        files.extend(children.chain([(self.oid, self.file)]).filter(|_| !self.is_partitioned));
+        files
+    }
+
+    /// The tables that a query of it locks.
+    pub fn member_oids(&self) -> Vec<u32> {
+        self.member_files().into_keys().chain(self.is_partitioned.then_some(self.oid)).collect()
+    }
+
+    /// What [`column_versions`] returns while no column is added, altered or dropped.
+    pub fn column_versions(&self) -> String {
+        Vec::from_iter(self.attributes.iter().map(|attribute| attribute.altered_by.to_string())).join(",")
+    }
+
     pub fn outline(&self) -> TableOutline {
         let name = |column: &CatalogColumn| column.name.clone();
         TableOutline {
@@ -128,17 +185,12 @@ impl CatalogTable {
 }
 
 const TABLES: &str = "SELECT c.oid, n.nspname, c.relname, c.relkind, c.relreplident,
-       (SELECT coalesce(sum(greatest(leaf.reltuples, 0)), 0)::bigint
-        FROM pg_catalog.pg_partition_tree(c.oid) part JOIN pg_catalog.pg_class leaf ON leaf.oid = part.relid
-        WHERE part.isleaf),
-       greatest(c.reltuples, 0)::bigint,
-       coalesce((SELECT sum(leaf.relfilenode::bigint)
-                 FROM pg_catalog.pg_partition_tree(c.oid) part JOIN pg_catalog.pg_class leaf ON leaf.oid = part.relid),
-                c.relfilenode::bigint),
-       c.relnatts,
-       (SELECT string_agg(leaf.oid::text || ':' || leaf.relfilenode::text, ',')
-        FROM pg_catalog.pg_partition_tree(c.oid) part JOIN pg_catalog.pg_class leaf ON leaf.oid = part.relid
-        WHERE part.isleaf),
+       greatest(c.reltuples, 0)::bigint, c.relfilenode, c.xmin,
+       (SELECT k.oid FROM pg_catalog.pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'p'),
+       (SELECT coalesce(json_agg(json_build_array(a.attnum, CASE WHEN a.attisdropped THEN '' ELSE a.attname END,
+                 CASE WHEN a.attisdropped THEN 'Dropped' WHEN a.attgenerated <> '' THEN 'Generated' ELSE 'Plain' END,
+                 a.atttypid::int8, a.attlen, a.xmin::text::int8) ORDER BY a.attnum), '[]')
+        FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0),
        EXISTS (SELECT FROM pg_catalog.pg_index i JOIN pg_catalog.pg_attribute a
                  ON a.attrelid = c.oid AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])
                WHERE i.indrelid = c.oid AND CASE c.relreplident WHEN 'i' THEN i.indisreplident ELSE i.indisprimary END
@@ -158,11 +210,7 @@ const COLUMNS: &str = "SELECT a.attrelid, a.attname, a.atttypid, pg_catalog.form
         FROM pg_catalog.pg_index i WHERE i.indrelid = a.attrelid AND i.indisprimary),
        (SELECT array_position((i.indkey::int2[])[0:i.indnkeyatts - 1], a.attnum)
         FROM pg_catalog.pg_index i WHERE i.indrelid = a.attrelid AND i.indisreplident),
-       a.attnum, a.atttypmod, a.attndims, a.xmin,
-       a.atthasmissing OR (c.relkind = 'p' AND EXISTS (
-         SELECT FROM pg_catalog.pg_attribute leaf
-         WHERE leaf.attrelid = ANY (ARRAY(SELECT relid::oid FROM pg_catalog.pg_partition_tree(c.oid)))
-           AND leaf.attname = a.attname AND leaf.atthasmissing)),
+       a.attnum, a.atttypmod, a.attndims,
        (SELECT NOT co.collisdeterministic FROM pg_catalog.pg_collation co WHERE co.oid = a.attcollation),
        a.attnotnull AND (a.attrelid, a.attnum) NOT IN (
          SELECT conrelid, conkey[1] FROM pg_catalog.pg_constraint WHERE contype = 'n' AND NOT convalidated)
@@ -176,14 +224,22 @@ WHERE a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
                   WHERE i.indrelid = c.oid AND i.indimmediate AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])
                     AND CASE c.relreplident WHEN 'i' THEN i.indisreplident ELSE i.indisprimary END))";
 
-const LEAVES: &str = "SELECT pg_catalog.pg_partition_root(c.oid)::oid, format('%I.%I', n.nspname, c.relname),
+/// Follows [`with_members`].
+const MISSING_VALUES: &str = "SELECT root, a.attrelid, a.attname,
+       CASE WHEN a.atthasmissing THEN array_to_string(a.attmissingval, '') END, a.attrelid <> root AND a.attislocal
+FROM member JOIN pg_catalog.pg_attribute a ON a.attrelid = member.oid
+WHERE NOT a.attisdropped AND (a.atthasmissing OR (a.attislocal AND a.attinhcount > 0))";
+
+/// Follows [`with_members`].
+const LEAVES: &str =
+    "SELECT root, c.oid, c.relfilenode, greatest(c.reltuples, 0)::bigint, format('%I.%I', n.nspname, c.relname),
        c.relkind = 'r' AND c.relpersistence = 'p', c.relreplident,
        (SELECT json_agg(a.attname) FROM pg_catalog.pg_index i JOIN pg_catalog.pg_attribute a
           ON a.attrelid = c.oid AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])
         WHERE i.indrelid = c.oid AND i.indimmediate AND i.indisvalid
           AND CASE c.relreplident WHEN 'i' THEN i.indisreplident WHEN 'd' THEN i.indisprimary END)
-FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-WHERE c.relispartition AND c.relkind IN ('r', 'f')";
+FROM member JOIN pg_catalog.pg_class c ON c.oid = member.oid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relispartition AND c.relkind IN ('r', 'f') ORDER BY n.nspname, c.relname";
 
 /// The oids of user-defined types start at 16384.
 const TYPE_PARTS: &str = "WITH RECURSIVE contains(whole, part) AS (
@@ -203,11 +259,7 @@ ORDER BY 1, 2, 3";
 
 /// All tables that can be captured, by oid. Partitions belong to their root.
 pub(crate) fn tables(connection: &mut Connection) -> Result<BTreeMap<u32, CatalogTable>, CaptureError> {
-    // Files and columns must be read at the same point in time, or a rewrite is not attributed to its ALTER TABLE.
-    connection.query("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY")?;
-    let tables = read(connection, "")?;
-    connection.query("COMMIT")?;
-    Ok(tables)
+    read(connection, "")
 }
 
 /// The table with this oid, if it exists.
@@ -215,32 +267,48 @@ pub(crate) fn table(connection: &mut Connection, oid: u32) -> Result<Option<Cata
     Ok(read(connection, &format!(" = {oid}"))?.remove(&oid))
 }
 
-/// Whether the tables `oids` still have their `known` files and NOT NULL columns. It takes no locks, so it is cheap enough
-/// for every step.
+/// Whether those of the tables `oids` that still exist have their `known` files, columns and primary keys. It is cheap
+/// enough for every step.
 pub(crate) fn are_unchanged(
     connection: &mut Connection,
     oids: &BTreeSet<u32>,
     known: &BTreeMap<u32, CatalogTable>,
 ) -> Result<bool, CaptureError> {
     let oids = Vec::from_iter(oids.iter().map(u32::to_string)).join(",");
+    let members = with_members(&format!(" AND oid = ANY ('{{{oids}}}'::oid[])"));
     let rows = connection.rows(&format!(
-        "WITH RECURSIVE part(root, oid, file) AS (
-           SELECT oid, oid, relfilenode FROM pg_catalog.pg_class WHERE oid = ANY ('{{{oids}}}'::oid[])
-           UNION SELECT part.root, c.oid, c.relfilenode
-           FROM part JOIN pg_catalog.pg_inherits i ON i.inhparent = part.oid AND NOT i.inhdetachpending
-           JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid AND c.relpersistence <> 't'
-         ) SELECT root, sum(file::bigint),
-                  to_json(ARRAY(SELECT attnum FROM pg_catalog.pg_attribute WHERE attrelid = root AND NOT attnotnull))
-           FROM part GROUP BY root"
+        "{members} SELECT root, concat_ws(' ', sum(file::bigint), (SELECT xmin FROM pg_catalog.pg_class WHERE oid = root),
+           coalesce((SELECT oid FROM pg_catalog.pg_constraint WHERE conrelid = root AND contype = 'p'), 0), {})
+         FROM member GROUP BY root",
+        column_versions("root")
     ))?;
     let is_unchanged = |row: Vec<Option<String>>| {
-        let [Some(root), Some(files), Some(nullable)] = &row[..] else { return None };
+        let [Some(root), Some(found)] = &row[..] else { return None };
         let table = known.get(&root.parse::<u32>().ok()?)?;
-        let nullable: Vec<u32> = serde_json::from_str(nullable).unwrap_or_default();
-        let mut required = table.columns.iter().filter(|column| column.is_required);
-        Some(table.files == *files && required.all(|column| !nullable.contains(&column.number)))
+        let files: u64 = table.member_files().into_values().map(u64::from).sum();
+        Some(*found == format!("{files} {} {} {}", table.altered_by, table.key_constraint, table.column_versions()))
     };
     Ok(rows.into_iter().all(|row| is_unchanged(row).unwrap_or(true)))
+}
+
+/// An SQL expression for the transactions that have last changed the columns of a table.
+pub(crate) fn column_versions(oid: impl std::fmt::Display) -> String {
+    format!(
+        "(SELECT coalesce(string_agg(xmin::text, ',' ORDER BY attnum), '')
+          FROM pg_catalog.pg_attribute WHERE attrelid = {oid} AND attnum > 0)"
+    )
+}
+
+/// Begins a query with `member`: each table that meets the condition as `root`, with itself, its partitions and children.
+fn with_members(condition: &str) -> String {
+    format!(
+        "WITH RECURSIVE member(root, oid, file) AS (
+           SELECT oid, oid, relfilenode FROM pg_catalog.pg_class WHERE relkind IN ('r', 'p') AND NOT relispartition{condition}
+           UNION SELECT member.root, c.oid, c.relfilenode
+           FROM member JOIN pg_catalog.pg_inherits i ON i.inhparent = member.oid AND NOT i.inhdetachpending
+           JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid AND c.relpersistence <> 't'
+         )"
+    )
 }
 
 /// The tables among `roots` to which a partition with rows was attached after `before`, and not after `now`.
@@ -270,43 +338,58 @@ pub(crate) fn with_attached_rows(
 
         // The rows that later transactions have written to a new table are in the change stream.
         let condition = if is_new == "t" { format!("xmin = '{xid}'") } else { "true".to_owned() };
-        let has_rows = match is_readable == "t" {
-            true => {
-                connection.value(&format!("SELECT EXISTS (SELECT FROM {name} WHERE {condition})"))?.as_deref()
-                    == Some("t")
-            }
-            false => is_new != "t",
+        let query = format!("SELECT 1 FROM {name} WHERE {condition} LIMIT 1");
+        let rows = (is_readable == "t").then(|| locks::briefly(connection, |connection| connection.rows(&query)));
+        let has_rows = match rows {
+            // It is locked, or was renamed meanwhile.
+            Some(Err(error)) if error.is_about_statement() => true,
+            Some(rows) => !rows?.is_empty(),
+            None => is_new != "t",
         };
         found.extend(has_rows.then_some(root));
     }
     Ok(found)
 }
 
+/// Files and columns must be read at the same point in time, or a rewrite is not attributed to its ALTER TABLE.
 fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, CatalogTable>, CaptureError> {
+    connection.query("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY")?;
+    let tables = read_in_snapshot(connection, which)?;
+    connection.query("COMMIT")?;
+    Ok(tables)
+}
+
+fn read_in_snapshot(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, CatalogTable>, CaptureError> {
     let only = |column: &str| if which.is_empty() { String::new() } else { format!(" AND {column}{which}") };
     let number = |cell: &Option<String>| cell.as_ref().and_then(|text| text.parse::<u32>().ok());
     let text = |cell: &Option<String>| cell.clone().unwrap_or_default();
-    let partition = |text: &str| text.split_once(':').and_then(|(oid, file)| oid.parse().ok().zip(file.parse().ok()));
     let flag = |cell: &Option<String>| cell.as_deref() == Some("t");
 
     let mut tables = BTreeMap::new();
+    let read_at = connection.wal_end()?;
     for row in connection.rows(&format!("{TABLES}{}", only("c.oid")))? {
-        let [oid, schema, table, kind, identity, of_partitions, own, files, last_column, more @ ..] = &row[..] else {
+        let [oid, schema, table, kind, identity, rows, file, altered_by, key_constraint, more @ ..] = &row[..] else {
             continue;
         };
-        let [partitions, has_unusable_key, has_generated, has_row_security] = more else { continue };
+        let [attributes, has_unusable_key, has_generated, has_row_security] = more else { continue };
         let Some(oid) = number(oid) else { continue };
         let is_partitioned = kind.as_deref() == Some("p");
-        let rows = if is_partitioned { of_partitions } else { own };
+        let attributes = serde_json::from_str(&text(attributes))
+            .map_err(|error| CaptureError::new(format!("cannot read the columns of {}: {error}", text(table))))?;
         let found = CatalogTable {
             oid,
             name: TableName { schema: text(schema), table: text(table) },
             is_partitioned,
             identity: Identity::from_char(text(identity).bytes().next().unwrap_or(b'd')),
-            rows_about: text(rows).parse().unwrap_or_default(),
-            files: text(files),
-            last_column: number(last_column).unwrap_or_default(),
-            partitions: text(partitions).split(',').filter_map(partition).collect(),
+            rows_about: if is_partitioned { 0 } else { text(rows).parse().unwrap_or_default() },
+            read_at,
+            altered_by: number(altered_by).unwrap_or_default(),
+            file: number(file).unwrap_or_default(),
+            key_constraint: number(key_constraint).unwrap_or_default(),
+            attributes,
+            missing_values: BTreeMap::new(),
+            merged_columns: BTreeSet::new(),
+            partitions: BTreeMap::new(),
             columns: Vec::new(),
             leaves: Vec::new(),
             children: Vec::new(),
@@ -318,10 +401,23 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
         tables.insert(oid, found);
     }
 
-    for row in connection.rows(&format!("{LEAVES}{} ORDER BY 2", only("pg_catalog.pg_partition_root(c.oid)::oid")))? {
-        let [root, name, is_logged, identity, key] = &row[..] else { continue };
+    let members = with_members(&only("oid"));
+    for row in connection.rows(&format!("{members} {MISSING_VALUES}"))? {
+        let [root, member, name, value, is_merged] = &row[..] else { continue };
         let Some(table) = number(root).and_then(|oid| tables.get_mut(&oid)) else { continue };
+        let column = (number(member).unwrap_or_default(), text(name));
+        table.missing_values.extend(value.clone().map(|value| (column, value)));
+        table.merged_columns.extend(flag(is_merged).then(|| text(name)));
+    }
+
+    for row in connection.rows(&format!("{members} {LEAVES}"))? {
+        let [root, oid, file, rows, name, is_logged, identity, key] = &row[..] else { continue };
+        let Some(table) = number(root).and_then(|oid| tables.get_mut(&oid)) else { continue };
+        let oid = number(oid).unwrap_or_default();
+        table.partitions.insert(oid, number(file).unwrap_or_default());
+        table.rows_about += text(rows).parse::<u64>().unwrap_or_default();
         table.leaves.push(CatalogPartition {
+            oid,
             name: text(name),
             is_logged: flag(is_logged),
             identity: Identity::from_char(text(identity).bytes().next().unwrap_or(b'd')),
@@ -342,8 +438,7 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
         let [of, name, type_oid, type_name, collation, in_primary_key, in_identity_index, more @ ..] = &row[..] else {
             continue;
         };
-        let [position, modifier, dimensions, altered_by, has_initial_value, is_nondeterministic, is_required] = more
-        else {
+        let [position, modifier, dimensions, is_nondeterministic, is_required] = more else {
             continue;
         };
         let Some(table) = number(of).and_then(|oid| tables.get_mut(&oid)) else { continue };
@@ -354,8 +449,6 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
             number: number(position).unwrap_or_default(),
             type_modifier: text(modifier).parse().unwrap_or(-1),
             dimensions: number(dimensions).unwrap_or_default(),
-            altered_by: number(altered_by).unwrap_or_default(),
-            has_initial_value: flag(has_initial_value),
             is_nondeterministic: flag(is_nondeterministic),
             is_required: flag(is_required),
             type_name: text(type_name),

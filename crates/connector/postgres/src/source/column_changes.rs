@@ -1,130 +1,196 @@
-//! Detects the changes of a table's definition after which earlier records no longer describe its rows.
+//! Remembers the columns of a table, and decides after which changes its records no longer describe its rows
+//! (decision 237).
 //!
-//! `ALTER TABLE` can change every row, but the change stream contains none of them. Only hashes are stored, because the
-//! progress of a source is written with every step.
+//! `ALTER TABLE` can change every row, but the change stream contains none of them. Records are read by the numbers of
+//! their columns, so they remain right if a column is renamed or dropped, or added with one value for all rows. After
+//! `ALTER price TYPE int USING price * 100` they are wrong, and only a new file and an altered column show that.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_connector_statements::source::ComparisonReason;
 use daybook_database::fingerprint;
 use serde::{Deserialize, Serialize};
 
-use crate::source::catalog::{CatalogColumn, CatalogTable};
+use crate::source::catalog::{Attribute, AttributeKind, CatalogColumn, CatalogTable};
 
 const TEXT: u32 = 25;
 const VARCHAR: u32 = 1043;
 
-/// A summary of a table's definition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Layout {
-    /// The highest column number.
-    #[serde(rename = "n")]
-    last: u32,
-    #[serde(rename = "c")]
-    columns: Hashes,
-    #[serde(rename = "k")]
-    key: Hashes,
-    /// The hash of the table's files, which changes when PostgreSQL rewrites the table.
-    #[serde(rename = "f")]
-    files: u32,
+/// A table as the catalog last showed it. That can be ahead of the change stream, so each fact has a WAL position. It
+/// holds for all changes of the transactions that commit after that position, because `ALTER TABLE` waits for writers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KnownTable {
+    /// All that it ever had, in the order of their numbers.
+    pub columns: Vec<KnownColumn>,
+    /// The position for the definition as a whole.
+    pub altered_before: u64,
+    /// The transaction that last changed its row in `pg_class`.
+    altered_by: u32,
+    /// The number of each key column, with its name in the keys of records. A rename does not change that name.
+    pub key: BTreeMap<u32, String>,
+    key_constraint: u32,
+    /// The position for the primary key; 0 if it was never replaced.
+    pub key_added_before: u64,
+    /// See [`CatalogTable::member_files`].
+    files: BTreeMap<u32, u32>,
     /// The highest oid of an enum label. Labels that are added later change no row.
-    #[serde(rename = "e", default)]
     last_label: u32,
-    #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
-    partitions: Option<Partitions>,
-    /// The same, but with the file of each partition in its hash.
-    #[serde(rename = "q", default, skip_serializing_if = "Option::is_none")]
-    partition_files: Option<Partitions>,
 }
 
-/// The highest oid of a table's partitions, and the sum of their hashes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Partitions(u32, u32);
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KnownColumn {
+    #[serde(rename = "i")]
+    pub number: u32,
+    /// For a dropped column, the last name that the source saw.
+    #[serde(rename = "n")]
+    pub name: String,
+    #[serde(rename = "k")]
+    pub kind: AttributeKind,
+    #[serde(rename = "t")]
+    pub type_oid: u32,
+    #[serde(rename = "l")]
+    pub length: i16,
+    #[serde(rename = "x")]
+    altered_by: u32,
+    /// The position at which the source first saw the column.
+    #[serde(rename = "a")]
+    pub added_before: u64,
+    /// The position at which it first saw the column as it is now.
+    #[serde(rename = "s")]
+    pub altered_before: u64,
+    /// The fingerprint of the enum labels and composite fields in its type.
+    #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
+    type_parts: Option<u32>,
+    /// Its value in the rows from before it was added. The catalog forgets that when the table is rewritten.
+    #[serde(rename = "m", default, skip_serializing_if = "Option::is_none")]
+    pub missing_value: Option<String>,
+    /// Its `Treatment` as a number; `None` until the next check of all tables.
+    #[serde(rename = "h", default, skip_serializing_if = "Option::is_none")]
+    pub treatment: Option<u8>,
+}
 
-/// Hashes a partition, given its oid and the number of its file.
-type PartitionHash = fn((&u32, &u32)) -> u32;
-const BY_OID: PartitionHash = |(oid, _)| fingerprint(&oid.to_string());
-const BY_FILE: PartitionHash = |(oid, file)| fingerprint(&format!("{oid}:{file}"));
-
-/// For a list of columns: the hash of their names and types, and the hash of the transactions that last altered them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Hashes(u32, u32);
-
-impl Layout {
+impl KnownTable {
+    /// A table that the source sees for the first time.
     pub fn of(table: &CatalogTable) -> Self {
-        let parts = table.columns.iter().flat_map(|column| &column.type_parts);
-        let last_label = parts.map(|(oid, _)| *oid).max().unwrap_or_default();
-        let partitions = |hash| table.partitions.keys().next_back().map(|last| Partitions::upto(table, *last, hash));
-        Self {
-            last: table.last_column,
-            last_label,
-            partitions: partitions(BY_OID),
-            partition_files: partitions(BY_FILE),
-            columns: Hashes::of(table, &table.columns, last_label, None),
-            key: Hashes::of(table, table.key(), last_label, None),
-            files: fingerprint(&table.files),
+        Self { key_added_before: 0, ..Self::default().updated(table) }
+    }
+
+    pub fn column(&self, number: u32) -> Option<&KnownColumn> {
+        self.columns.get(number.checked_sub(1)? as usize)
+    }
+
+    pub fn number_of(&self, name: &str) -> Option<u32> {
+        let mut present = self.columns.iter().filter(|column| column.kind == AttributeKind::Plain);
+        present.find(|column| column.name == name).map(|column| column.number)
+    }
+
+    /// Takes a later state of the catalog. Also returns why earlier records no longer describe the rows.
+    pub fn follow(&self, table: &CatalogTable, skips_truncate: bool) -> (Self, Option<ComparisonReason>) {
+        let mut next = self.updated(table);
+        // A new partition or child has its oid as the number of its first file.
+        let is_rewritten = next.files.iter().any(|(oid, file)| self.files.get(oid).unwrap_or(oid) != file);
+
+        let mut changed = BTreeSet::new();
+        for column in &mut next.columns {
+            let before = self.column(column.number);
+            // A rewrite alone (VACUUM FULL) changes no value, and neither does an altered column alone (SET NOT NULL).
+            let mut has_new_values = is_rewritten && before.is_none_or(|before| before.altered_by != column.altered_by);
+            match (before, table.column(column.number)) {
+                (Some(before), Some(now)) => {
+                    has_new_values |= before.kind != column.kind
+                        || !have_same_text(before.type_oid, now.type_oid)
+                        || before.type_parts != type_parts(now, self.last_label);
+                }
+                (None, Some(now)) => {
+                    let values = self.missing_values(table, now);
+                    has_new_values |= values.len() > 1 || table.merged_columns.contains(&now.name);
+                    column.missing_value = values.into_iter().next().flatten().filter(|_| !has_new_values).cloned();
+                }
+                (_, None) => {}
+            }
+            changed.extend(has_new_values.then_some(column.number));
         }
-    }
 
-    /// Whether a partition may have been truncated since this layout. The change stream omits that, and the catalog does
-    /// not distinguish it from a rewrite that keeps the rows.
-    pub fn has_replaced_partition_file(&self, table: &CatalogTable) -> bool {
-        self.partition_files.is_some_and(|files| !files.remain_in(table, BY_FILE))
-    }
-
-    /// Compares this earlier layout with the current table. Returns why earlier records no longer describe its rows.
-    pub fn outdated(&self, table: &CatalogTable) -> Option<ComparisonReason> {
-        // A rewrite alone (VACUUM FULL) changes no value, and neither does an altered column alone (SET NOT NULL).
-        let is_rewritten = fingerprint(&table.files) != self.files;
-        let differ = |columns: &[&CatalogColumn], known: Hashes| {
-            let hashes = |widened_by| Hashes::of(table, columns.iter().copied(), self.last_label, widened_by);
-            let now = hashes(None);
-            // One statement can have changed columns from `varchar` to `text`, which keeps their values.
-            let mut widening = columns.iter().filter(|column| column.type_oid == TEXT).map(|column| column.altered_by);
-            let has_other_types = now.0 != known.0 && widening.all(|xid| hashes(Some(xid)).0 != known.0);
-            has_other_types || (is_rewritten && now.1 != known.1)
-        };
-        let (old, added): (Vec<_>, Vec<_>) = table.columns.iter().partition(|column| column.number <= self.last);
-        let has_new_values =
-            differ(&old, self.columns) || added.iter().any(|column| is_rewritten || column.has_initial_value);
-        if differ(&table.key(), self.key) {
+        // The stream omits the truncation of a partition, and the catalog does not distinguish it from a rewrite.
+        let has_lost_rows =
+            |(oid, file): (&u32, &u32)| next.files.get(oid).is_none_or(|now| now != file && !skips_truncate);
+        let reason = if next.key != self.key || next.key.keys().any(|number| changed.contains(number)) {
             Some(ComparisonReason::Replaced)
-        } else if self.partitions.is_some_and(|partitions| !partitions.remain_in(table, BY_OID)) {
+        } else if table.is_partitioned && self.files.iter().any(has_lost_rows) {
             Some(ComparisonReason::Partitions)
         } else {
-            has_new_values.then_some(ComparisonReason::Columns)
+            (!changed.is_empty()).then_some(ComparisonReason::Columns)
+        };
+        (next, reason)
+    }
+
+    fn updated(&self, table: &CatalogTable) -> Self {
+        let parts = table.columns.iter().flat_map(|column| &column.type_parts);
+        let last_label = parts.map(|(oid, _)| *oid).max().unwrap_or_default();
+        let mut columns = KnownColumn::list(&table.attributes, &self.columns, table.read_at);
+        for column in &mut columns {
+            column.type_parts = table.column(column.number).and_then(|now| type_parts(now, last_label));
+        }
+
+        let key = BTreeMap::from_iter(table.key().iter().map(|column| (column.number, column.name.clone())));
+        let has_same_constraint = table.key_constraint == self.key_constraint;
+        let is_unaltered = has_same_constraint && table.altered_by == self.altered_by && columns == self.columns;
+        Self {
+            columns,
+            altered_before: if is_unaltered { self.altered_before } else { table.read_at },
+            altered_by: table.altered_by,
+            key: if key.keys().eq(self.key.keys()) { self.key.clone() } else { key },
+            key_constraint: table.key_constraint,
+            key_added_before: if has_same_constraint { self.key_added_before } else { table.read_at },
+            files: table.member_files(),
+            last_label,
         }
     }
-}
 
-impl Partitions {
-    fn upto(table: &CatalogTable, last: u32, hash: PartitionHash) -> Self {
-        Self(last, table.partitions.range(..=last).map(hash).fold(0, u32::wrapping_add))
-    }
-
-    /// Whether all still exist with their hashes. Also false if several older tables were attached, which costs only a copy.
-    fn remain_in(self, table: &CatalogTable, hash: PartitionHash) -> bool {
-        let added = Self::upto(table, self.0, hash).1.wrapping_sub(self.1);
-        added == 0 || table.partitions.iter().any(|partition| hash(partition) == added)
+    /// The different values that a new column has in older rows. Each partition or child stores its own.
+    fn missing_values<'t>(&self, table: &'t CatalogTable, column: &CatalogColumn) -> BTreeSet<Option<&'t String>> {
+        let of_member = |oid: u32| {
+            let value = table.missing_values.get(&(oid, column.name.clone()));
+            // A partition that was created after the column has no older rows.
+            (value.is_some() || self.files.contains_key(&oid)).then_some(value)
+        };
+        table.member_files().into_keys().filter_map(of_member).collect()
     }
 }
 
-impl Hashes {
-    /// The `text` columns that the transaction `widened_by` has altered count as `varchar`.
-    fn of<'c>(
-        table: &CatalogTable,
-        columns: impl IntoIterator<Item = &'c CatalogColumn>,
-        last_label: u32,
-        widened_by: Option<u32>,
-    ) -> Self {
-        let mut names = String::new();
-        let mut versions = String::new();
-        for CatalogColumn { number, name, type_oid, type_parts, altered_by, .. } in columns {
-            let type_oid = if *type_oid == TEXT && widened_by == Some(*altered_by) { VARCHAR } else { *type_oid };
-            names.push_str(&format!("|{number}|{name}|{type_oid}"));
-            for (_, part) in type_parts.iter().filter(|(oid, _)| *oid <= last_label) {
-                names.push_str(&format!("|{part}"));
+impl KnownColumn {
+    /// The columns of a catalog that was read before the position `read_at`, with what is still true of the `earlier` ones.
+    pub fn list(attributes: &[Attribute], earlier: &[Self], read_at: u64) -> Vec<Self> {
+        let column = |(index, now): (usize, &Attribute)| {
+            let before = earlier.get(index);
+            let unaltered = before.filter(|before| before.altered_by == now.altered_by);
+            let dropped = before.filter(|_| now.kind == AttributeKind::Dropped);
+            let of_same_type = before.filter(|before| have_same_text(before.type_oid, now.type_oid));
+            Self {
+                number: now.number,
+                name: dropped.map_or(&now.name, |before| &before.name).clone(),
+                kind: now.kind,
+                type_oid: now.type_oid,
+                length: now.length,
+                altered_by: now.altered_by,
+                added_before: before.map_or(read_at, |before| before.added_before),
+                altered_before: unaltered.map_or(read_at, |before| before.altered_before),
+                type_parts: None,
+                missing_value: of_same_type.and_then(|before| before.missing_value.clone()),
+                treatment: before.and_then(|before| before.treatment),
             }
-            versions.push_str(&format!("|{altered_by}"));
-        }
-        Self(fingerprint(&names), fingerprint(&versions))
+        };
+        attributes.iter().enumerate().map(column).collect()
     }
+}
+
+/// Whether a value keeps its text if its column changes between these types without a rewrite.
+pub(crate) fn have_same_text(before: u32, after: u32) -> bool {
+    before == after || [before, after].iter().all(|oid| [TEXT, VARCHAR].contains(oid))
+}
+
+fn type_parts(column: &CatalogColumn, last_label: u32) -> Option<u32> {
+    let parts = column.type_parts.iter().filter(|(oid, _)| *oid <= last_label);
+    let parts = Vec::from_iter(parts.map(|(_, part)| part.as_str()));
+    (!parts.is_empty()).then(|| fingerprint(&parts.join("\0")))
 }

@@ -15,7 +15,7 @@ use daybook_connector_statements::options::PostgresConnection;
 use daybook_connector_statements::source::{ChosenServer, ConnectorOptions, DatabaseSource};
 use daybook_net::{Pem, system_certificates};
 use daybook_world::platform;
-use pg_walstream::{PgReplicationConnection, PgResult};
+use pg_walstream::{PgReplicationConnection, PgResult, parse_lsn};
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 
@@ -107,6 +107,8 @@ impl Connection {
         }
         // A query then fails instead of omitting rows.
         connection.query("SET row_security = off")?;
+        // PostgreSQL overestimates recursive queries of the catalog, and would compile them each time.
+        connection.query("SET jit = off")?;
         if purpose == Purpose::Replication {
             connection.query(SHORTEN_SENDER_TIMEOUT)?;
         }
@@ -132,6 +134,14 @@ impl Connection {
     /// The only value of the only row.
     pub fn value(&mut self, sql: &str) -> Result<Option<String>, CaptureError> {
         Ok(self.query(sql)?.get_value(0, 0))
+    }
+
+    /// The end of the WAL. It includes the commits with `synchronous_commit = off`, which are visible before they are written.
+    pub fn wal_end(&mut self) -> Result<u64, CaptureError> {
+        let end = self.value(
+            "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_insert_lsn() END",
+        )?;
+        parse_lsn(&end.unwrap_or_default()).map_err(from_server)
     }
 
     /// The major version.

@@ -1,8 +1,7 @@
 //! Reads a table's rows: the next ones after a key, or all of a table without one.
 
 use daybook_connector_statements::source::quote_identifier;
-use daybook_database::{Column, Table, Value};
-use daybook_text::sqlstate;
+use daybook_database::{Table, Value};
 use pg_walstream::{PgResult, parse_lsn};
 
 use crate::source::CaptureError;
@@ -10,6 +9,7 @@ use crate::source::catalog::CatalogTable;
 use crate::source::connection::{Connection, literal};
 use crate::source::copy_with_changes::Seen;
 use crate::source::error::ServerError;
+use crate::source::locks::{self, Access};
 use crate::source::publication::sql_name;
 use crate::source::table_facts::has_same_names;
 use crate::source::transaction_visibility::Snapshot;
@@ -47,6 +47,17 @@ pub(crate) struct Request {
     pub is_first: bool,
 }
 
+/// The result of an attempt to read a table.
+#[derive(Debug)]
+pub(crate) enum Attempt<T> {
+    Read(T),
+    /// A transaction that the rows must include is still running.
+    TooEarly,
+    /// The table was altered, renamed or dropped after the catalog was read.
+    Altered,
+    Locked(CaptureError),
+}
+
 /// A table that is read through in one transaction.
 #[derive(Debug)]
 pub(crate) struct WholeTable {
@@ -57,25 +68,45 @@ pub(crate) struct WholeTable {
 }
 
 impl Request {
-    /// Reads one chunk of the table in the order of its key, in its own transaction. Returns `None` if a transaction
-    /// that the chunk must include is still running, or if the names in the request now mean another table or column.
-    pub fn read(&self, connection: &mut Connection) -> Result<Option<Rows>, CaptureError> {
-        let Some(seen) = begin(connection, &self.must_see)? else { return Ok(None) };
+    /// Reads one chunk of the table in the order of its key, in its own transaction.
+    pub fn read(&self, connection: &mut Connection) -> Result<Attempt<Rows>, CaptureError> {
         let key: Vec<_> = self.table.key().iter().map(|column| quote_identifier(&column.name)).collect();
         let sql = format!("{} ORDER BY {} LIMIT {}", self.select(), key.join(", "), self.rows_max);
-        let result = connection.query(&sql)?;
-        let is_meant = has_same_names(connection, &self.table)?;
-        connection.query("COMMIT")?;
-        let is_last = (result.ntuples() as u32) < self.rows_max;
-        Ok(is_meant.then_some(Rows { result, seen, is_first: self.is_first, is_last }))
+        let attempt = self.attempt(connection, &sql)?;
+        if matches!(attempt, Attempt::Read(_)) {
+            connection.query("COMMIT")?;
+        }
+        Ok(attempt.map(|(result, seen)| {
+            let is_last = (result.ntuples() as u32) < self.rows_max;
+            Rows { result, seen, is_first: self.is_first, is_last }
+        }))
     }
 
-    /// Opens a cursor over the whole table, in one transaction. Returns `None` in the same cases as [`Self::read`].
-    pub fn read_whole(&self, mut connection: Connection) -> Result<Option<WholeTable>, CaptureError> {
-        let Some(seen) = begin(&mut connection, &self.must_see)? else { return Ok(None) };
-        connection.query(&format!("DECLARE daybook CURSOR FOR {}", self.select()))?;
-        let is_meant = has_same_names(&mut connection, &self.table)?;
-        Ok(is_meant.then_some(WholeTable { connection, rows_max: self.rows_max, is_first: true, seen }))
+    /// Opens a cursor over the whole table, in one transaction.
+    pub fn read_whole(&self, mut connection: Connection) -> Result<Attempt<WholeTable>, CaptureError> {
+        let attempt = self.attempt(&mut connection, &format!("DECLARE daybook CURSOR FOR {}", self.select()))?;
+        Ok(attempt.map(|(_, seen)| WholeTable { connection, rows_max: self.rows_max, is_first: true, seen }))
+    }
+
+    /// Runs a query of the table in a new transaction, which stays open if the attempt succeeds.
+    fn attempt(&self, connection: &mut Connection, sql: &str) -> Result<Attempt<(PgResult, Seen)>, CaptureError> {
+        match locks::check_free(connection, &self.table.member_oids(), Access::Read) {
+            Err(error) if locks::is_timeout(&error) => return Ok(Attempt::Locked(error)),
+            checked => checked?,
+        }
+        let Some(seen) = begin(connection, &self.table, &self.must_see)? else { return Ok(Attempt::TooEarly) };
+        let error = match connection.query(sql) {
+            Ok(result) if has_same_names(connection, &self.table)? => return Ok(Attempt::Read((result, seen))),
+            Err(error) if !error.is_about_statement() => return Err(error),
+            other => other.err(),
+        };
+
+        connection.query("ROLLBACK")?;
+        match error {
+            Some(error) if locks::is_timeout(&error) => Ok(Attempt::Locked(error)),
+            Some(error) if has_same_names(connection, &self.table).unwrap_or(true) => Err(error),
+            _ => Ok(Attempt::Altered),
+        }
     }
 
     fn select(&self) -> String {
@@ -99,6 +130,17 @@ impl Request {
     }
 }
 
+impl<T> Attempt<T> {
+    fn map<U>(self, convert: impl FnOnce(T) -> U) -> Attempt<U> {
+        match self {
+            Self::Read(read) => Attempt::Read(convert(read)),
+            Self::TooEarly => Attempt::TooEarly,
+            Self::Altered => Attempt::Altered,
+            Self::Locked(error) => Attempt::Locked(error),
+        }
+    }
+}
+
 impl WholeTable {
     pub fn fetch(&mut self) -> Result<Rows, CaptureError> {
         let result = self.connection.query(&format!("FETCH {} FROM daybook", self.rows_max))?;
@@ -109,10 +151,11 @@ impl WholeTable {
 }
 
 /// Opens a transaction whose snapshot sees all required transactions, or returns `None`.
-fn begin(connection: &mut Connection, must_see: &MustSee) -> Result<Option<Seen>, CaptureError> {
+fn begin(connection: &mut Connection, table: &CatalogTable, must_see: &MustSee) -> Result<Option<Seen>, CaptureError> {
+    // A migration can last for hours. If it writes to this table later, the stream has those changes.
+    let ignored = locks::migrations_of_others(connection, table)?;
     connection.query("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY")?;
-    // The changes of all tables wait for this query, and a migration can lock its table for hours.
-    connection.query("SET LOCAL lock_timeout = '10s'")?;
+    connection.query(locks::LIMIT_WAIT)?;
     // The WAL position is read after the snapshot is taken, so every visible transaction committed before it.
     let result = connection.query(
         "SELECT pg_current_snapshot(),
@@ -121,7 +164,10 @@ fn begin(connection: &mut Connection, must_see: &MustSee) -> Result<Option<Seen>
     let text = |column| result.get_value(0, column).unwrap_or_default();
     let snapshot: Snapshot = text(0).parse().map_err(CaptureError::new)?;
     let seen = Seen { lsn: parse_lsn(&text(1)).map_err(crate::source::error::from_server)?, snapshot };
-    if seen.snapshot.xmin >= must_see.before && must_see.xids.iter().all(|xid| seen.snapshot.sees(*xid)) {
+    // The snapshot of a standby does not list the running transactions.
+    let sees_older = seen.snapshot.xmin >= must_see.before
+        || (!connection.is_standby && seen.snapshot.sees_all_before(must_see.before, &ignored));
+    if sees_older && must_see.xids.iter().all(|xid| seen.snapshot.sees(*xid)) {
         return Ok(Some(seen));
     }
     connection.query("ROLLBACK")?;
@@ -152,46 +198,38 @@ pub(crate) fn becomes_visible(connection: &mut Connection, xid: u32) -> Result<b
 
 /// Reads the current values of the columns that are absent from `new`, a row whose key a visible transaction changed.
 ///
-/// If the values have changed since, a later change contains them too. The result is empty if the row or the columns no
-/// longer exist; a later change or copy then replaces the row.
+/// If the values have changed since, a later change contains them too. The result is empty if the row no longer exists.
+/// It is `None` if the table is locked, or is not as `present` describes it.
 pub(crate) fn omitted_values(
     connection: &mut Connection,
+    present: &CatalogTable,
     table: &Table,
     new: &[Value<'_>],
-) -> Result<Vec<Option<String>>, CaptureError> {
-    let absent = table.columns.iter().zip(new).filter(|(_, value)| **value == Value::Absent);
-    let selected = |column: &Column| if column.is_taken { quote_identifier(&column.name) } else { "NULL".to_owned() };
-    let absent: Vec<_> = absent.map(|(column, _)| selected(column)).collect();
-    let has_key = |row: &[Value<'_>]| {
-        let conditions = table.columns.iter().zip(row).filter_map(|(column, value)| match value {
-            Value::Text(text) if column.is_key => {
-                Some(format!("{} = {}", quote_identifier(&column.name), literal(&String::from_utf8_lossy(text))))
+) -> Result<Option<Vec<Option<String>>>, CaptureError> {
+    let mut absent = Vec::new();
+    let mut conditions = Vec::new();
+    for (column, value) in table.columns.iter().zip(new) {
+        let name =
+            if column.number == 0 { Some(&column.name) } else { present.column(column.number).map(|now| &now.name) };
+        match (value, name.map(|name| quote_identifier(name))) {
+            (Value::Absent, Some(name)) if column.is_taken => absent.push(name),
+            (Value::Absent, _) => absent.push("NULL".to_owned()),
+            (Value::Text(text), Some(name)) if column.is_key => {
+                conditions.push(format!("{name} = {}", literal(&String::from_utf8_lossy(text))));
             }
-            _ => None,
-        });
-        conditions.collect::<Vec<_>>().join(" AND ")
-    };
-    let absent = absent.join(", ");
-    let new = has_key(new);
-    let from = format!("{}.{}", quote_identifier(&table.name.schema), quote_identifier(&table.name.table));
-    match connection.rows(&format!("SELECT {absent} FROM {from} WHERE {new} LIMIT 1")) {
-        Ok(mut rows) => Ok(rows.pop().unwrap_or_default()),
-        // The table or a column was renamed or dropped, or the key has another type.
-        Err(error)
-            if [
-                sqlstate::UNDEFINED_TABLE,
-                sqlstate::UNDEFINED_COLUMN,
-                sqlstate::INVALID_TEXT_REPRESENTATION,
-                sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
-                sqlstate::INVALID_DATETIME_FORMAT,
-            ]
-            .iter()
-            .any(|code| error.is(code)) =>
-        {
-            Ok(Vec::new())
+            _ if column.is_key => return Ok(None),
+            _ => {}
         }
-        Err(error) => Err(error),
     }
+
+    let query =
+        format!("SELECT {} FROM {} WHERE {} LIMIT 1", absent.join(", "), sql_name(present), conditions.join(" AND "));
+    let read = locks::briefly(connection, |connection| {
+        let row = connection.rows(&query)?.pop().unwrap_or_default();
+        Ok(has_same_names(connection, present)?.then_some(row))
+    });
+    // If the cause lasts, the comparison reports it.
+    read.or_else(|error| if error.is_about_statement() { Ok(None) } else { Err(error) })
 }
 
 /// The number of the first piece whose last key isn't before `key`, among those that have one. The database compares: only it knows its

@@ -12,9 +12,9 @@ use crate::source::transaction_visibility::Snapshot;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Copying {
-    /// Names of the key's columns in the order of its index; none: the table is copied in one piece.
+    /// Numbers of the key's columns in the order of its index; none: the table is copied in one piece.
     #[serde(rename = "k")]
-    pub key: Vec<String>,
+    pub key: Vec<u32>,
     /// Transactions below this id wrote before streaming began. The first piece must see the end of all of them.
     #[serde(rename = "a")]
     pub after: u64,
@@ -54,7 +54,7 @@ pub(crate) enum ChangeDecision {
 }
 
 impl Copying {
-    pub fn new(key: Vec<String>, after: u64) -> Self {
+    pub fn new(key: Vec<u32>, after: u64) -> Self {
         Self { key, after, ..Self::default() }
     }
 

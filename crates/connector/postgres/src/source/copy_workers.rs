@@ -1,11 +1,11 @@
 //! Copies existing rows, from several tables in parallel.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_connector_statements::source::DatabaseSource;
 use daybook_database::{Destination, Operation, Record, Step, Value, outbox_event};
-use daybook_text::sqlstate;
 use tokio::time::Instant;
 
 use crate::source::CaptureError;
@@ -13,13 +13,14 @@ use crate::source::assemble_transactions::{Assembly, STEP_BYTES};
 use crate::source::capture::now_us;
 use crate::source::catalog::CatalogTable;
 use crate::source::connection::{Connection, Purpose};
-use crate::source::copy_query::{Request, Rows, WholeTable};
+use crate::source::copy_query::{Attempt, Request, Rows, WholeTable};
 use crate::source::dialect::ChangePosition;
-use crate::source::error::ServerError;
 use crate::source::publication;
 
 /// How long transactions are waited for that must end before a table's first row is read.
 const WAIT_MAX: Duration = Duration::from_millis(500);
+/// Other tables can wait for a comparison. So if its table is locked for this long, that table stops instead.
+const COMPARISON_LOCKED_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub(crate) struct Copier {
@@ -28,13 +29,21 @@ pub(crate) struct Copier {
     /// A table without a key is read completely before anything else continues, because its rows cannot be assigned to
     /// pieces.
     whole: Option<(u32, WholeTable)>,
-    /// The earliest time for the next read.
+    /// The tables whose last attempt has read nothing.
+    delayed: BTreeMap<u32, Delay>,
+    /// The earliest time for any read. One long transaction usually delays all tables.
     not_before: Instant,
+}
+
+#[derive(Debug)]
+struct Delay {
+    until: Instant,
+    locked_since: Option<Instant>,
 }
 
 impl Copier {
     pub fn new(source: Arc<DatabaseSource>) -> Self {
-        Self { source, idle: Vec::new(), whole: None, not_before: Instant::now() }
+        Self { source, idle: Vec::new(), whole: None, delayed: BTreeMap::new(), not_before: Instant::now() }
     }
 
     /// Whether changes must wait until the current table is read completely.
@@ -44,7 +53,19 @@ impl Copier {
 
     /// When copying should continue.
     pub fn due(&self, assembly: &Assembly) -> Option<Instant> {
-        unread(assembly).next().map(|_| self.not_before)
+        if unread(assembly).any(|oid| !self.delayed.contains_key(&oid)) {
+            return Some(self.not_before);
+        }
+        unread(assembly).filter_map(|oid| Some(self.delayed.get(&oid)?.until.max(self.not_before))).min()
+    }
+
+    /// Forgets the delays of copies that have ended, and returns a warning for each copy that waits for a lock.
+    pub fn check_delays(&mut self, assembly: &Assembly) -> Vec<String> {
+        let unread = BTreeSet::from_iter(unread(assembly));
+        self.delayed.retain(|oid, _| unread.contains(oid));
+        let locked = self.delayed.iter().filter(|(_, delay)| delay.locked_since.is_some());
+        let locked = locked.filter_map(|(oid, _)| assembly.tables.get(oid));
+        locked.map(|table| format!("the copy of {} waits for a transaction that has locked it", table.name)).collect()
     }
 
     /// Reads the next rows of as many tables as there are workers.
@@ -55,7 +76,8 @@ impl Copier {
         if Instant::now() < self.not_before {
             return Ok(Vec::new());
         }
-        let chosen: Vec<u32> = unread(assembly).take(self.source.snapshot_workers as usize).collect();
+        let is_due = |oid: &u32| self.delayed.get(oid).is_none_or(|delay| delay.until <= Instant::now());
+        let chosen: Vec<u32> = unread(assembly).filter(is_due).take(self.source.snapshot_workers as usize).collect();
         let mut readers = Vec::with_capacity(chosen.len());
         for oid in chosen {
             let Some(request) = self.request(assembly, oid) else { continue };
@@ -66,14 +88,9 @@ impl Copier {
                     self.idle.push(connection);
                     break;
                 }
-                return match blocking(move || request.read_whole(connection)).await {
-                    Err(error) => assembly.copy_failed(oid, error).map(|()| Vec::new()),
-                    Ok(Some(whole)) => self.resume(assembly, oid, whole).await,
-                    Ok(None) => {
-                        self.not_before = Instant::now() + WAIT_MAX;
-                        Ok(Vec::new())
-                    }
-                };
+                let attempt = blocking(move || request.read_whole(connection)).await;
+                let Some(whole) = self.accept(assembly, oid, attempt)? else { return Ok(Vec::new()) };
+                return self.resume(assembly, oid, whole).await;
             }
             let reader = tokio::task::spawn_blocking(move || {
                 let mut connection = connection;
@@ -85,24 +102,43 @@ impl Copier {
         let mut steps = Vec::new();
         for reader in readers {
             let (connection, table, rows) = reader.await.map_err(|error| CaptureError::new(error.to_string()))?;
-            match rows {
-                Ok(Some(rows)) => {
-                    self.idle.push(connection);
-                    assembly.saw(table.oid);
-                    steps.extend(self.steps(assembly, &table, &rows, false)?);
-                }
-                Ok(None) => {
-                    self.idle.push(connection);
-                    self.not_before = Instant::now() + WAIT_MAX;
-                }
-                // It was dropped meanwhile.
-                Err(error) if error.is(sqlstate::UNDEFINED_TABLE) => {
-                    assembly.progress.tables.remove(&table.oid);
-                }
-                Err(error) => assembly.copy_failed(table.oid, error)?,
+            self.idle.extend(rows.is_ok().then_some(connection));
+            if let Some(rows) = self.accept(assembly, table.oid, rows)? {
+                assembly.saw(table.oid);
+                steps.extend(self.steps(assembly, &table, &rows, false)?);
             }
         }
         Ok(steps)
+    }
+
+    /// Returns what an attempt has read, or else arranges the next one.
+    fn accept<T>(
+        &mut self,
+        assembly: &mut Assembly,
+        oid: u32,
+        attempt: Result<Attempt<T>, CaptureError>,
+    ) -> Result<Option<T>, CaptureError> {
+        let now = Instant::now();
+        let earlier = self.delayed.remove(&oid);
+        let mut delay = Delay { until: now + WAIT_MAX, locked_since: None };
+        match attempt {
+            Ok(Attempt::Read(read)) => return Ok(Some(read)),
+            Ok(Attempt::TooEarly) => self.not_before = delay.until,
+            Ok(Attempt::Altered) => {
+                assembly.is_catalog_stale = true;
+                delay.until = now;
+            }
+            Ok(Attempt::Locked(error)) => {
+                let since = *delay.locked_since.insert(earlier.and_then(|delay| delay.locked_since).unwrap_or(now));
+                let reason = assembly.progress.tables.reason(&oid);
+                if now - since >= COMPARISON_LOCKED_MAX && reason.is_some_and(|reason| reason.holds_changes()) {
+                    return assembly.copy_failed(oid, error).map(|()| None);
+                }
+            }
+            Err(error) => return assembly.copy_failed(oid, error).map(|()| None),
+        }
+        self.delayed.insert(oid, delay);
+        Ok(None)
     }
 
     fn request(&self, assembly: &mut Assembly, oid: u32) -> Option<Request> {
@@ -161,7 +197,7 @@ impl Copier {
     ) -> Result<Vec<Step>, CaptureError> {
         let types = of_catalog.columns.iter().map(|column| column.type_oid);
         assembly.types.learn(&mut assembly.connection, types)?;
-        let table = crate::source::table::of_catalog(&assembly.source, &assembly.types, of_catalog);
+        let table = crate::source::table::of_catalog(&assembly.source, &assembly.types, &assembly.progress, of_catalog);
         let outbox = self.source.outbox.as_ref().filter(|_| publication::is_outbox(&self.source, of_catalog));
         let key = of_catalog.key();
         let key: Vec<i32> = key

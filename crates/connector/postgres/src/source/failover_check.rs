@@ -30,6 +30,8 @@ pub(crate) struct History {
     database: u32,
     /// 0 if it is unknown. That of a standby is not stored, because it can change during a connection.
     timeline: u32,
+    /// How often the database has lost transactions, after which it can use oids and column numbers again.
+    pub restores: u32,
     slot: String,
     /// The fingerprint of the name of the publication, which decides which transactions are streamed.
     publication: u32,
@@ -141,7 +143,32 @@ pub(crate) fn after_error(source: &DatabaseSource, error: CaptureError) -> Captu
     dropped.err().unwrap_or_else(|| CaptureError::new(what))
 }
 
+/// Makes `progress` name the database of this connection, which no capture may have seen yet.
+pub(crate) fn identify(
+    source: &DatabaseSource,
+    progress: &mut Progress,
+    queries: &mut Connection,
+) -> Result<(), CaptureError> {
+    let found = queries.query(
+        "SELECT system_identifier, d.oid FROM pg_control_system(), pg_database d WHERE datname = current_database()",
+    );
+    let found = found.ok().and_then(|row| {
+        let system = row.get_value(0, 0)?.parse::<i64>().ok()?.cast_unsigned().to_string();
+        Some(Server { system, timeline: 0, database: row.get_value(0, 1)?.parse().ok()? })
+    });
+    // A managed service can withhold that function.
+    let server = found.map_or_else(|| Server::of(&mut Connection::open(source, Purpose::Replication)?), Ok)?;
+    progress.system = server.system;
+    progress.history.database = server.database;
+    Ok(())
+}
+
 impl History {
+    /// Differs between databases, and changes when one has lost transactions.
+    pub fn id(&self, system: &str) -> u32 {
+        fingerprint(&format!("{system} {} {}", self.database, self.restores))
+    }
+
     /// Notes that the source reads its slot from `lsn` on, and has no use for anything before.
     pub fn begin(&mut self, lsn: u64) {
         self.since = Some(lsn);
@@ -283,6 +310,10 @@ fn recover(
     progress.history.recovery = Some(lost.accept(source, &lsn_text(progress.lsn))?);
     // The transaction ids in it have another meaning now.
     progress.partitions = None;
+    if matches!(lost.loss, Loss::Transactions | Loss::TransactionsAndChanges) {
+        progress.history.restores += 1;
+        progress.tables.values_mut().for_each(|table| table.known = None);
+    }
 
     if lost.loss.skips_changes() {
         progress.has_slot = false;

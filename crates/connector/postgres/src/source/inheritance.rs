@@ -33,7 +33,7 @@ pub(crate) struct CatalogChild {
     /// The quoted SQL name.
     name: String,
     /// The number of its file, which changes when it is truncated or rewritten.
-    file: u32,
+    pub file: u32,
 }
 
 /// A captured table that has children.
@@ -63,8 +63,6 @@ pub(crate) fn read_children(
     }
 
     for table in tables.values_mut().filter(|table| !table.children.is_empty()) {
-        let files: u64 = table.children.iter().map(|child| u64::from(child.file)).sum();
-        table.files = (files + table.files.parse::<u64>().unwrap_or_default()).to_string();
         table.add_table_oid();
     }
     Ok(())
@@ -183,8 +181,6 @@ impl CatalogTable {
             type_parts: Vec::new(),
             type_modifier: -1,
             dimensions: 0,
-            altered_by: 0,
-            has_initial_value: false,
             is_required: true,
             type_name: "oid".to_owned(),
             collation: None,

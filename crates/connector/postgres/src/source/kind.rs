@@ -5,8 +5,15 @@ use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceKind, TLS_OPT
 
 use crate::source::upstream::PostgresUpstream;
 
-const OPTIONS: &[&str] =
-    &["outbox_messages", "publication", "slot", "failover", "snapshot_workers", "wal_retained_warning_bytes"];
+const OPTIONS: &[&str] = &[
+    "outbox_messages",
+    "publication",
+    "slot",
+    "failover",
+    "replica_identity",
+    "snapshot_workers",
+    "wal_retained_warning_bytes",
+];
 
 pub const KIND: UpstreamKind = UpstreamKind {
     source: SourceKind {
@@ -16,5 +23,5 @@ pub const KIND: UpstreamKind = UpstreamKind {
         is_mirror: false,
         upstream_objects: Some("replication slot and publications"),
     },
-    upstream: |_| Box::new(PostgresUpstream),
+    upstream: |_| Box::new(PostgresUpstream::default()),
 };

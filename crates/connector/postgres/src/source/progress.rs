@@ -1,6 +1,7 @@
 //! The state that a capture needs to resume. It is stored as JSON with every step, so all but `tables` must be small.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_connector_statements::source::{
@@ -11,9 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::source::CaptureError;
 use crate::source::catalog::CatalogTable;
-use crate::source::column_changes::Layout;
+use crate::source::column_changes::KnownTable;
 use crate::source::copy_with_changes::Copying;
 use crate::source::failover_check::History;
+use crate::source::locks;
 use crate::source::numeric_and_array_types::Extent;
 use crate::source::transaction_visibility::Snapshot;
 
@@ -74,16 +76,16 @@ pub(crate) struct TableProgress {
     pub treatment: u32,
     /// The definition of the table at the last check.
     #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
-    pub layout: Option<Layout>,
+    pub known: Option<KnownTable>,
     /// The oids of partitions that have had changes, but did not exist at the last check.
     #[serde(rename = "p", default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unchecked_partitions: BTreeSet<u32>,
     /// The fingerprint of its children at the last check; 0 if it had none.
     #[serde(rename = "i", default, skip_serializing_if = "is_zero")]
     pub children: u32,
-    /// By column name; only those that differ from the default.
+    /// By column number; only those that differ from the default.
     #[serde(rename = "x", default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub extents: BTreeMap<String, Extent>,
+    pub extents: BTreeMap<u32, Extent>,
 }
 
 impl TableState for TableProgress {
@@ -113,6 +115,24 @@ impl Progress {
     pub fn compare(&mut self, oid: u32, reason: ComparisonReason) {
         self.tables.apply(&oid, TableEvent::Outdated(reason));
         self.has_new_copies |= self.tables.is_running(&oid);
+    }
+
+    pub fn known(&self, oid: u32) -> Option<&KnownTable> {
+        self.tables.get(&oid)?.known.as_ref()
+    }
+
+    /// Identifies a table in one history of the database. Only within that does a column's number keep its meaning.
+    pub fn numbering(&self, oid: u32) -> u64 {
+        (u64::from(self.history.id(&self.system)) << 32) | u64::from(oid)
+    }
+
+    /// How long to try again if the table is locked. Only the first check of a new table may delay the stream.
+    pub fn lock_retry_max(&self, oid: u32) -> Duration {
+        match self.has_slot {
+            false => locks::SETUP_RETRY_MAX,
+            true if self.tables.contains_key(&oid) => Duration::ZERO,
+            true => locks::CHECK_RETRY_MAX,
+        }
     }
 
     /// The status of each of `tables` that the source has begun to capture.

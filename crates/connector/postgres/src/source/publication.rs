@@ -5,6 +5,7 @@
 //! application's updates and deletes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use daybook_connector_statements::source::{DatabaseSource, TableName, TableSelection, quote_identifier};
 use daybook_database::Obstacles;
@@ -15,6 +16,7 @@ use crate::source::catalog::CatalogTable;
 use crate::source::connection::{Connection, literal};
 use crate::source::error::ServerError;
 use crate::source::inheritance::{Family, TABLE_OID, take_families, with_children};
+use crate::source::locks::{self, Access};
 use crate::source::progress::Progress;
 use crate::source::replica_identity::wants_only_inserts;
 
@@ -24,9 +26,6 @@ const NAME_BYTES_MAX: usize = 63;
 const FILTERS_SINCE: i32 = 15;
 /// The first version that publishes schemas.
 const SCHEMAS_SINCE: i32 = 15;
-
-/// The changes of all tables wait while the source waits for one. Autovacuum releases its lock after a second.
-const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '2s'";
 
 /// The tables of a source, by oid, and warnings about them.
 #[derive(Debug, Default)]
@@ -119,7 +118,7 @@ pub(crate) fn keep_up(
             }
         }
         tables.retain(|oid, _| published.contains_key(oid));
-        obstacles = read_restrictions(connection, source, &mut tables)?;
+        obstacles = read_restrictions(connection, source, progress, &published, &mut tables)?;
 
         let skip = source.skip;
         let name = literal(&source.publication);
@@ -180,11 +179,11 @@ pub(crate) fn try_filter(
 ) -> Result<(), CaptureError> {
     const TRIAL: &str = "daybook trial";
     connection.query("BEGIN")?;
-    connection.query(LOCK_TIMEOUT)?;
+    connection.query(locks::LIMIT_WAIT)?;
 
     let mut trial = Own { connection, source, progress: &Progress::default() };
-    trial.change(&format!("CREATE PUBLICATION \"{TRIAL}\" WITH (publish_via_partition_root = true)"))?;
-    let added = trial.add(TRIAL, table);
+    let created = trial.change(&format!("CREATE PUBLICATION \"{TRIAL}\" WITH (publish_via_partition_root = true)"));
+    let added = created.and_then(|()| trial.add(TRIAL, table));
     connection.query("ROLLBACK").and(added)
 }
 
@@ -192,19 +191,37 @@ pub(crate) fn try_filter(
 fn read_restrictions(
     connection: &mut Connection,
     source: &DatabaseSource,
+    progress: &Progress,
+    entries: &BTreeMap<u32, u32>,
     tables: &mut BTreeMap<u32, CatalogTable>,
 ) -> Result<Obstacles, CaptureError> {
     let publication = quote_identifier(&source.publication);
-    // By name, because not every version has these columns.
+    // By name, because not every version has these columns. A filter has no effect if the whole schema is published.
     let rows = connection.rows(&format!(
-"SELECT schemaname, tablename, to_jsonb(t) ->> 'rowfilter', to_jsonb(t) ->> 'attnames' FROM pg_publication_tables t WHERE pubname = {}", literal(&source.publication)))?;
+        "SELECT c.oid, to_jsonb(r) ->> 'prqual' IS NOT NULL AND {} IS NULL,
+                (SELECT json_agg(a.attname ORDER BY a.attnum) FROM pg_attribute a
+                 WHERE a.attrelid = c.oid AND to_jsonb(r) -> 'prattrs' @> to_jsonb(a.attnum))
+         FROM pg_publication p JOIN pg_publication_rel r ON r.prpubid = p.oid JOIN pg_class c ON c.oid = r.prrelid
+         WHERE p.pubname = {}",
+        schema_entry(connection),
+        literal(&source.publication)
+    ))?;
+    let restrictions = BTreeMap::from_iter(rows.iter().filter_map(|row| {
+        let [Some(oid), Some(has_filter), columns] = &row[..] else { return None };
+        Some((oid.parse::<u32>().ok()?, (has_filter == "t", columns.clone())))
+    }));
 
-    let mut by_name = BTreeMap::from_iter(tables.values_mut().map(|table| (table.name.clone(), table)));
     let mut obstacles = Obstacles::new();
-    for row in rows {
-        let [Some(schema), Some(name), row_filter, columns] = &row[..] else { continue };
-        let Some(table) = by_name.get_mut(&TableName { schema: schema.clone(), table: name.clone() }) else { continue };
-        table.published_filter.clone_from(row_filter);
+    for table in tables.values_mut() {
+        let (has_filter, columns) = restrictions.get(&table.oid).cloned().unwrap_or_default();
+        if let Some(entry) = entries.get(&table.oid).filter(|_| has_filter) {
+            match published_filter(connection, progress, table, *entry) {
+                Err(error) if locks::is_timeout(&error) => {
+                    obstacles.insert(table.name.clone(), error);
+                }
+                filter => table.published_filter = filter?,
+            }
+        }
 
         let name = &table.name;
         let Some(selection) = source.selection(name).filter(|_| source.takes(name)) else { continue };
@@ -231,6 +248,33 @@ fn read_restrictions(
     Ok(obstacles)
 }
 
+/// The text of a row filter. PostgreSQL locks the table to print it, so a locked table keeps the text of its entry.
+fn published_filter(
+    connection: &mut Connection,
+    progress: &Progress,
+    table: &CatalogTable,
+    entry: u32,
+) -> Result<Option<String>, CaptureError> {
+    let known = progress.tables.get(&table.oid).filter(|known| known.entry == entry && known.filter.is_some());
+    let query = format!("SELECT pg_get_expr(prqual, prrelid) FROM pg_publication_rel WHERE oid = {entry}");
+    let read = locks::retry_until(Instant::now() + progress.lock_retry_max(table.oid), || {
+        locks::check_free(connection, &[table.oid], Access::Read)?;
+        locks::briefly(connection, |connection| connection.value(&query))
+    });
+    match (read, known) {
+        (Err(error), Some(known)) if locks::is_timeout(&error) => Ok(known.filter.clone()),
+        (read, _) => read,
+    }
+}
+
+/// An SQL expression for the entry with which the publication `p` includes the schema of the table `c`.
+fn schema_entry(connection: &Connection) -> &'static str {
+    match connection.version() >= SCHEMAS_SINCE {
+        true => "(SELECT s.oid FROM pg_publication_namespace s WHERE s.pnpubid = p.oid AND s.pnnspid = c.relnamespace)",
+        false => "NULL::oid",
+    }
+}
+
 /// Tables that the source names and the database doesn't have.
 fn missing(source: &DatabaseSource, tables: &BTreeMap<u32, CatalogTable>) -> Vec<String> {
     let named = source.tables.iter().filter_map(TableSelection::name);
@@ -251,14 +295,12 @@ pub(crate) fn published(connection: &mut Connection, name: &str) -> Result<(BTre
             quote_identifier(name)
         )));
     };
-    let schema = match connection.version() >= SCHEMAS_SINCE {
-        true => "(SELECT s.oid FROM pg_publication_namespace s WHERE s.pnpubid = p.oid AND s.pnnspid = n.oid)",
-        false => "NULL",
-    };
+    let schema = schema_entry(connection);
     let rows = connection.rows(&format!(
-        "SELECT c.oid, coalesce(r.oid, {schema}, p.oid) FROM pg_publication_tables t JOIN pg_publication p ON p.pubname = t.pubname
-         JOIN pg_namespace n ON n.nspname = t.schemaname JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = t.tablename
-         LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = c.oid WHERE t.pubname = {}",
+        "SELECT c.oid, coalesce(r.oid, {schema}, CASE WHEN p.puballtables THEN p.oid END)
+         FROM pg_publication p JOIN pg_class c ON c.relkind = 'r' OR (c.relkind = 'p' AND p.pubviaroot)
+         LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = c.oid
+         WHERE p.pubname = {} AND c.relpersistence = 'p' AND NOT c.relispartition",
         literal(name)
     ))?;
     let oid = |row: &[Option<String>], column: usize| row.get(column)?.as_ref()?.parse().ok();
@@ -316,14 +358,17 @@ impl Own<'_> {
 
         let absent = Vec::from_iter(tables.values().filter(|table| !present.contains(&table.oid)));
         let mut obstacles = self.not_owned(&absent)?;
+        let began = Instant::now();
         for table in absent {
             if obstacles.contains_key(&table.name) {
                 continue;
             }
             // No change is missed while a table moves between the publications.
-            let moved = self.in_transaction(|own| {
-                removals.get(&table.oid).into_iter().flatten().try_for_each(|removal| own.change(removal))?;
-                own.add(&names[own.publication_index(table)], table)
+            let moved = locks::retry_until(began + self.progress.lock_retry_max(table.oid), || {
+                self.alter(table.oid, |own| {
+                    removals.get(&table.oid).into_iter().flatten().try_for_each(|removal| own.change(removal))?;
+                    own.add(&names[own.publication_index(table)], table)
+                })
             });
             match moved {
                 Ok(()) => drop(removals.remove(&table.oid)),
@@ -335,18 +380,29 @@ impl Own<'_> {
         }
 
         for (oid, removals) in removals {
-            match self.in_transaction(|own| removals.iter().try_for_each(|removal| own.change(removal))) {
+            match self.alter(oid, |own| removals.iter().try_for_each(|removal| own.change(removal))) {
                 // The changes of a table that is not selected are ignored, until a later check removes it.
                 Err(error) if error.is_about_statement() && !tables.contains_key(&oid) => {}
+                Err(error) if locks::is_timeout(&error) => {}
                 removed => removed?,
             }
         }
         Ok(obstacles)
     }
 
+    /// Changes how one table is published.
+    fn alter(
+        &mut self,
+        oid: u32,
+        work: impl FnOnce(&mut Self) -> Result<(), CaptureError>,
+    ) -> Result<(), CaptureError> {
+        locks::check_free(self.connection, &[oid], Access::Alter)?;
+        self.in_transaction(work)
+    }
+
     fn in_transaction(&mut self, work: impl FnOnce(&mut Self) -> Result<(), CaptureError>) -> Result<(), CaptureError> {
         self.connection.query("BEGIN")?;
-        self.connection.query(LOCK_TIMEOUT)?;
+        self.connection.query(locks::LIMIT_WAIT)?;
         let done = work(self);
         self.connection.query(if done.is_ok() { "COMMIT" } else { "ROLLBACK" }).and(done)
     }
@@ -381,11 +437,13 @@ impl Own<'_> {
         let source = self.source;
         for table in tables.values().filter(|table| filter(source, table).is_some()) {
             if !self.unlogged_columns(&source.publication, table)?.is_empty() {
-                self.change(&format!(
-                    "ALTER PUBLICATION {} DROP TABLE ONLY {}",
-                    quote_identifier(&source.publication),
-                    sql_name(table)
-                ))?;
+                let publication = quote_identifier(&source.publication);
+                let removal = format!("ALTER PUBLICATION {publication} DROP TABLE ONLY {}", sql_name(table));
+                match self.alter(table.oid, |own| own.change(&removal)) {
+                    // The next check tries again.
+                    Err(error) if locks::is_timeout(&error) => {}
+                    removed => removed?,
+                }
             }
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! Checks the upstream database when a source is created, and cleans up there when it is dropped.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use bytes::Bytes;
 use daybook_connector_statements::source::{
@@ -14,7 +15,7 @@ use crate::source::connection::{Connection, Purpose, literal};
 use crate::source::progress::Progress;
 use crate::source::replica_identity::wants_only_inserts;
 use crate::source::value_to_json::Types;
-use crate::source::{publication, slot, table_facts};
+use crate::source::{failover_check, locks, publication, set_replica_identity, slot, table_facts};
 
 /// The result of checking the upstream database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,6 +37,7 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
     let mut tables = catalog::tables(connection)?;
     let outlines = Vec::from_iter(tables.values().map(CatalogTable::outline));
     check_selection(source, &outlines, is_new)?;
+    let unaltered = set_replica_identity::assume(connection, source, &Progress::default(), &mut tables)?;
     let mut warnings: Vec<String> = if source.owns_publication {
         tables.retain(|_, table| source.takes(&table.name) || publication::is_outbox(source, table));
         tables
@@ -52,6 +54,7 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
         published.warnings
     };
 
+    warnings.extend(unaltered);
     warnings.extend(source.unmasked_name_notices(&outlines).into_iter().filter(|_| is_new));
 
     check_identities(source, &tables, is_new)?;
@@ -65,7 +68,8 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
             .remedy(format!("ALTER ROLE {user} BYPASSRLS")));
         }
         if source.owns_publication && publication::filter(source, table).is_some() {
-            publication::try_filter(connection, source, table)?;
+            let deadline = Instant::now() + locks::SETUP_RETRY_MAX;
+            locks::retry_until(deadline, || publication::try_filter(connection, source, table))?;
         }
     }
     Ok(Examined { tables: tables.values().filter(|table| source.takes(&table.name)).count(), warnings })
@@ -137,8 +141,12 @@ fn check_server(connection: &mut Connection, source: &DatabaseSource) -> Result<
 
 /// The tables that the source captures, with SQL types that hold the values captured up to `progress`.
 pub fn upstream_tables(source: &DatabaseSource, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
+    tables_at(source, Progress::read(progress)?)
+}
+
+pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Result<Vec<UpstreamTable>, CaptureError> {
     let connection = &mut Connection::open(source, Purpose::Queries)?;
-    let mut progress = Progress::read(progress)?;
+    failover_check::identify(source, &mut progress, connection)?;
     let mut types = Types::default();
     let mut tables = Vec::new();
     let mut catalog = catalog::tables(connection)?;
@@ -148,16 +156,18 @@ pub fn upstream_tables(source: &DatabaseSource, progress: &Bytes) -> Result<Vec<
         catalog.retain(|oid, _| published.contains_key(oid));
     }
 
+    set_replica_identity::assume(connection, source, &progress, &mut catalog)?;
+
     for table in catalog.into_values() {
         if !source.takes(&table.name) && !publication::is_outbox(source, &table) {
             continue;
         }
         types.learn(connection, table.columns.iter().map(|column| column.type_oid))?;
         let extents = progress.tables.remove(&table.oid).unwrap_or_default().extents;
-        let captured = crate::source::table::of_catalog(source, &types, &table);
+        let captured = crate::source::table::of_catalog(source, &types, &progress, &table);
         let columns = table.columns.iter().zip(&captured.columns).filter(|(_, captured)| captured.is_taken);
         let columns = columns.map(|(column, captured)| {
-            let mut extent = extents.get(&column.name).copied().unwrap_or_default();
+            let mut extent = extents.get(&column.number).copied().unwrap_or_default();
             if extent.dimensions == 0 {
                 extent.dimensions = column.dimensions as usize;
             }

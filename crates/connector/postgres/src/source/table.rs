@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use daybook_connector_statements::source::DatabaseSource;
+use daybook_connector_statements::source::{DatabaseSource, Treatment};
 use daybook_database::{ColumnOf, Shape, Table, Value};
 
 use crate::source::catalog::CatalogTable;
 use crate::source::dialect::DIALECT;
 use crate::source::numeric_and_array_types::Extent;
+use crate::source::progress::Progress;
 use crate::source::value_to_json::Types;
 
 /// Builds the table from its catalog definition.
-pub(crate) fn of_catalog(source: &DatabaseSource, types: &Types, table: &CatalogTable) -> Table {
+pub(crate) fn of_catalog(source: &DatabaseSource, types: &Types, progress: &Progress, table: &CatalogTable) -> Table {
+    let known = progress.known(table.oid);
     let key: Vec<&str> = table.key().iter().map(|column| column.name.as_str()).collect();
     let column = |column: &crate::source::catalog::CatalogColumn| ColumnOf {
         is_key: key.contains(&column.name.as_str()),
@@ -19,28 +21,44 @@ pub(crate) fn of_catalog(source: &DatabaseSource, types: &Types, table: &Catalog
         type_oid: column.type_oid,
         shape: types.shape(column.type_oid),
         number: column.number,
-        key_field: None,
-        missing_value: None,
+        key_field: known.and_then(|known| known.key.get(&column.number)).cloned(),
+        missing_value: known
+            .and_then(|known| known.column(column.number)?.missing_value.clone())
+            .map(String::into_bytes),
     };
     // The lineage can have newer names than `table`.
     let by_number = table.columns.iter().map(|column| source.lineage.treatment_by_number(table.oid, column.number));
     let columns = table.columns.iter().map(column).collect();
     Table::treated(source, &DIALECT, table.oid, table.name.clone(), columns, &Vec::from_iter(by_number))
+        .with_numbering(progress.numbering(table.oid))
 }
 
-/// Adds the values of a row to the extents of its columns. Returns whether one has changed.
-pub(crate) fn measure(table: &Table, row: &[Value<'_>], extents: &mut BTreeMap<String, Extent>) -> bool {
-    let mut has_changed = false;
+/// What [`of_catalog`] does with each column, by its number.
+pub(crate) fn treatments(source: &DatabaseSource, table: &CatalogTable) -> BTreeMap<u32, Treatment> {
+    let key = table.key_numbers();
+    let outline =
+        Vec::from_iter(table.columns.iter().map(|column| (column.name.as_str(), key.contains(&column.number))));
+    let by_name =
+        table.columns.iter().map(|column| column.number).zip(source.treatments(table.oid, &table.name, &outline));
+    by_name.map(|(number, how)| (number, how.max(source.lineage.treatment_by_number(table.oid, number)))).collect()
+}
+
+/// The extents of the columns with the values of a row added. `None` if that changes none.
+pub(crate) fn measure(
+    table: &Table,
+    row: &[Value<'_>],
+    extents: &BTreeMap<u32, Extent>,
+) -> Option<BTreeMap<u32, Extent>> {
+    let mut changed = None;
     for (column, value) in table.columns.iter().zip(row).filter(|(column, _)| column.is_taken && !column.is_masked) {
         let is_array = matches!(column.shape, Shape::Array { .. });
         let (Value::Text(text), true) = (value, is_array) else { continue };
-        let before = extents.get(&column.name).copied().unwrap_or_default();
+        let before = extents.get(&column.number).copied().unwrap_or_default();
         let mut extent = before;
         extent.add_array(text);
         if extent != before {
-            extents.insert(column.name.clone(), extent);
-            has_changed = true;
+            changed.get_or_insert_with(|| extents.clone()).insert(column.number, extent);
         }
     }
-    has_changed
+    changed
 }

@@ -7,7 +7,7 @@ use daybook_connector_statements::source::{
 };
 
 use crate::source::CaptureError;
-use crate::source::catalog::CatalogTable;
+use crate::source::catalog::{CatalogTable, column_versions};
 use crate::source::connection::{Connection, literal};
 use crate::source::inheritance::TABLE_OID;
 use crate::source::progress::Progress;
@@ -107,14 +107,17 @@ pub(crate) fn take_names(newer: &GrantedTables, catalog: &mut BTreeMap<u32, Cata
 
 /// Whether the names in a query of `table` have referred to that table and to those columns. Call it while the query's lock
 /// is held. These functions see the current catalog, and not that of the transaction's snapshot.
+///
+/// The snapshot must not have a newer column either, because the changes that it includes are not emitted.
 pub(crate) fn has_same_names(connection: &mut Connection, table: &CatalogTable) -> Result<bool, CaptureError> {
     let columns = table.columns.iter().filter(|column| column.name != TABLE_OID);
     let numbers = Vec::from_iter(columns.clone().map(|column| column.number.to_string())).join(", ");
     let names = Vec::from_iter(columns.map(|column| literal(&column.name))).join(", ");
     let oid = table.oid;
     let name = literal(&sql_name(table));
+    let versions = format!("{} = '{}'", column_versions(oid), table.column_versions());
     let is_same = connection.value(&format!(
-        "SELECT pg_catalog.to_regclass({name})::oid = {oid} AND NOT EXISTS (
+        "SELECT pg_catalog.to_regclass({name})::oid = {oid} AND {versions} AND NOT EXISTS (
            SELECT FROM unnest(ARRAY[{numbers}]::int[], ARRAY[{names}]::text[]) wanted(number, name)
            WHERE (pg_catalog.pg_identify_object_as_address('pg_catalog.pg_class'::regclass, {oid}, number)).object_names[3]
                  IS DISTINCT FROM name)"
@@ -153,6 +156,10 @@ impl GrantedTable {
         let mut facts = self.facts.clone();
         facts.columns.retain(|column| self.published.as_ref().is_none_or(|numbers| numbers.contains(&column.number)));
         facts
+    }
+
+    pub fn is_published(&self, number: u32) -> bool {
+        self.published.as_ref().is_none_or(|numbers| numbers.contains(&number))
     }
 
     pub fn may_select(&self, name: &str) -> bool {

@@ -29,7 +29,7 @@ fn a_snapshot_knows_transactions_by_half_their_id() {
 fn a_change_is_emitted_once_by_its_piece_or_by_itself() {
     let seen = |snapshot: &str, lsn| Seen { snapshot: snapshot.parse().unwrap(), lsn };
     let key = |key: &str| Some(vec![key.to_owned()]);
-    let mut copying = Copying::new(vec!["id".into()], 0);
+    let mut copying = Copying::new(vec![1], 0);
     assert_eq!(copying.decision(5), ChangeDecision::Leave, "nothing is copied, so all of it will be");
     copying.add(key("10"), &seen("7:7:", 100), 10);
     copying.add(key("20"), &seen("9:9:", 200), 10);

@@ -23,6 +23,11 @@ impl Snapshot {
         let id = self.xmax.wrapping_add_signed(distance.into());
         id < self.xmin || (id < self.xmax && !self.in_progress.contains(&id))
     }
+
+    /// Whether all transactions below `end` have ended, except those that are `ignored`.
+    pub fn sees_all_before(&self, end: u64, ignored: &[u32]) -> bool {
+        end <= self.xmax && self.in_progress.iter().all(|id| *id >= end || ignored.contains(&(*id as u32)))
+    }
 }
 
 impl FromStr for Snapshot {

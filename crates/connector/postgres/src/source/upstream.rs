@@ -10,11 +10,15 @@ use crate::source::connection::{Connection, Purpose};
 use crate::source::dialect::lsn_text;
 use crate::source::error::ServerError;
 use crate::source::progress::Progress;
-use crate::source::{Capture, catalog, drop_upstream, examine, failover_check, slot, upstream_tables};
+use crate::source::setup_and_cleanup::tables_at;
+use crate::source::{Capture, catalog, drop_upstream, examine, failover_check, slot};
 
 /// `CREATE SOURCE … FROM POSTGRES`
-#[derive(Debug)]
-pub(crate) struct PostgresUpstream;
+#[derive(Debug, Default)]
+pub(crate) struct PostgresUpstream {
+    /// The restores that a running capture has found. The stored progress lacks the last one until the first step.
+    restores: u32,
+}
 
 #[async_trait]
 impl Upstream for PostgresUpstream {
@@ -33,12 +37,15 @@ impl Upstream for PostgresUpstream {
         let capture = Capture::open(&source, &writer.progress(), context.status.clone());
         let capture = capture.map(|capture| capture.answering(context.catch_ups.clone()));
         let capture = capture.map(|capture| capture.comparing(ComparisonInputs::new(context)));
-        let ended = async { writer.follow(self, capture?).await }.await;
+        let upstream = Self { restores: capture.as_ref().map_or(0, Capture::restores) };
+        let ended = async { writer.follow(&upstream, capture?).await }.await;
         ended.map_err(|error| failover_check::after_error(&source, error).classified())
     }
 
     async fn tables(&self, context: &SourceContext, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
-        upstream_tables(&DatabaseSource::of(&context.source)?, progress)
+        let mut progress = Progress::read(progress)?;
+        progress.history.restores = progress.history.restores.max(self.restores);
+        tables_at(&DatabaseSource::of(&context.source)?, progress)
     }
 
     async fn observe(&self, context: &SourceContext) -> Result<(), CaptureError> {

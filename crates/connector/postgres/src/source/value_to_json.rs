@@ -29,6 +29,7 @@ struct Type {
     name: String,
     kind: Kind,
     delimiter: u8,
+    length: Option<i16>,
 }
 
 #[derive(Debug)]
@@ -54,7 +55,8 @@ impl Types {
         let rows = connection.rows(
             "SELECT oid, typname, typdelim, typbasetype, CASE WHEN typinput::text = 'array_in' THEN typelem ELSE 0 END,
                     typtypmod,
-                    (SELECT json_agg(enumlabel ORDER BY enumsortorder) FROM pg_catalog.pg_enum WHERE enumtypid = t.oid)
+                    (SELECT json_agg(enumlabel ORDER BY enumsortorder) FROM pg_catalog.pg_enum WHERE enumtypid = t.oid),
+                    typlen
              FROM pg_catalog.pg_type t",
         )?;
         for row in rows {
@@ -66,7 +68,7 @@ impl Types {
                 (base, _) => Kind::Domain(base, text(5).parse().unwrap_or(-1)),
             };
             let delimiter = text(2).bytes().next().unwrap_or(b',');
-            self.known.insert(number(0), Type { name: text(1), kind, delimiter });
+            self.known.insert(number(0), Type { name: text(1), kind, delimiter, length: text(7).parse().ok() });
         }
         Ok(())
     }
@@ -141,6 +143,10 @@ impl Types {
             (_, "citext" | "money") => found.name.to_uppercase(),
             _ => format!("UNORDERED {}", quoted(&found.name)),
         })
+    }
+
+    pub fn length(&self, oid: u32) -> Option<i16> {
+        self.known.get(&oid)?.length
     }
 
     pub fn name(&self, oid: u32) -> &str {

@@ -42,6 +42,7 @@ pub struct DatabaseSource {
     pub slot: String,
     /// The slot outlives a failover of the database (PostgreSQL 17 and later).
     pub failover: bool,
+    pub replica_identity: ReplicaIdentityMode,
     pub snapshot: SnapshotMode,
     pub snapshot_workers: u32,
     pub snapshot_chunk_rows: u32,
@@ -93,6 +94,17 @@ pub enum SnapshotMode {
     Initial,
     /// Changes only.
     Never,
+}
+
+/// On which tables a PostgreSQL source sets `REPLICA IDENTITY FULL`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicaIdentityMode {
+    /// On none.
+    Keep,
+    /// On those whose updates and deletes it cannot capture otherwise.
+    Auto,
+    /// On all that it captures.
+    Full,
 }
 
 /// Operations that are not captured.
@@ -163,6 +175,15 @@ impl DatabaseSource {
                 return Err(SqlError::invalid_parameter(format!("snapshot must be initial or never, not '{other}'")));
             }
         };
+        let replica_identity = match options.text_or("replica_identity", "keep").to_ascii_lowercase().as_str() {
+            "keep" => ReplicaIdentityMode::Keep,
+            "auto" => ReplicaIdentityMode::Auto,
+            "full" => ReplicaIdentityMode::Full,
+            other => {
+                let what = format!("replica_identity must be keep, auto or full, not '{other}'");
+                return Err(SqlError::invalid_parameter(what));
+            }
+        };
 
         let format = schema_type_of_option(&options.text_or("format", "json")).map_err(SqlError::invalid_parameter)?;
         if format.is_some() && options.flag("schemas", false)? {
@@ -185,6 +206,7 @@ impl DatabaseSource {
             owns_publication: options.text("publication").is_none(),
             slot,
             failover: options.flag("failover", false)?,
+            replica_identity,
             snapshot,
             snapshot_workers: options.number("snapshot_workers", 2, 1, 64)?,
             snapshot_chunk_rows: options.number("snapshot_chunk_rows", 10_000, 1, 1_000_000)?,

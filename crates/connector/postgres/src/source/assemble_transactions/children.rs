@@ -25,10 +25,10 @@ pub(super) struct Children {
 }
 
 #[derive(Clone, Debug)]
-struct Relation {
-    name: TableName,
-    identity: Identity,
-    columns: Vec<ColumnInfo>,
+pub(super) struct Relation {
+    pub name: TableName,
+    pub identity: Identity,
+    pub columns: Vec<ColumnInfo>,
 }
 
 /// How the rows of a member become rows of one parent.
@@ -96,7 +96,9 @@ impl Assembly {
 
         // It would count as a new partition of the parent.
         self.last_described = None;
-        for route in self.routes(oid)?.iter() {
+        let routes = self.routes(oid)?;
+        self.compare_parents_without_route(oid, &routes);
+        for route in routes.iter() {
             self.describe_parent(route, lsn)?;
             match &*message {
                 M::Insert { tuple, .. } => self.insert(route.parent, &route.convert(tuple), lsn)?,
@@ -146,6 +148,15 @@ impl Assembly {
         Ok(())
     }
 
+    fn compare_parents_without_route(&mut self, member: u32, routes: &[Route]) {
+        let Some(xid) = self.open.as_ref().map(|open| open.xid) else { return };
+        let parents = self.children.parents.get(&member).into_iter().flatten().copied();
+        let missed = parents.filter(|parent| routes.iter().all(|route| route.parent != *parent));
+        for parent in Vec::from_iter(missed.filter(|parent| !self.is_left_to_copy(*parent, xid))) {
+            self.compare_parent(parent);
+        }
+    }
+
     fn compare_parent(&mut self, parent: u32) {
         if self.source.snapshot == SnapshotMode::Initial {
             self.progress.compare(parent, ComparisonReason::Partitions);
@@ -185,6 +196,10 @@ impl Assembly {
 }
 
 impl Children {
+    pub fn is_parent(&self, oid: u32) -> bool {
+        self.families.contains_key(&oid)
+    }
+
     /// Its parents are described again with its next change, because their grants can have changed too.
     fn note(&mut self, oid: u32, relation: Relation) {
         self.streamed.insert(oid, relation);
@@ -203,7 +218,7 @@ impl Children {
 }
 
 impl Route {
-    /// `None` if the member lacks a column of the key. The key has then changed, so the parent is compared.
+    /// `None` if the member lacks a column of the key. The key was then changed or renamed.
     fn new(parent: &CatalogTable, member: u32, relation: &Relation) -> Option<Self> {
         let key = parent.key();
         let mut columns = Vec::new();

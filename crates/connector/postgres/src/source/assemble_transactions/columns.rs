@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use daybook_connector_statements::source::TableName;
-use daybook_database::{CapturedTopics, ColumnOf, Destination, Record, Shape, Table, Value};
+use daybook_database::{CapturedTopics, Destination, Record, Shape, Table, Value};
 use pg_walstream::ColumnInfo;
 use serde_json::json;
 
 use super::Assembly;
+use super::children::Relation;
 use crate::source::CaptureError;
-use crate::source::catalog::{self, CatalogColumn, CatalogTable, Identity};
-use crate::source::progress::TableProgress;
+use crate::source::catalog::{CatalogColumn, Identity};
 
 impl Assembly {
     /// Whether a table was added or removed, or a copy has begun or ended, since the last step.
@@ -37,19 +37,44 @@ impl Assembly {
 
     /// PostgreSQL declares an old row as whole by the identity of the root, even if its partition has logged only the key.
     pub(super) fn logs_old_rows(&self, oid: u32) -> bool {
-        self.tables.get(&oid).is_none_or(|table| table.has_only_full_partitions() || table.key().is_empty())
+        let until = self.key_only_until.get(&oid);
+        let was_full = until.zip(self.open.as_ref()).is_none_or(|(until, open)| open.commit_lsn > *until);
+        self.tables
+            .get(&oid)
+            .is_none_or(|table| (was_full && table.has_only_full_partitions()) || table.key().is_empty())
+    }
+
+    /// The description of a partition follows that of its root.
+    fn note_identity(&mut self, oid: u32, identity: Identity) {
+        let root = self.last_described.and_then(|root| self.tables.get(&root)).filter(|root| root.is_partitioned);
+        if let Some(root) = root.filter(|_| identity != Identity::Full && !self.tables.contains_key(&oid)) {
+            self.key_only_until.insert(root.oid, u64::MAX);
+        }
+    }
+
+    /// Call it after the catalog was read.
+    pub(super) fn note_full_partitions(&mut self) {
+        self.key_only_until.retain(|oid, until| {
+            let Some(table) = self.tables.get(oid) else { return false };
+            if table.has_only_full_partitions() {
+                *until = table.read_at.min(*until);
+            }
+            true
+        });
     }
 
     /// Notes the size of the values in a row that is emitted.
     pub fn measure(&mut self, table: &Table, row: &[Value<'_>]) {
         let has_arrays = table.columns.iter().any(|column| matches!(column.shape, Shape::Array { .. }));
         if has_arrays
+            && let Some(progress) = self.progress.tables.get(&table.oid)
+            && let Some(extents) = crate::source::table::measure(table, row, &progress.extents)
             && let Some(progress) = self.progress.tables.get_mut(&table.oid)
-            && crate::source::table::measure(table, row, &mut progress.extents)
         {
+            progress.extents = extents;
             // Reporting a change makes the writer read the columns of all tables.
             let is_as_declared = |column: &CatalogColumn| {
-                let measured = progress.extents.get(&column.name);
+                let measured = progress.extents.get(&column.number);
                 measured.is_none_or(|extent| extent.dimensions == column.dimensions.max(1) as usize)
             };
             let known = self.tables.get(&table.oid);
@@ -74,6 +99,7 @@ impl Assembly {
         columns: &[ColumnInfo],
         lsn: u64,
     ) -> Result<(), CaptureError> {
+        self.note_identity(oid, identity);
         self.observe_if_changed(oid)?;
         self.progress.lineage.confirm_name(&name);
         let Some(name) = self.captured_name(oid, name) else {
@@ -82,48 +108,8 @@ impl Assembly {
         };
         let is_outbox = self.source.is_outbox(&name);
         self.types.learn(&mut self.connection, columns.iter().map(|column| column.type_id))?;
-        if let Some(known) = self.tables.get(&oid) {
-            self.unchecked.insert(oid);
-            let streamed = columns.iter().filter(|column| self.withholding.may_select(oid, &column.name));
-            let streamed = streamed.map(|column| (&*column.name, column.type_id, column.type_modifier));
-            let listed = known.columns.iter().map(|column| (&*column.name, column.type_oid, column.type_modifier));
-            if known.name != name || !streamed.eq(listed) {
-                self.is_catalog_stale = true;
-                self.has_column_change = true;
-            }
-        }
-        let mut of_catalog = None;
-        if matches!(identity, Identity::Full | Identity::Nothing) || !self.progress.tables.contains_key(&oid) {
-            of_catalog = catalog::table(&mut self.connection, oid)?;
-        }
-        let primary = of_catalog.iter().flat_map(CatalogTable::key).map(|column| column.name.as_str());
-        let primary: Vec<&str> = primary.filter(|key| columns.iter().any(|column| &*column.name == *key)).collect();
-        let has_unusable_key =
-            self.tables.get(&oid).or(of_catalog.as_ref()).is_some_and(|table| table.has_unusable_key);
-        let is_key = |column: &ColumnInfo| match identity {
-            _ if has_unusable_key => false,
-            Identity::Default | Identity::Index => column.is_key(),
-            Identity::Full | Identity::Nothing => primary.contains(&&*column.name),
-        };
-        let column = |column: &ColumnInfo| ColumnOf {
-            name: column.name.to_string(),
-            type_oid: column.type_id,
-            shape: self.types.shape(column.type_id),
-            is_key: is_key(column),
-            number: 0,
-            key_field: None,
-            missing_value: None,
-        };
-        let table = self.logged_table(oid, name, columns.iter().map(column).collect());
+        let table = self.numbered_table(oid, Relation { name, identity, columns: columns.to_vec() })?;
         self.stop_if_withheld(&table)?;
-        if !self.progress.tables.contains_key(&oid) {
-            // Another session published the table since the last check.
-            let mut progress = TableProgress::default();
-            if let Some(found) = &of_catalog {
-                progress = self.begin(found)?;
-            }
-            self.progress.tables.insert(oid, progress);
-        }
         let fingerprint = table.fingerprint();
         if !is_outbox && self.progress.tables.get(&oid).is_some_and(|known| known.described != fingerprint) {
             let record = self.description(&table, lsn);

@@ -56,7 +56,7 @@ impl Assembly {
         for (oid, known) in &mut self.progress.tables {
             let copying = known.phase.copy_mut().filter(|copying| copying.pieces.is_empty());
             let (Some(copying), Some(table)) = (copying, self.tables.get(oid)) else { continue };
-            copying.key = table.key().iter().map(|column| column.name.clone()).collect();
+            copying.key = table.key_numbers();
             if copying.after == 0 {
                 copying.after = *after.insert(after.map_or_else(|| fence(&mut self.connection), Ok)?);
             }
@@ -80,7 +80,7 @@ impl Assembly {
         for oid in progress.tables.finished_comparisons() {
             let Some(of_catalog) = self.tables.get(&oid) else { continue };
             self.types.learn(&mut self.connection, of_catalog.columns.iter().map(|column| column.type_oid))?;
-            let table = crate::source::table::of_catalog(&self.source, &self.types, of_catalog);
+            let table = crate::source::table::of_catalog(&self.source, &self.types, &self.progress, of_catalog);
             let template = RowTemplate::new(&self.envelope, &table, &position);
             finished.extend(self.progress.tables.finish_comparison(&oid, table.name, template));
             self.saw(oid);

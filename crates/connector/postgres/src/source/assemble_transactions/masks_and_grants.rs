@@ -34,8 +34,8 @@ impl Withholding {
         Self { tables: GrantedTables::new(), checked: progress.tables.keys().copied().collect(), release_lsn: None }
     }
 
-    pub fn may_select(&self, oid: u32, column: &str) -> bool {
-        self.tables.get(&oid).is_none_or(|table| table.may_select(column))
+    pub fn granted(&self, oid: u32) -> Option<&GrantedTable> {
+        self.tables.get(&oid)
     }
 }
 
@@ -148,6 +148,7 @@ impl Assembly {
             None => vec![Treatment::Omit; names.len()],
         };
         Table::treated(&self.source, &DIALECT, oid, name, columns, &treatments)
+            .with_numbering(self.progress.numbering(oid))
     }
 
     /// Stops a captured table whose changes cannot be published as the stream describes them.

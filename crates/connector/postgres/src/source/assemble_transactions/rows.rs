@@ -1,6 +1,6 @@
 //! The values of a streamed row, and the piece of a copy that it belongs to.
 
-use daybook_database::{CopyPosition, Table, Value};
+use daybook_database::{Column, CopyPosition, Table, Value};
 use pg_walstream::{ColumnData, TupleData};
 
 use crate::source::CaptureError;
@@ -17,8 +17,10 @@ pub(super) fn piece(
     copying: &Copying,
     row: &[Value<'_>],
 ) -> Result<Option<usize>, CaptureError> {
-    let cell = |name: &String| {
-        let at = table.columns.iter().position(|column| column.name == *name)?;
+    let cell = |number: &u32| {
+        let name = &of_catalog.column(*number)?.name;
+        let is_it = |column: &Column| if column.number == 0 { column.name == *name } else { column.number == *number };
+        let at = table.columns.iter().position(is_it)?;
         match row.get(at)? {
             Value::Text(text) => Some(String::from_utf8_lossy(text).into_owned()),
             _ => None,

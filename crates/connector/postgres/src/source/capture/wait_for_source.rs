@@ -4,16 +4,10 @@ use std::time::Duration;
 
 use daybook_connector_api::source::CatchUps;
 use daybook_database::Rounds;
-use pg_walstream::parse_lsn;
 use tokio::time::{Instant, sleep_until};
 
 use super::Capture;
 use crate::source::CaptureError;
-use crate::source::error::from_server;
-
-/// Includes the commits with `synchronous_commit = off`, which are acknowledged before they are written.
-const WAL_END: &str =
-    "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_insert_lsn() END";
 
 /// PostgreSQL streams only flushed WAL, and can leave the WAL after its last commit unflushed for many seconds. An empty
 /// transaction with an id makes it flush within a few `wal_writer_delay`.
@@ -95,8 +89,7 @@ impl Capture {
 
     fn begin_round(&mut self) -> Result<(), CaptureError> {
         let began = Instant::now();
-        let wal_end = self.assembly.connection.value(WAL_END)?.unwrap_or_default();
-        let wal_end = parse_lsn(&wal_end).map_err(from_server)?;
+        let wal_end = self.assembly.connection.wal_end()?;
 
         if std::mem::replace(&mut self.clients.wal_end, wal_end) != wal_end {
             let version = self.assembly.connection.value(CATALOG_VERSION)?;
