@@ -14,6 +14,7 @@ CLIENTS, PEERS = ((ROOT / "target" / name).resolve() for name in ("clients", "pe
 # The Python environments other than `venv-NAME` for tests/clients/python/requirements-NAME.txt.
 LARGE_ENVIRONMENTS = {
     "venv-examples": "examples/requirements.txt",
+    "venv-kiwi": "tests/migrations/kiwi/requirements.txt",
     "venv-sinks": "tests/sinks/requirements.txt",
     "venv-spark": "tests/sinks/targets/iceberg-spark/requirements.txt",
 }
