@@ -12,7 +12,7 @@ from harness import WAIT_SECONDS_MAX, Postgres
 
 class Database:
     def __init__(self, directory):
-        parameters = ["wal_level=logical", "fsync=off", "timezone=UTC", "search_path=public,model", f"lock_timeout={WAIT_SECONDS_MAX}s"]
+        parameters = ["wal_level=logical", "fsync=off", "jit=off", "timezone=UTC", "search_path=public,model", f"lock_timeout={WAIT_SECONDS_MAX}s"]
         self.server = Postgres(directory, *parameters, locale="C").start()
         self.server.sql("CREATE DATABASE shop")
         self.server.sql("CREATE DATABASE target")

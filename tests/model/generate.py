@@ -10,27 +10,28 @@ import random
 from schema import CAPTURED, KEYED
 from steps import ACTIONS, Step, actions
 
-# These follow every episode, because a later operation could repair a wrong row.
-REGULAR_READERS = ("views", "scans")
-# The steps before and after a burst. The source follows it, reads it later, or loses it in a restore.
+# This follows every episode, because a later operation could repair a wrong row.
+REGULAR_READER = "changes"
+# The steps before and after a burst. The source follows it, reads it later, or loses it in a restore. A start costs as much as ten steps.
 BURST_SURROUNDINGS = [
-    ([], []),
-    ([Step("pause_source")], []),
+    *4 * [([], [])],
+    *4 * [([Step("pause_source")], [])],
     ([Step("kill_server")], []),
     ([Step("back_up")], [Step("restore")]),
 ]
 
 
-def generate(seed, count):
-    """Returns `count` steps and then each reader. A longer sequence with the same seed begins with the same steps."""
+def generate(seed, is_enough):
+    """Yields steps until `is_enough()`, and then each reader. A longer sequence with the same seed begins with the same steps."""
     rng = random.Random(seed)
-    steps = list(itertools.islice(episodes(rng), count))
-    return steps + [reader.random_step(rng) for reader in actions("reader")]
+    yield from itertools.takewhile(lambda _: not is_enough(), episodes(rng))
+    for reader in actions("reader"):
+        yield reader.random_step(rng)
 
 
 def episodes(rng):
     operations = shuffled_cycle(rng, [action for action in actions("operation", "migration") for _ in range(action.weight)])
-    readers = shuffled_cycle(rng, [action for action in actions("reader") if action.name not in REGULAR_READERS])
+    readers = shuffled_cycle(rng, [action for action in actions("reader") if action.name != REGULAR_READER])
     tables = shuffled_cycle(rng, [*KEYED, *CAPTURED, "clicks"])
     while True:
         table = next(tables)
@@ -40,7 +41,7 @@ def episodes(rng):
             for action in itertools.islice(operations, rng.randint(4, 12)):
                 yield action.random_step(rng, table if rng.random() < 0.6 else None)
 
-        yield from map(Step, REGULAR_READERS)
+        yield Step(REGULAR_READER)
         for action in itertools.islice(readers, 2):
             yield action.random_step(rng)
 

@@ -2,7 +2,7 @@
 
 import psycopg
 from harness import wait_until
-from schema import VIEW_OF_BOB
+from schema import VIEW_OF_BOB, VIEWS
 from steps import Failure
 
 # The reader `views` checks that the view of bob is stopped only while he lacks a right.
@@ -16,11 +16,19 @@ PROBLEMS = f"""
 CHECK_INTERVAL_MS = 3000
 
 
-def check(node):
-    node.server.check()
-    if problems := node.sql(PROBLEMS):
+def check(node, stalled_views=()):
+    """`stalled_views` are those that may read a dropped column now."""
+    node.check()
+    if problems := [problem for problem in node.sql(PROBLEMS) if not is_expected(stalled_views, *problem)]:
         kind, name, state, reason = min(problems, key=str)
         raise Failure(f"{kind} {name} is {state}", reason)
+
+
+def is_expected(stalled_views, kind, name, state, reason):
+    # A sink reports its stalled view until its next attempt. The reader `sinks` checks that it then continues.
+    if kind == "sink":
+        return state == "failed" and "is stalled" in reason
+    return kind == "view" and state == "stalled" and name in stalled_views
 
 
 def wait_for_source(node):
@@ -41,7 +49,8 @@ def wait_for(node, subject):
             return node.sql(f"WAIT FOR {subject} TIMEOUT {CHECK_INTERVAL_MS}")
         except psycopg.errors.QueryCanceled as timeout:
             timeouts.append(timeout)
-        check(node)
+        # The source can be between the removal of a column and its successor.
+        check(node, [*VIEWS, "ratios"])
         return False
 
     return wait_until(lambda: f"WAIT FOR {subject}: {timeouts[-1]}", has_caught_up)

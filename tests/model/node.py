@@ -1,16 +1,18 @@
-"""The Daybook server with its small budgets, and the connections to it.
+"""The Daybook server or cluster with its small budgets, and the connections to it.
 
 After a kill, the server stays down until a step needs it. The steps in between change only the captured database.
+A cluster continues with two members in that time.
 """
 
 import collections
 import contextlib
 import re
+import shutil
 import signal
 
 import psycopg
 from database import connect, execute
-from harness import WAIT_SECONDS_MAX, Daybook, process_tree, send_signal, wait_until
+from harness import WAIT_SECONDS_MAX, Cluster, process_tree, send_signal, wait_until
 
 PASSWORD = "model-test-secret"
 ADMINISTRATOR = "ANONYMOUS"
@@ -32,6 +34,7 @@ SETTINGS = {
     "sql.held_changes_bytes_max": "64KiB",
     "sql.column_cache_test_rows": 8,
     "sql.column_cache_bytes_max": "64KiB",
+    "cluster.secret": 2 * PASSWORD,
     # Only the user with few rights signs in.
     "security.admin_password": PASSWORD,
     "security.allow_anonymous": "true",
@@ -40,8 +43,13 @@ SETTINGS = {
 
 
 class Node:
-    def __init__(self, data):
-        self.server = Daybook(data, SETTINGS)
+    def __init__(self, directory, size):
+        self.directory = directory
+        self.cluster = Cluster(directory, SETTINGS, size)
+        self.members = self.cluster.members
+        # The member to which the clients connect.
+        self.server = self.members[-1]
+        self.is_electing = False
         self.sessions = {}
         self.producers = {}
         # The highest value that each metric has had. A restart resets the server's own counters.
@@ -49,8 +57,28 @@ class Node:
 
     def running(self):
         if not self.server.process:
-            self.server.start()
+            self.start_all()
+        if self.is_electing:
+            wait_until("a new leader", self.leader)
+            self.is_electing = False
         return self.server
+
+    def start_all(self):
+        if not all(member.process for member in self.members):
+            self.cluster.settle()
+
+    def leader(self):
+        """The running member that the member of the clients follows, or None."""
+        status = self.server.status()
+        return status and next((member for member in self.members if member.process and member.node == status["leader"]), None)
+
+    def use(self, member):
+        self.disconnect()
+        self.server = member
+
+    def check(self):
+        for member in self.members:
+            member.check()
 
     def command(self, *words):
         return self.running().run(*words).stdout
@@ -76,8 +104,10 @@ class Node:
         return session
 
     def topic(self, table):
-        [(topic,)] = self.sql("SELECT topic FROM daybook.tables WHERE name = %s", [table.daybook_name])
-        return topic
+        return self.topics()[table.name]
+
+    def topics(self):
+        return dict(self.sql("SELECT name, topic FROM daybook.tables"))
 
     def read_metrics(self):
         lines = re.findall(r"^daybook_(\S+) (\S+)$", self.running().get("/metrics"), re.MULTILINE)
@@ -100,18 +130,44 @@ class Node:
 
         wait_until("a new SQL process", has_restarted)
 
+    def kill_leader(self):
+        self.start_all()
+        leader = wait_until("a leader", self.leader)
+        kill(leader)
+        self.use(self.members[self.members.index(leader) - 1])
+        self.is_electing = True
+
     def kill(self):
         self.disconnect()
-        if self.server.process:
-            send_signal(process_tree(self.server.process.pid), signal.SIGKILL)
-            self.server.kill()
+        for member in self.members:
+            kill(member)
 
     def stop(self):
         self.disconnect()
-        self.server.stop()
+        self.cluster.stop()
+
+    def restore(self, backup):
+        """Follows the guide: the first member gets the backup, and the others join it with empty directories."""
+        self.kill()
+        first = self.members[0]
+        saved_keys = shutil.copy(first.data / "secrets.key", self.directory)
+        for member in self.members:
+            shutil.rmtree(member.data)
+        first.run("restore", backup, "--data", first.data)
+        shutil.copy(saved_keys, first.data)
+        if len(self.members) > 1:
+            for member in self.members:
+                member.start()
+            self.cluster.settle()
 
     def disconnect(self):
         for session in self.sessions.values():
             session.close()
         self.sessions.clear()
         self.producers.clear()
+
+
+def kill(member):
+    if member.process:
+        send_signal(process_tree(member.process.pid), signal.SIGKILL)
+        member.kill()

@@ -1,5 +1,6 @@
 """All ways to read from Daybook. Each reader compares its result with that of PostgreSQL."""
 
+import contextlib
 import random
 
 import health
@@ -10,7 +11,7 @@ import topics
 from compare import expect_rows, multiset
 from database import execute
 from harness import wait_until
-from schema import CAPTURED, KEYED, KEYS, RATIOS, TABLES, TENANTS, VIEWS
+from schema import CAPTURED, KEYED, KEYS, PLAIN_VIEW, RATIOS, TABLES, TENANTS, VIEWS, dependents
 from shop import VIEWS_WITH_SINKS
 from steps import SEEDS, Failure, reader
 from subscriber import Subscriber
@@ -19,37 +20,60 @@ SNAPSHOTS_MAX = 2
 SUBSCRIPTIONS = {
     "spend": "SELECT * FROM {spend} v",
     "inventory": "SELECT * FROM {inventory} v",
-    "payments": "SELECT id, amount FROM {payments} WHERE tenant = 'acme'",
+    "payments": "SELECT {payments.id} AS id, amount FROM {payments} WHERE {payments.tenant} = 'acme'",
 }
 DENIED = [("permission denied",)]
 FAILING = [("division by zero",)]
 
 
 @reader()
+def changes(world):
+    """Reads the tables that operations have changed since its last call, and their views."""
+    affected = world.changed.union(*map(dependents, world.changed))
+    for view in sorted(affected & set(VIEWS)):
+        read_view(world, view)
+    for table in sorted(world.changed & set(TABLES)):
+        read_table(world, world.tables[table])
+        if table in world.migrated:
+            read_as_ann(world, world.tables[table])
+    world.changed.clear()
+    world.migrated.clear()
+
+
+@reader()
 def scans(world):
-    for table in TABLES:
-        expect_same(world, f"table {table}", world.schema.query(table))
-        if table in KEYED:
-            remember(world, table)
+    for table in world.tables.values():
+        read_table(world, table)
 
 
 @reader()
 def views(world):
     for view in VIEWS:
-        if view in world.stopped_views:
-            expect_stopped(world, view)
-            continue
-        expect_same(world, f"view {view}", world.schema.query(view))
-        remember(world, view)
+        read_view(world, view)
     expect_same_failing_groups(world)
+    health.check(world.node)
+
+
+@reader()
+def plain_view(world):
+    expect_rows("the plain view", world.node.sql("SELECT id, tenant, score, amount, label FROM order_lines"), world.in_model(PLAIN_VIEW))
+
+
+@reader()
+def verification(world):
+    cursor = world.node.session().cursor(row_factory=psycopg.rows.namedtuple_row)
+    actual = [(row.table, row.rows, row.missing, row.different, row.extra, row.rejected, row.problem) for row in cursor.execute("VERIFY SOURCE shop")]
+    query = " UNION ALL ".join(f"SELECT 'public.{{{table}}}', count(*), 0, 0, 0, 0, NULL FROM {{{table}}}" for table in CAPTURED)
+    expect_rows("the result of VERIFY SOURCE", actual, world.in_model(query))
 
 
 @reader(key=KEYS)
 def keys(world, key):
     for relation in (*KEYED, "spend"):
         query = world.schema.query(relation)
-        expect_same(world, f"a key of {relation}", f"{query} WHERE id = %s", [key])
-        expect_same(world, f"a range of {relation}", f"{query} WHERE id > %s ORDER BY id LIMIT 3", [key])
+        column = "id" if relation in VIEWS else world.tables[relation].key
+        expect_same(world, f"a key of {relation}", f"{query} WHERE {column} = %s", [key])
+        expect_same(world, f"a range of {relation}", f"{query} WHERE {column} > %s ORDER BY {column} LIMIT 3", [key])
 
 
 @reader(seed=SEEDS)
@@ -69,7 +93,7 @@ def indexes(world, seed):
 
 @reader()
 def as_of(world):
-    """Reads what `scans` and `views` have seen earlier. Daybook may refuse only what is before its history."""
+    """Reads what other readers have seen earlier. Daybook may refuse only what is before its history."""
     for relation, snapshots in world.snapshots.items():
         for lsn, expected in snapshots:
             if relation in world.stopped_views:
@@ -96,8 +120,8 @@ def subscribers(world):
 def sinks(world):
     health.wait_for(world.node, "SINK replica TOKEN 'sources'")
     for table in CAPTURED:
-        query = world.schema.for_model(world.schema.query(table))
-        expect_rows(f"the replica of {table}", execute(world.database.target, query), world.in_model(query))
+        query = world.schema.query(table)
+        expect_rows(f"the replica of {table}", execute(world.database.target, world.schema.for_daybook(query)), world.in_model(query))
     for view in VIEWS_WITH_SINKS:
         health.wait_for(world.node, f"SINK {view}_out TOKEN 'sources'")
         expect_rows(f"the target of {view}", execute(world.database.target, f"TABLE {view}"), world.in_model(world.schema.query(view)))
@@ -106,34 +130,67 @@ def sinks(world):
 
 @reader()
 def consumers(world):
-    tables = {world.node.topic(table): table for table in world.tables.values()}
-    for topic, consumed in topics.consume(world.node, tables).items():
-        table = tables[topic]
-        expect_rows(f"the topic of {table.id}", records.to_rows(world, table, consumed), world.in_model(table.query))
+    versions = records.read_versions(world.node)
+    table_topics = world.node.topics()
+    consumed = topics.consume(world.node, {*table_topics.values(), *versions})
+    for topic in consumed:
+        records.expect_no_secret(topic, consumed[topic])
+    for table in world.tables.values():
+        topic = table_topics[table.name]
+        expect_rows(f"the topic of {table.id}", records.to_rows(world, table, consumed[topic], versions[topic]), world.in_model(table.query))
 
 
 @reader()
 def restricted_user(world):
     for table in world.tables.values():
-        with world.database.session.transaction(force_rollback=True):
-            world.in_model("SET LOCAL ROLE ann")
-            expected = rows_or_denial(world.database.session, world.schema.for_model(table.query))
-        actual = rows_or_denial(world.node.session("ann"), world.schema.for_daybook(table.query))
-        expect_rows(f"what ann reads from {table.id}", actual, expected)
+        read_as_ann(world, table)
 
-        if actual == DENIED:
-            world.reached["a denied query"] += 1
-        elif 0 < len(actual) < len(world.in_model(table.query)):
-            world.reached["a policy that hides rows"] += 1
+
+def read_table(world, table):
+    """Also compares the names. The order of the columns does not matter."""
+    with explained(world, f"table {table.id}"):
+        cursor = world.node.session().cursor(row_factory=psycopg.rows.dict_row).execute(f"SELECT * FROM {table.name}")
+    expect_rows(f"the list of columns of {table.id}", [(column.name,) for column in cursor.description], [(name,) for name in table.column_names])
+    expect_rows(f"table {table.id}", [[row[name] for name in table.column_names] for row in cursor], world.in_model(table.query))
+    if table.id in KEYED:
+        remember(world, table.id)
+
+
+def read_view(world, view):
+    if view in world.stopped_views:
+        expect_stopped(world, view)
+        return
+    expect_same(world, f"view {view}", world.schema.query(view))
+    remember(world, view)
+
+
+def read_as_ann(world, table):
+    with world.database.session.transaction(force_rollback=True):
+        world.in_model("SET LOCAL ROLE ann")
+        expected = rows_or_denial(world.database.session, world.schema.for_model(table.query))
+    actual = rows_or_denial(world.node.session("ann"), world.schema.for_daybook(table.query))
+    expect_rows(f"what ann reads from {table.id}", actual, expected)
+
+    if actual == DENIED:
+        world.reached["a denied query"] += 1
+    elif 0 < len(actual) < len(world.in_model(table.query)):
+        world.reached["a policy that hides rows"] += 1
 
 
 def expect_same(world, subject, query, parameters=None):
-    try:
+    with explained(world, subject):
         actual = world.in_daybook(query, parameters)
+    expect_rows(subject, actual, world.in_model(query, parameters))
+
+
+@contextlib.contextmanager
+def explained(world, subject):
+    """If a query fails because something is stalled, the failure names that cause."""
+    try:
+        yield
     except psycopg.DatabaseError as error:
         health.check(world.node)
         raise Failure(f"{subject} cannot be read", error) from error
-    expect_rows(subject, actual, world.in_model(query, parameters))
 
 
 def expect_same_failing_groups(world):

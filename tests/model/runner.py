@@ -32,7 +32,7 @@ class Runner:
         if self.options.replay:
             steps = [Step.parse(line) for line in self.options.replay if line.strip() and not line.startswith("#")]
         else:
-            steps = generate(self.options.seed, self.options.steps)
+            steps = generate(self.options.seed, lambda: len(self.performed) >= self.options.steps)
 
         with self.new_world("run") as world:
             error = self.perform_all(world, steps)
@@ -46,7 +46,7 @@ class Runner:
         directory = self.directory / name
         shutil.rmtree(directory, ignore_errors=True)
         avoided = [fault for fault in FAULTS.values() if fault.__name__ not in self.options.enable]
-        with contextlib.closing(World(directory, avoided)) as world:
+        with contextlib.closing(World(directory, self.options, avoided)) as world:
             shop.create(world)
             yield world
 
@@ -89,7 +89,8 @@ class Runner:
         shrinker = Shrinker(self.performed, lambda steps: self.fails_with(error, steps), self.options.shrink_seconds)
         steps = shrinker.shrink()
         path = self.save("shrunk.steps", steps)
-        flags = "".join(f" --enable {name}" for name in self.options.enable)
+        flags = f" --database {self.options.database} --members {self.options.members}"
+        flags += "".join(f" --enable {name}" for name in self.options.enable)
         print(f"model: these {len(steps)} steps fail:", *steps, sep="\n  ")
         print(f"repeat them with: cargo xtask suite model{flags} --replay {path}")
 

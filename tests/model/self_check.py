@@ -7,7 +7,7 @@ import readers
 import statements
 from harness import wait_until
 from operations.access import disable_row_security, grant
-from schema import KEYS
+from schema import KEYS, SECRET
 from steps import Failure, actions
 
 
@@ -15,6 +15,7 @@ def run(world):
     rng = random.Random(0)
     grant(world, world.tables["orders"])
     disable_row_security(world, world.tables["orders"])
+    world.changed.add("orders")
     readers.scans(world)
 
     # Only the session of the model sees uncommitted rows. To the readers, Daybook appears to have lost these writes.
@@ -23,7 +24,16 @@ def run(world):
             world.in_model(statements.insert(rng, table, KEYS))
         readers.remember(world, "orders")
         for reader in actions("reader"):
-            expect_failure(reader.name, "differs", lambda: world.perform(reader.random_step(rng)))
+            if reader.function is not readers.verification:
+                expect_failure(reader.name, "differs", lambda: world.perform(reader.random_step(rng)))
+
+    # VERIFY SOURCE would wait for that transaction. A temporary table also hides the real one only from the model.
+    world.in_model("CREATE TEMPORARY TABLE {orders} AS SELECT generate_series(1, 100)")
+    expect_failure("verification", "differs", lambda: readers.verification(world))
+    world.in_model("DROP TABLE pg_temp.{orders}")
+
+    world.write(world.tables["stock"], [statements.insert(rng, world.tables["stock"], [0]), f"UPDATE {{stock}} SET {{stock.label}} = '{SECRET}'"])
+    expect_failure("the search for masked values", "has a masked value", lambda: readers.consumers(world))
 
     world.node.sql("CREATE TABLE divisors AS SELECT 0 AS divisor")
     world.node.sql("CREATE MATERIALIZED VIEW quotients AS SELECT 1 / divisor AS quotient FROM divisors")

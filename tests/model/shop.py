@@ -6,7 +6,7 @@ import statements
 from node import PASSWORD
 from operations.access import grant_to_owner, set_policy
 from operations.definitions import create_index
-from schema import KEYED, KEYS, PARTITIONS, RATIOS, VIEW_OF_BOB, VIEWS, Writer
+from schema import KEYED, KEYS, MASKED_COLUMN, PARTITIONS, PLAIN_VIEW, RATIOS, VIEW_OF_BOB, VIEWS, Writer
 
 # Each of these views has a sink into a table with its name.
 VIEWS_WITH_SINKS = ("spend", "inventory")
@@ -15,7 +15,7 @@ VIEWS_WITH_SINKS = ("spend", "inventory")
 def create(world):
     for table in world.tables.values():
         create_table(world, table)
-    world.database.sql("ALTER TABLE orders ADD FOREIGN KEY (customer) REFERENCES customers ON DELETE CASCADE ON UPDATE CASCADE")
+    world.in_database(world.tables["orders"], statements.FOREIGN_KEY)
     world.database.sql("CREATE TABLE model.expired_clicks (LIKE clicks)")
     for partition in PARTITIONS:
         world.database.sql(statements.create_partition("payments", partition))
@@ -28,6 +28,7 @@ def create(world):
     for view in VIEWS:
         world.node.sql(f"CREATE {world.schema.view_definition(view)}")
     world.in_daybook(f"CREATE MATERIALIZED VIEW ratios AS {RATIOS}")
+    world.in_daybook(f"CREATE VIEW order_lines AS {PLAIN_VIEW.replace('o.amount', 'amount')}")
     create_index(world, world.tables["orders"], "score")
     create_sinks(world)
     create_user(world)
@@ -40,7 +41,7 @@ def create_table(world, table):
     definition = f"{table.name} ({columns}{key})"
     if table.is_captured:
         partitioning = "PARTITION BY RANGE (id)" if table.id == "payments" else ""
-        world.database.sql(f"CREATE TABLE {definition} {partitioning}")
+        world.in_database(table, f"CREATE TABLE {definition} {partitioning}")
         return
 
     world.database.sql(f"CREATE TABLE model.{definition}")
@@ -52,9 +53,10 @@ def create_table(world, table):
 
 
 def create_source(world):
+    url = world.mysql.server.url() if world.mysql else world.database.url("shop")
     world.node.sql(f"""
-        CREATE SOURCE shop FROM POSTGRES (
-            connection = '{world.database.url("shop")}', tables = 'public.*', snapshot_chunk_rows = 7, heartbeat_interval_ms = 500
+        CREATE SOURCE shop FROM {"MYSQL" if world.mysql else "POSTGRES"} (
+            connection = '{url}', tables = 'public.*', mask = 'public.customers.{MASKED_COLUMN}', snapshot_chunk_rows = 7, heartbeat_interval_ms = 500
         ) FOR ALL TABLES""")
     world.catch_up()
 
@@ -69,8 +71,9 @@ def create_sinks(world):
 def create_user(world):
     world.define(f"CREATE USER ann PASSWORD '{PASSWORD}'")
     world.database.sql("GRANT USAGE ON SCHEMA model TO ann")
-    world.define("GRANT SELECT ON orders, payments, products TO ann")
+    world.define("GRANT SELECT ON customers, orders, payments, products TO ann")
     set_policy(world, world.tables["orders"], "tenant")
+    set_policy(world, world.tables["payments"], "correlated")
     world.define("GRANT INSERT, UPDATE, DELETE ON products TO ann")
     set_policy(world, world.tables["products"], "user")
 

@@ -12,6 +12,8 @@ from steps import Failure
 class Subscriber:
     def __init__(self, query):
         self.query = query
+        # The query with the names that the subscription uses.
+        self.text = None
         self.session = None
         self.position = None
         self.rows = collections.Counter()
@@ -21,6 +23,10 @@ class Subscriber:
     def current_rows(self, world):
         world.in_daybook(self.query)
         [(lsn,)] = world.node.sql("SHOW daybook.lsn")
+        # After a migration, the server plans the text of a resumable subscription again. So a client must use the new names.
+        if self.text != world.schema.for_daybook(self.query):
+            self.text = world.schema.for_daybook(self.query)
+            self.disconnect()
         if self.session:
             try:
                 return self.read_until(world, int(lsn))
@@ -36,7 +42,7 @@ class Subscriber:
         position = quote(self.position) if self.position else "NULL"
         self.session = world.node.connect()
         self.session.execute("BEGIN")
-        self.session.execute(f"DECLARE changes CURSOR FOR SUBSCRIBE ({world.schema.for_daybook(self.query)}) WITH (RESUME {position})")
+        self.session.execute(f"DECLARE changes CURSOR FOR SUBSCRIBE ({self.text}) WITH (RESUME {position})")
         self.pending = self.rows.copy()
         world.reached["a resumed subscription"] += bool(self.position)
 

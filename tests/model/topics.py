@@ -44,7 +44,7 @@ def check_delivery(error, _record):
 
 
 def consume(node, topics):
-    """Returns the committed records of each topic, as pairs of a key and a value."""
+    """Returns the committed records of each topic, each as its key, value and headers."""
     settings = client_settings(node) | {
         "group.id": "model",
         "enable.auto.commit": False,
@@ -64,7 +64,7 @@ def consume(node, topics):
             if record is None:
                 raise TimeoutError(f"the consumer did not reach the end of {unfinished}")
             if not record.error():
-                records[record.topic()].append((record.key(), record.value()))
+                records[record.topic()].append((record.key(), record.value(), dict(record.headers() or ())))
             elif record.error().code() == KafkaError._PARTITION_EOF:
                 unfinished.discard((record.topic(), record.partition()))
             else:

@@ -7,25 +7,32 @@ import collections
 import contextlib
 
 import health
+import psycopg
 import topics
 from database import Database
+from mechanisms import FREQUENT_METRICS
+from mysql import MySql
 from node import Node
 from schema import VIEWS, Schema, Writer
-from steps import Skip
+from steps import Skip, require
 
 
 class World:
-    def __init__(self, directory, avoided_faults):
+    def __init__(self, directory, options, avoided_faults):
         self.directory = directory
         self.avoided_faults = avoided_faults
         self.database = Database(directory / "postgres")
-        self.node = Node(directory / "daybook")
+        self.mysql = MySql(directory / "mysql") if options.database == "mysql" else None
+        self.node = Node(directory, options.members)
         self.schema = Schema()
         self.reached = collections.Counter()
 
         self.is_source_paused = False
         # The steps since the last wait for the source. It may or may not have read their changes.
         self.unawaited = []
+        # The tables and views that operations have changed or migrated since the reader `changes` ran.
+        self.changed = set()
+        self.migrated = set()
         self.backup = None
         self.subscribers = {}
         # The views whose owner lacks a right.
@@ -53,15 +60,53 @@ class World:
         self.reached[step.name] += 1
         if not is_reader:
             self.unawaited.append(step)
+        if step.action.kind == "migration":
+            self.changed.add(step.table)
+            self.migrated.add(step.table)
 
     def catch_up(self):
         if self.is_source_paused:
             self.node.sql("ALTER SOURCE shop RESUME")
             self.is_source_paused = False
         health.wait_for_source(self.node)
-        health.check(self.node)
-        self.node.read_metrics()
+        self.node.check()
+        if not all(self.node.metrics[name] for name in FREQUENT_METRICS):
+            self.node.read_metrics()
+
         self.unawaited.clear()
+        # After a restore, the source must read the changes since the backup again.
+        if not self.backup:
+            for table in self.tables.values():
+                table.unread_change = None
+
+    def wait_for_names(self, text):
+        """A statement can use the new names of a captured table only when the source has read the migration."""
+        self.backup = None
+        if any(table.unread_change and f"{{{table.id}}}" in text for table in self.tables.values()):
+            self.catch_up()
+
+    def separate(self, table, change):
+        """Lets the source catch up between a rename and a replacement in one table.
+
+        A successor is recognized by its name, and PostgreSQL does not log the names that a source has missed. If `a` is
+        replaced and then renamed to `b`, a source that is behind sees only that `a` is gone and that `b` is new.
+        """
+        if not table.is_captured:
+            return
+        if table.unread_change not in (None, change):
+            require(not self.is_in_transaction())
+            self.wait_for_names(table.query)
+        table.unread_change = change
+
+    def is_in_transaction(self):
+        return self.database.session.info.transaction_status != psycopg.pq.TransactionStatus.IDLE
+
+    def in_database(self, table, statement):
+        """Changes a table in the model, and in MySQL if Daybook captures it from there."""
+        self.in_model(statement)
+        if self.mysql and table.is_captured:
+            self.mysql.sql(self.schema.for_model(statement))
+        self.changed.add(table.id)
 
     def in_model(self, text, parameters=None):
         return self.database.sql(self.schema.for_model(text), parameters)
@@ -71,6 +116,7 @@ class World:
 
     def define(self, statement):
         """Changes a definition in both systems."""
+        self.wait_for_names(statement)
         self.in_model(statement)
         self.in_daybook(statement)
         self.backup = None
@@ -78,7 +124,7 @@ class World:
     def alter(self, table, change):
         statement = f"ALTER TABLE {{{table.id}}} {change}"
         if table.is_captured:
-            self.in_model(statement)
+            self.in_database(table, statement)
         else:
             self.define(statement)
         for relation in (table.id, *VIEWS):
@@ -92,18 +138,20 @@ class World:
             return
         with self.transaction(table, ending):
             for statement in statements:
-                self.in_model(statement)
+                self.in_database(table, statement)
                 if table.writer is Writer.SQL:
                     self.in_daybook(statement)
 
     def produce(self, table, statements, ending, codec="none"):
         """Makes a record of each row that the statements change in the model."""
+        fields = ", ".join(f"'{column.field}', {column.name}" for column in table.columns.values())
         records = []
         with transaction(self.database.session, ending):
             for statement in statements:
-                for key, row in self.in_model(f"{statement} RETURNING id::text, to_json({table.name})::text"):
+                for key, row in self.in_model(f"{statement} RETURNING {table.key}::text, json_build_object({fields})::text"):
                     records.append((key, None if statement.startswith("DELETE") else row))
         topics.produce(self.node, table.id, records, ending, codec)
+        self.changed.add(table.id)
 
     @contextlib.contextmanager
     def transaction(self, table, ending):
@@ -111,6 +159,8 @@ class World:
             stack.enter_context(transaction(self.database.session, ending))
             if not table.is_captured:
                 stack.enter_context(transaction(self.node.session(), ending))
+            elif self.mysql:
+                stack.enter_context(transaction(self.mysql, ending))
             yield
 
     def has_expired_clicks(self):
@@ -122,6 +172,8 @@ class World:
             subscriber.disconnect()
         self.node.kill()
         self.database.kill()
+        if self.mysql:
+            self.mysql.kill()
 
 
 def transaction(session, ending):

@@ -13,10 +13,13 @@ from steps import SEEDS, Failure, operation, require
 STATEMENTS_OF_TENANT = 5
 DENIED = "permission denied"
 REFUSED_BY_POLICY = "refused by a policy"
+# THIS is the table of the policy.
 POLICIES = {
-    "tenant": "tenant = 'acme'",
-    "user": "current_user = 'ann' AND tenant <> 'globex'",
-    "subquery": "tenant IN (SELECT p.tenant FROM {products} p WHERE p.id < 2)",
+    "tenant": "{THIS.tenant} = 'acme'",
+    "user": "current_user = 'ann' AND {THIS.tenant} <> 'globex'",
+    "subquery": "{THIS.tenant} IN (SELECT p.{products.tenant} FROM {products} p WHERE p.{products.id} < 2)",
+    # `amount` is a column of the outer table, and must remain so when `customers` gets a column with this name.
+    "correlated": "EXISTS (SELECT 1 FROM {customers} c WHERE c.{customers.tenant} = {THIS}.{THIS.tenant} AND amount > 200)",
 }
 
 
@@ -30,12 +33,14 @@ def revoke(world, table):
     world.define(f"REVOKE SELECT ON {{{table.id}}} FROM ann")
 
 
-@operation(weight=2, table=KEYED, policy=tuple(POLICIES))
+@operation(weight=3, table=KEYED, policy=tuple(POLICIES))
 def set_policy(world, table, policy):
     # A policy cannot read its own table.
     require(table.id not in POLICIES[policy])
+    if policy == "correlated":
+        require(table.id in ("orders", "payments") and "amount" not in world.tables["customers"].columns)
     drop_policy(world, table)
-    world.define(f"CREATE POLICY visible ON {{{table.id}}} USING ({POLICIES[policy]})")
+    world.define(f"CREATE POLICY visible ON {{{table.id}}} USING ({POLICIES[policy].replace('THIS', table.id)})")
     world.define(f"ALTER TABLE {{{table.id}}} ENABLE ROW LEVEL SECURITY")
 
 
@@ -49,10 +54,11 @@ def disable_row_security(world, table):
     world.define(f"ALTER TABLE {{{table.id}}} DISABLE ROW LEVEL SECURITY")
 
 
-@operation(weight=4, seed=SEEDS)
+@operation(weight=2, seed=SEEDS)
 def write_as_tenant(world, seed):
     """Both systems must change the same number of rows, or refuse the statement. The readers compare the rows later."""
     rng = random.Random(seed)
+    world.changed.add("products")
     for _ in range(STATEMENTS_OF_TENANT):
         statement = statements.change(rng, world.tables["products"])
         world.in_model("SET ROLE ann")
@@ -70,6 +76,7 @@ def write_as_tenant(world, seed):
 def revoke_from_owner(world):
     """Stops the view of `bob`. It must miss none of the changes until the next grant."""
     world.node.sql("REVOKE SELECT ON spend FROM bob")
+    world.changed.add(VIEW_OF_BOB)
     world.stopped_views.add(VIEW_OF_BOB)
     world.backup = None
 
@@ -78,6 +85,7 @@ def revoke_from_owner(world):
 def grant_to_owner(world):
     world.node.sql("GRANT SELECT ON spend TO bob")
     world.reached["a view that continues after a grant"] += VIEW_OF_BOB in world.stopped_views
+    world.changed.add(VIEW_OF_BOB)
     world.stopped_views.clear()
     world.backup = None
 

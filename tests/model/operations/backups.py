@@ -6,7 +6,8 @@ The model saves only rows. So an operation that changes anything else in Daybook
 import shutil
 from dataclasses import dataclass
 
-from steps import operation
+from harness import wait_until
+from steps import Failure, operation
 
 
 @dataclass
@@ -17,7 +18,7 @@ class Backup:
 @operation()
 def back_up(world):
     """Updates the previous backup, if there is one."""
-    world.node.command("backup", world.directory / "backup")
+    wait_until("a backup", lambda: try_backup(world))
     for table in own_tables(world):
         world.in_model(f"DROP TABLE IF EXISTS saved_{table.id}")
         world.in_model(f"CREATE TABLE model.saved_{table.id} AS TABLE {table.name}")
@@ -28,22 +29,26 @@ def back_up(world):
 def restore(world):
     if not world.backup:
         back_up(world)
-    server = world.node.server
-    world.node.kill()
-    saved_keys = shutil.copy(server.data / "secrets.key", world.directory)
-    shutil.rmtree(server.data)
-    server.run("restore", world.directory / "backup", "--data", server.data)
-    shutil.copy(saved_keys, server.data)
+    world.node.restore(world.directory / "backup")
 
     for table in own_tables(world):
         world.in_model(f"DELETE FROM {table.name}")
         world.in_model(f"INSERT INTO {table.name} TABLE saved_{table.id}")
     world.is_source_paused = world.backup.is_source_paused
+    world.changed.update(world.tables)
     world.snapshots.clear()
 
     # The restored server is another cluster, which cannot update this backup.
     shutil.rmtree(world.directory / "backup")
     world.backup = None
+
+
+def try_backup(world):
+    """If a migration closes a table meanwhile, the command asks its user to repeat it; see docs/known-problems.md."""
+    ran = world.node.running().run("backup", world.directory / "backup", status=None)
+    if ran.returncode and "closed meanwhile; try again" not in ran.stderr:
+        raise Failure("a backup has failed", ran.stderr)
+    return ran.returncode == 0
 
 
 def own_tables(world):

@@ -15,6 +15,7 @@ def replace_view(world, view):
         world.in_model("DELETE FROM expired_clicks")
     world.node.sql(f"CREATE OR REPLACE {world.schema.view_definition(view)}")
     world.node.sql("SET daybook.allow_data_loss = off")
+    world.changed.add(view)
     world.snapshots.clear()
     world.backup = None
 
@@ -22,9 +23,9 @@ def replace_view(world, view):
 @operation(table=KEYED, column=("tenant", "label", "score"))
 def create_index(world, table, column):
     """Replaces the index of the table, if it has one."""
-    world.catch_up()
+    world.wait_for_names(table.query)
     if table.indexed_column:
         world.node.sql(f"DROP INDEX {table.id}_index")
-    world.node.sql(f"CREATE INDEX {table.id}_index ON {table.daybook_name} ({table.columns[column].name})")
+    world.node.sql(f"CREATE INDEX {table.id}_index ON {table.name} ({table.columns[column].name})")
     table.indexed_column = column
     world.backup = None

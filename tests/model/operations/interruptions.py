@@ -5,8 +5,9 @@ from steps import operation, require
 
 @operation()
 def kill_server(world):
+    """In a cluster, this kills the leader."""
     require(world.node.server.process)
-    world.node.kill()
+    world.node.kill_leader()
 
 
 @operation()
@@ -23,6 +24,8 @@ def kill_sql_process(world):
 @operation()
 def kill_database(world):
     world.database.restart()
+    if world.mysql:
+        world.mysql.restart()
 
 
 @operation()
@@ -31,3 +34,10 @@ def pause_source(world):
     require(not world.is_source_paused)
     world.node.sql("ALTER SOURCE shop PAUSE")
     world.is_source_paused = True
+
+
+@operation(weight=5, member=range(3))
+def use_member(world, member):
+    """The following steps read and write on this member."""
+    require(len(world.node.members) > 1)
+    world.node.use(world.node.members[member])

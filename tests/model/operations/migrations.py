@@ -7,24 +7,31 @@ import contextlib
 import copy
 import random
 
+import psycopg
 import statements
-from schema import CAPTURED, KEYED, PARTITIONS, UNUSED_COLUMNS, Column
-from steps import ACTIONS, SEEDS, Skip, actions, migration, operation, require
+from schema import CAPTURED, KEYED, MASKED_COLUMN, PARTITIONS, UNUSED_COLUMNS, Column, dependents, first_tables
+from steps import ACTIONS, SEEDS, Failure, Skip, actions, migration, operation, require
 
 
 @migration(weight=3, table=KEYED, type=("int", "text"))
-def add_column(world, table, type, default=""):
-    """A captured table reuses dropped names. In the other tables, the records still have the fields with those names."""
+def add_column(world, table, type, default=None):
     free = [column for column in UNUSED_COLUMNS if column not in table.columns]
     require(free)
-    name = free[0] if table.is_captured else f"{free[0]}_{table.dropped_columns}"
-    world.alter(table, f"ADD COLUMN {name} {type} {default}")
-    table.columns[free[0]] = Column(name, type)
+    add(world, table, Column(free[0], free_name(table, free[0]), type, default))
 
 
 @migration(weight=2, table=KEYED)
 def add_column_with_default(world, table):
-    add_column(world, table, "int", "DEFAULT 7")
+    add_column(world, table, "int", 7)
+
+
+@migration(weight=2, table=("customers",))
+def add_or_drop_ambiguous_column(world, table):
+    """The plain view and a policy name the column `amount` of another table, in a query that also reads `customers`."""
+    if "amount" in table.columns:
+        drop_column(world, table, "amount")
+    else:
+        add(world, table, Column("amount", "amount", "int", 1000))
 
 
 @migration(weight=3, table=KEYED, column=UNUSED_COLUMNS)
@@ -35,42 +42,69 @@ def drop_column(world, table, column):
     table.dropped_columns += 1
 
 
-@migration(weight=2, table=KEYED, column=("label", "score", "document", "note"))
+@migration(weight=2, table=CAPTURED, column=UNUSED_COLUMNS)
+def drop_and_add_column(world, table, column):
+    """The new column has the name and the type of the old one, but must not have its values."""
+    require(column in table.columns)
+    old = table.columns[column]
+    drop_column(world, table, column)
+    add(world, table, Column(old.id, old.name, old.type))
+
+
+@migration(weight=4, table=KEYED, column=("id", "tenant", "label", "score", "document", "note"))
 def rename_column(world, table, column):
     require(column in table.columns)
-    renamed = table.columns[column]
-    world.alter(table, f"RENAME COLUMN {renamed.name} TO {other_name(renamed.name)}")
-    renamed.name = other_name(renamed.name)
+    # MySQL cannot rename the column by which a table is partitioned.
+    require(not (world.mysql and table.id == "payments" and column == "id"))
+    world.separate(table, "rename")
+    rename(world, table, table.columns[column], other_name(table.columns[column].name))
 
 
-@migration(weight=2, table=KEYED)
-def change_type(world, table):
-    column = table.columns["score"]
-    column.type = "bigint" if column.type == "int" else "int"
-    world.alter(table, f"ALTER COLUMN {column.name} TYPE {column.type}")
+@migration(table=("customers",), change=("rename", "drop_and_add"))
+def change_masked_column(world, table, change):
+    if change == "rename":
+        rename_column(world, table, MASKED_COLUMN)
+    else:
+        world.separate(table, "replacement")
+        drop_and_add_column(world, table, MASKED_COLUMN)
+
+
+@migration(weight=2, table=KEYED, columns=("tenant,label", "label,note", "score,legacy", "document,note"))
+def swap_names(world, table, columns):
+    first, second = map(table.columns.get, columns.split(","))
+    require(first and second)
+    world.separate(table, "rename")
+    for column, name in [(first, "swapped"), (second, first.name), (first, second.name)]:
+        rename(world, table, column, name)
+
+    # A view still prevents a change of its column, which now has the name of an unused one.
+    if first.id == "score" and not table.is_captured and not world.is_in_transaction():
+        change_type(world, table, "score")
+
+
+@migration(weight=3, table=KEYED, column=("score", "legacy"))
+def change_type(world, table, column):
+    changed = table.columns.get(column)
+    require(changed and changed.type != "text")
+    change = f"ALTER COLUMN {changed.name} TYPE {other_type(changed.type)}"
+    if not table.is_captured and dependents(f"{table.id}.{column}"):
+        expect_refusal(world, table, change)
+        return
+    world.alter(table, change)
+    changed.type = other_type(changed.type)
 
 
 @migration(table=CAPTURED)
 def rewrite_column(world, table):
     """Changes the values, although the type stays and PostgreSQL sends no changes."""
+    require(not world.mysql)
     column = table.columns["score"]
     world.alter(table, f"ALTER COLUMN {column.name} TYPE {column.type} USING {column.name} + 1")
 
 
-@migration(table=CAPTURED)
-def replace_column(world, table):
-    """Fills another column from `score`, drops `score`, and gives its name to that column."""
-    old = table.columns["score"]
-    require("legacy" in table.columns and table.columns["legacy"].type == old.type)
-    successor = table.columns.pop("legacy")
-    world.write(table, [f"UPDATE {table.name} SET {successor.name} = {old.name}"])
-    with world.transaction(table, "commit"):
-        world.alter(table, f"DROP COLUMN {old.name}")
-        world.alter(table, f"RENAME COLUMN {successor.name} TO {old.name}")
-
-
 @migration(weight=2, table=KEYED)
 def rename_table(world, table):
+    world.separate(table, "rename")
     world.alter(table, f"RENAME TO {other_name(table.name)}")
     table.name = other_name(table.name)
 
@@ -79,10 +113,14 @@ def rename_table(world, table):
 def replace_partition(world, table, partition):
     world.in_model(f"DROP TABLE {partition}")
     world.in_model(statements.create_partition(table.name, partition))
+    if world.mysql:
+        world.mysql.sql(f"ALTER TABLE {table.name} TRUNCATE PARTITION {partition}")
 
 
 @operation(weight=3, table=(*CAPTURED, "products"), seed=SEEDS, ending=("commit", "rollback"))
 def migrate_in_transaction(world, table, seed, ending):
+    # MySQL commits before and after each migration.
+    require(not (world.mysql and table.is_captured))
     rng = random.Random(seed)
     chosen = rng.choices([action for action in actions("migration") if action.accepts(table.id)], k=2)
     if table.is_captured:
@@ -96,6 +134,40 @@ def migrate_in_transaction(world, table, seed, ending):
     if ending == "rollback":
         world.schema, world.unawaited = before
         world.reached["a migration that is rolled back"] += 1
+
+
+def add(world, table, column):
+    default = f"DEFAULT {column.missing_value}" if column.missing_value else ""
+    world.alter(table, f"ADD COLUMN {column.name} {column.type} {default}")
+    table.columns[column.id] = column
+
+
+def rename(world, table, column, name):
+    world.alter(table, f"RENAME COLUMN {column.name} TO {name}")
+    column.earlier_names.add(column.name)
+    column.name = name
+
+
+def expect_refusal(world, table, change):
+    require(not world.is_in_transaction())
+    try:
+        world.node.sql(f"ALTER TABLE {table.name} {change}")
+    except (psycopg.errors.FeatureNotSupported, psycopg.errors.DependentObjectsStillExist):
+        world.reached["a migration that a view prevents"] += 1
+    else:
+        raise Failure("a column was changed although a view reads it", f"{table.name} {change}")
+
+
+def free_name(table, column):
+    """A captured table reuses dropped names. In the other tables, the records still have the fields with those names."""
+    if not table.is_captured:
+        return f"{column}_{table.dropped_columns}"
+    names = [*first_tables()[table.id].columns, *UNUSED_COLUMNS]
+    return next(name for name in names if name not in table.column_names and other_name(name) not in table.column_names)
+
+
+def other_type(type):
+    return {"int": "bigint", "bigint": "int"}.get(type, type)
 
 
 def other_name(name):

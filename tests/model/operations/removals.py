@@ -15,12 +15,14 @@ DAY_MS = 86_400_000
 def expire_clicks(world):
     """The table loses its rows, but the view `visits` must continue to count them."""
     require(world.in_model("SELECT 1 FROM clicks LIMIT 1"))
+    world.node.start_all()
     topics.configure(world.node, "clicks", "retention.ms=1")
     remaining = "SELECT 1 FROM daybook.partitions WHERE topic = 'clicks' AND start_offset < end_offset"
     wait_until("the retention of all clicks", lambda: not world.node.sql(remaining))
     topics.configure(world.node, "clicks", "retention.ms=-1")
 
     world.in_model("WITH expired AS (DELETE FROM clicks RETURNING *) INSERT INTO expired_clicks TABLE expired")
+    world.changed.add("clicks")
     world.node.read_metrics()
     world.backup = None
 
@@ -28,15 +30,19 @@ def expire_clicks(world):
 @operation(table=KEYED, key=KEYS, seed=SEEDS)
 def compact(world, table, key, seed):
     """Replaces a row until compaction has removed an earlier version. Only a write can close the current segment."""
-    replacement = statements.insert(random.Random(seed), table, [key])
-    world.write(table, [replacement])
+    rng = random.Random(seed)
+    # MySQL does not log an update that changes nothing, so two versions alternate.
+    replacements = [statements.insert(rng, table, [key]) for _ in range(2)]
+    world.write(table, replacements)
+    world.node.start_all()
     world.catch_up()
     topic = world.node.topic(table)
-    earlier = max(offsets(world, topic, record_key(table, key)))
+    key = record_key(world, table, topic, key)
+    earlier = max(offsets(world, topic, key))
 
     def is_compacted():
-        world.write(table, [replacement])
-        return earlier not in offsets(world, topic, record_key(table, key))
+        world.write(table, replacements)
+        return earlier not in offsets(world, topic, key)
 
     topics.configure(world.node, topic, "segment.ms=100", "min.cleanable.dirty.ratio=0", "delete.retention.ms=0")
     wait_until(f"the compaction of {topic}", is_compacted, pause_seconds=0.3)
@@ -48,7 +54,8 @@ def compact(world, table, key, seed):
 @operation(table=KEYED, key=KEYS)
 def erase(world, table, key):
     """Follows the guide: a captured row is deleted in its database first. In other tables, the erasure removes the row."""
-    world.in_model(f"DELETE FROM {table.name} WHERE id = {key}")
+    world.in_database(table, f"DELETE FROM {table.name} WHERE {table.key} = {key}")
+    world.node.start_all()
     world.catch_up()
     flags = []
     if table.id == "customers" and world.has_expired_clicks():
@@ -56,16 +63,20 @@ def erase(world, table, key):
         world.in_model("DELETE FROM expired_clicks")
 
     topic = world.node.topic(table)
-    world.node.command("erase", "--topic", topic, "--key", record_key(table, key), "--wait", *flags)
-    if remaining := offsets(world, topic, record_key(table, key)):
+    key = record_key(world, table, topic, key)
+    world.node.command("erase", "--topic", topic, "--key", key, "--wait", *flags)
+    if remaining := offsets(world, topic, key):
         raise Failure(f"erased records of {table.id} remain", f"offsets {remaining} of {topic}")
     table.has_erasure = True
     world.snapshots.clear()
     world.backup = None
 
 
-def record_key(table, key):
-    return f'{{"id":{key}}}' if table.is_captured else str(key)
+def record_key(world, table, topic, key):
+    if not table.is_captured:
+        return str(key)
+    [(field,)] = world.node.sql("SELECT key_field FROM daybook.schema_versions WHERE topic = %s AND is_current AND name = %s", [topic, table.key])
+    return f'{{"{field}":{key}}}'
 
 
 def offsets(world, topic, key):

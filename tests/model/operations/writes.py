@@ -31,11 +31,11 @@ def produce_compressed(world, table, seed, codec):
 @operation(weight=2, table=(*CAPTURED, "products"), seed=SEEDS)
 def change_key(world, table, seed):
     """In `customers`, the change cascades to the orders. In `payments`, the row can move to another partition."""
-    used = [key for (key,) in world.in_model(f"SELECT id FROM {table.name} ORDER BY id")]
+    used = [key for (key,) in world.in_model(f"SELECT {table.key} FROM {table.name} ORDER BY 1")]
     free = [key for key in KEYS if key not in used]
     require(used and free)
     rng = random.Random(seed)
-    world.write(table, [f"UPDATE {{{table.id}}} SET id = {rng.choice(free)} WHERE id = {rng.choice(used)}"])
+    world.write(table, [f"UPDATE {{{table.id}}} SET {table.key} = {rng.choice(free)} WHERE {table.key} = {rng.choice(used)}"])
 
 
 @operation(table=("orders", "payments", "products"))
