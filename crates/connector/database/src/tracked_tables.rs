@@ -2,7 +2,8 @@
 //!
 //! A source takes up to 200 steps a second, and most change no table's progress. So the work for a step must not depend
 //! on the number of tables. The stored progress is therefore a sequence of JSON objects: the first has all tables, and
-//! each later one has only those that have changed.
+//! each later one has only those that have changed. The lineage can also grow with the number of tables, so only the first
+//! object has it.
 //!
 //! Invariant: every mutable access marks its table, or all tables.
 //!
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::source::Lineage;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -62,6 +64,7 @@ struct Stored<K> {
     spare_bytes: usize,
     /// The tables to serialize, if not all.
     only: Option<BTreeSet<K>>,
+    lineage: Lineage,
 }
 
 impl<K: Ord + Clone, V> TrackedTables<K, V> {
@@ -102,15 +105,20 @@ impl<K: Ord + Clone, V> TrackedTables<K, V> {
 
     /// The progress for a step that is certain to be proposed. `progress` must contain `self`. The result can be
     /// an addition to the progress of the previous step.
-    pub fn write_for_step(&self, progress: &impl Serialize) -> Bytes {
+    pub fn write_for_step(&self, progress: &impl Serialize, lineage: &Lineage) -> Bytes {
         let mut stored = self.stored.lock();
         let unwritten = stored.unwritten.replace(BTreeSet::new());
-        stored.only = unwritten.filter(|_| stored.spare_bytes > 0);
+        stored.only = unwritten.filter(|_| stored.spare_bytes > 0 && stored.lineage == *lineage);
         let appends = stored.only.is_some();
+        if stored.lineage != *lineage {
+            stored.lineage = lineage.clone();
+        }
         drop(stored);
 
-        let mut out = if appends { vec![b'\n'] } else { Vec::new() };
-        serde_json::to_writer(&mut out, progress).expect("plain values become JSON");
+        let out = match appends {
+            true => [vec![b'\n'], serde_json::to_vec(progress).expect("plain values become JSON")].concat(),
+            false => lineage.write_with(progress),
+        };
 
         let mut stored = self.stored.lock();
         stored.only = None;
@@ -258,7 +266,7 @@ impl<K, V> TrackedTables<K, V> {
 
 impl<K, V> From<BTreeMap<K, V>> for TrackedTables<K, V> {
     fn from(all: BTreeMap<K, V>) -> Self {
-        let stored = Mutex::new(Stored { unwritten: None, spare_bytes: 0, only: None });
+        let stored = Mutex::new(Stored { unwritten: None, spare_bytes: 0, only: None, lineage: Lineage::default() });
         Self {
             all,
             unchecked: None,

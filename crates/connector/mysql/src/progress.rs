@@ -24,7 +24,8 @@ pub(crate) struct Progress {
     pub reread_after: Option<GtidSet>,
     #[serde(serialize_with = "write_tables", deserialize_with = "read_tables")]
     pub tables: Tables,
-    #[serde(default, skip_serializing_if = "Lineage::is_empty")]
+    /// [`Lineage::write_with`] stores it.
+    #[serde(default, skip_serializing)]
     pub lineage: Lineage,
 }
 
@@ -59,7 +60,8 @@ pub(crate) struct PendingCopy {
 
 impl Progress {
     pub fn read(stored: &[u8]) -> Result<Self, CaptureError> {
-        read_progress(stored, |progress: &mut Self| &mut progress.tables)
+        let progress = read_progress(stored, |progress: &mut Self| &mut progress.tables)?;
+        Ok(Self { lineage: Lineage::of_progress(stored), ..progress })
     }
 
     /// Copies the table beside its topic, and publishes the difference. A first copy that has not ended starts again
@@ -75,12 +77,12 @@ impl Progress {
     }
 
     pub fn write(&self) -> Bytes {
-        serde_json::to_vec(self).expect("plain values become JSON").into()
+        self.lineage.write_with(self).into()
     }
 
     /// Encodes the progress that is stored with a step. See [`TrackedTables::write_for_step`].
     pub fn write_for_step(&self) -> Bytes {
-        self.tables.write_for_step(self)
+        self.tables.write_for_step(self, &self.lineage)
     }
 }
 

@@ -18,7 +18,7 @@ fn with_tables(count: u32) -> Progress {
 
 /// Stores a step as the log does, checks that it can be read, and returns its size.
 fn store(progress: &Progress, stored: &mut Vec<u8>) -> usize {
-    let written = progress.tables.write_for_step(progress);
+    let written = progress.tables.write_for_step(progress, &Lineage::default());
     if written[0] != b'\n' {
         stored.clear();
     }
@@ -62,4 +62,15 @@ fn only_the_completion_of_a_table_can_be_announced_late() {
 
     tables.apply(&5, TableEvent::NoRecords);
     assert!(tables.check() && tables.busy().count() == 1);
+}
+
+#[test]
+fn a_step_stores_the_lineage_only_if_it_has_changed() {
+    let progress = with_tables(200);
+    store(&progress, &mut Vec::new());
+
+    let lineage = Lineage::of_progress(br#"{"lineage":{"has_begun":true}}"#);
+    let steps = [(); 2].map(|()| progress.tables.write_for_step(&progress, &lineage));
+    assert!(Lineage::of_progress(&steps.concat()).has_begun());
+    assert!(Lineage::of_progress(&steps[1]).is_empty());
 }

@@ -35,7 +35,8 @@ pub(crate) struct Progress {
     /// Partitions whose attachment is visible in this snapshot are already handled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<Snapshot>,
-    #[serde(default, skip_serializing_if = "Lineage::is_empty")]
+    /// [`Lineage::write_with`] stores it.
+    #[serde(default, skip_serializing)]
     pub lineage: Lineage,
     /// The oids of the tables that the user may not select as a whole. Some were dropped, which is why they are stored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -107,7 +108,8 @@ fn is_zero(number: &u32) -> bool {
 impl Progress {
     /// Decodes stored progress. The input is empty before the first step.
     pub fn read(kept: &Bytes) -> Result<Self, CaptureError> {
-        read_progress(kept, |progress: &mut Self| &mut progress.tables)
+        let progress = read_progress(kept, |progress: &mut Self| &mut progress.tables)?;
+        Ok(Self { lineage: Lineage::of_progress(kept), ..progress })
     }
 
     /// Copies the table beside its topic, and publishes the difference. A first copy that has not ended starts again
@@ -147,11 +149,11 @@ impl Progress {
     }
 
     pub fn write(&self) -> Bytes {
-        serde_json::to_vec(self).expect("maps of plain values become JSON").into()
+        self.lineage.write_with(self).into()
     }
 
     /// Encodes the progress that is stored with a step. See [`TrackedTables::write_for_step`].
     pub fn write_for_step(&self) -> Bytes {
-        self.tables.write_for_step(self)
+        self.tables.write_for_step(self, &self.lineage)
     }
 }

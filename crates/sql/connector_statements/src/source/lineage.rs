@@ -134,7 +134,7 @@ struct FollowedColumn {
 }
 
 impl Lineage {
-    /// Reads the field `lineage` of the last JSON object in a stored progress. The capture reports a progress that cannot be read.
+    /// Reads the field `lineage` of the first JSON object in a stored progress. The capture reports a progress that cannot be read.
     pub fn of_progress(progress: &[u8]) -> Self {
         #[derive(Deserialize)]
         struct Stored {
@@ -142,7 +142,19 @@ impl Lineage {
             lineage: Lineage,
         }
         let steps = serde_json::Deserializer::from_slice(progress).into_iter::<Stored>();
-        steps.map_while(Result::ok).last().map(|stored| stored.lineage).unwrap_or_default()
+        steps.map_while(Result::ok).next().map(|stored| stored.lineage).unwrap_or_default()
+    }
+
+    /// Encodes `progress`, which must be a struct, as a JSON object with the additional field `lineage`.
+    pub fn write_with(&self, progress: &impl Serialize) -> Vec<u8> {
+        #[derive(Serialize)]
+        struct Stored<'a, P> {
+            #[serde(flatten)]
+            progress: &'a P,
+            #[serde(skip_serializing_if = "Lineage::is_empty")]
+            lineage: &'a Lineage,
+        }
+        serde_json::to_vec(&Stored { progress, lineage: self }).expect("plain values become JSON")
     }
 
     pub fn is_empty(&self) -> bool {

@@ -78,7 +78,7 @@ impl Capture {
         let mut lineage = self.source.lineage.clone();
         lineage.observe(&self.source, &tables, true);
 
-        let stored = format!("{{\"lsn\":1}}\n{}", serde_json::json!({ "lineage": lineage }));
+        let stored = format!("{}\n{{\"lsn\":1}}", serde_json::json!({ "lineage": lineage }));
         self.source.lineage = Lineage::of_progress(stored.as_bytes());
         assert_eq!(self.source.lineage, lineage);
         self.tables = tables;
