@@ -1,0 +1,151 @@
+"""MySQL and MariaDB have no ids for columns, so the source follows the statements in the binlog."""
+
+import contextlib
+
+from databases import MariaDbDatabase, MySqlDatabase
+from deployment import Deployment
+from harness import long_tier, wait_until
+from psycopg.rows import dict_row
+
+ORDERS = """CREATE TABLE orders (id INT PRIMARY KEY, amount INT, tax INT, note VARCHAR(9));
+    INSERT INTO orders VALUES (1, 100, 1, 'a'), (2, 200, 2, 'b')"""
+
+
+def test_mariadb_follows_columns_without_reading_rows():
+    follows_columns(MariaDbDatabase, is_paused=True)
+
+
+@long_tier
+def test_mariadb_follows_columns_while_it_runs():
+    follows_columns(MariaDbDatabase, is_paused=False)
+
+
+@long_tier
+def test_mysql_follows_columns_without_reading_rows():
+    follows_columns(MySqlDatabase, is_paused=True)
+    follows_columns(MySqlDatabase, is_paused=False)
+
+
+@long_tier
+def test_mariadb_and_mysql_have_the_added_defaults():
+    definitions = ["INT NOT NULL DEFAULT -7", "BOOL DEFAULT b'1' NOT NULL", "BIGINT UNSIGNED DEFAULT '18446744073709551615'", "DECIMAL(6, 3) DEFAULT 0.5",
+                   "VARCHAR(9) NOT NULL DEFAULT ''", """VARCHAR(9) DEFAULT 'a "b"'""", "ENUM('new', 'paid') DEFAULT 'paid'"]
+    for database in (MariaDbDatabase, MySqlDatabase):
+        with shop(database) as app:
+            with no_rows_read(app):
+                app.migrate(*(f"ALTER TABLE orders ADD c{number} {definition}" for number, definition in enumerate(definitions)))
+            expect_verified(app, "orders")
+
+            app.migrate("ALTER TABLE orders ADD rounded DECIMAL(4, 1) DEFAULT 1.55")
+            expect_verified(app, "orders")
+
+
+@long_tier
+def test_mariadb_view_continues_over_an_online_schema_change():
+    for is_paused in (False, True):
+        with shop(MariaDbDatabase) as app:
+            app.migrate("ALTER TABLE orders RENAME COLUMN id TO number")
+            with migration(app, is_paused) as run:
+                run("CREATE TABLE _orders_gho LIKE orders; ALTER TABLE _orders_gho DROP tax, ADD state INT DEFAULT 5 FIRST")
+                run("INSERT INTO _orders_gho SELECT 6, number, amount * 2, note FROM orders")
+                run("RENAME TABLE orders TO _orders_del, _orders_gho TO orders; DROP TABLE _orders_del")
+                run("ALTER TABLE orders RENAME COLUMN amount TO net; UPDATE orders SET net = net + 1 WHERE number = 1")
+            expect_verified(app, "orders")
+            app.expect("SELECT * FROM total", [(601,)])
+
+
+@long_tier
+def test_mariadb_cascades_reach_rows_with_earlier_columns():
+    items = """CREATE TABLE items (id INT PRIMARY KEY, order_id INT, a INT, b INT, FOREIGN KEY (order_id) REFERENCES orders (id) ON UPDATE CASCADE);
+        INSERT INTO items VALUES (1, 1, 10, 11), (2, 2, 20, 21)"""
+    with shop(MariaDbDatabase, items) as app:
+        with no_rows_read(app), app.paused():
+            app.upstream.sql("UPDATE orders SET id = 3 WHERE id = 1",
+                             "ALTER TABLE items RENAME COLUMN a TO b, RENAME COLUMN b TO a, ADD c INT DEFAULT 5",
+                             "UPDATE orders SET id = 4 WHERE id = 2")
+        expect_verified(app, "items")
+
+        with app.paused():
+            app.upstream.sql("ALTER TABLE orders RENAME COLUMN id TO number", "UPDATE orders SET number = 5 WHERE number = 3",
+                             "ALTER TABLE orders RENAME COLUMN number TO id")
+        expect_verified(app, "items")
+
+
+@long_tier
+def test_mariadb_statement_that_is_not_logged_causes_a_comparison():
+    with shop(MariaDbDatabase) as app:
+        app.upstream.sql("SET sql_log_bin = 0", "ALTER TABLE orders DROP tax, ADD state INT DEFAULT 5 FIRST")
+        app.migrate("UPDATE orders SET amount = 101 WHERE id = 1")
+        expect_verified(app, "orders")
+        app.expect("SELECT * FROM total", [(301,)])
+
+
+@long_tier
+def test_mariadb_columns_swapped_during_a_copy_keep_their_values():
+    with Deployment(MariaDbDatabase) as app:
+        app.upstream.sql(ORDERS)
+        # The copy opens its snapshot, and then waits for the lock.
+        with app.upstream.connect() as locker:
+            locker.cursor().execute("LOCK TABLES orders WRITE")
+            app.sql(f"CREATE SOURCE app FROM MYSQL (connection = '{app.upstream.url}') FOR ALL TABLES")
+            blocked = "SELECT 1 FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table%'"
+            wait_until("the copy waits for the lock", lambda: app.upstream.sql(blocked))
+            locker.cursor().execute("ALTER TABLE orders RENAME COLUMN amount TO tax, RENAME COLUMN tax TO amount")
+        app.wait()
+        expect_verified(app, "orders")
+
+
+def follows_columns(database, is_paused):
+    with shop(database) as app:
+        with no_rows_read(app), migration(app, is_paused) as run:
+            # A rename and its reversal.
+            run("ALTER TABLE orders RENAME COLUMN amount TO net; INSERT INTO orders VALUES (3, 300, 3, 'c')")
+            run("ALTER TABLE orders RENAME COLUMN net TO amount")
+            # A replacement.
+            run("ALTER TABLE orders ADD cents INT AFTER id; UPDATE orders SET cents = amount * 100")
+            run("ALTER TABLE orders DROP amount; UPDATE orders SET tax = 9 WHERE id = 1")
+            run("ALTER TABLE orders RENAME COLUMN cents TO amount")
+            # A swap, a new name for the key, and a default that is dropped at once.
+            run("ALTER TABLE orders CHANGE tax note INT, CHANGE note tax VARCHAR(9), RENAME COLUMN id TO number")
+            run("ALTER TABLE orders ADD state INT DEFAULT 5 NOT NULL FIRST; ALTER TABLE orders ALTER state DROP DEFAULT")
+            run("DELETE FROM orders WHERE number = 2")
+        expect_verified(app, "orders")
+        app.expect("SELECT * FROM total", [(40_000,)])
+
+        app.restart()
+        app.migrate("ALTER TABLE orders RENAME COLUMN amount TO net; UPDATE orders SET net = 1 WHERE number = 1")
+        expect_verified(app, "orders")
+        app.expect("SELECT * FROM total", [(30_001,)])
+
+
+@contextlib.contextmanager
+def shop(database, *more_tables):
+    with Deployment(database) as app:
+        app.upstream.sql(ORDERS, *more_tables)
+        app.capture()
+        app.sql("CREATE MATERIALIZED VIEW total AS SELECT sum(amount) AS amount FROM orders")
+        app.expect("SELECT * FROM total", [(300,)])
+        yield app
+
+
+@contextlib.contextmanager
+def migration(app, is_paused):
+    """Gives the function that runs a step. The source reads each step at once, or all of them after the block."""
+    with app.paused() if is_paused else contextlib.nullcontext():
+        yield app.upstream.sql if is_paused else app.migrate
+
+
+@contextlib.contextmanager
+def no_rows_read(app):
+    """Only the queries of a copy are prepared statements."""
+    count = "SHOW GLOBAL STATUS LIKE 'Com_stmt_execute'"
+    before = app.upstream.sql(count)
+    yield
+    assert app.upstream.sql(count) == before, "the source has read a table again"
+
+
+def expect_verified(app, table):
+    app.expect_equal(table)
+    with app.connect() as session:
+        for result in session.cursor(row_factory=dict_row).execute("VERIFY SOURCE app"):
+            assert (result["missing"], result["extra"], result["different"]) == (0, 0, 0), result
