@@ -28,6 +28,7 @@ use crate::{Changes, Step, StepWriter, tables_for_sinks};
 
 /// A migration can alter all tables, and each entry makes every reader of the definitions read them again.
 const TABLES_PER_ENTRY_MAX: usize = 100;
+const ATTEMPTS_MAX: usize = 10;
 
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// No step shows that a stopped table has continued, or that an access rule no longer prevents a rename.
@@ -98,9 +99,9 @@ impl<'a> ColumnFollower<'a> {
                 () = any_copied(&self.context, &self.awaited), if !self.awaited.is_empty() => self.follow().await?,
                 Some(caught_up) = self.catch_up.join_next() => self.update_lags(caught_up.ok()).await?,
                 _ = self.new_tables_check.tick() => {
-                        self.follow_names().await?;
-                        self.create_tables().await?;
-                    }
+                    self.follow_names().await?;
+                    self.create_tables().await?;
+                }
                 step = &mut next => return step,
             }
         }
@@ -139,7 +140,14 @@ impl<'a> ColumnFollower<'a> {
 
     async fn follow(&mut self) -> Result<(), CaptureError> {
         self.attempted.clear();
-        self.follow_columns().await?;
+        let mut attempts = 1;
+        while !self.follow_columns().await? {
+            // The next records can lack a column that a table still has, so they must not be written.
+            if attempts == ATTEMPTS_MAX {
+                return Err(CaptureError::new("statements have changed a table during each attempt to alter it"));
+            }
+            attempts += 1;
+        }
         self.follow_names().await?;
         self.update_lags(None).await
     }
@@ -192,11 +200,12 @@ impl<'a> ColumnFollower<'a> {
     }
 
     /// Updates the tables that were not compared since the last change. Connects upstream only if there are any.
-    async fn follow_columns(&mut self) -> Result<(), CaptureError> {
+    /// Returns `false` if a statement has changed one of them meanwhile.
+    async fn follow_columns(&mut self) -> Result<bool, CaptureError> {
         self.awaited.clear();
         self.former.clear();
         let newest = self.pending(&self.catalog.current()).iter().map(|(table, _)| table.created).max();
-        let Some(newest) = newest else { return Ok(()) };
+        let Some(newest) = newest else { return Ok(true) };
         let upstream = self.upstream.tables(&self.context, &self.progress).await?;
         let definitions = self.catalog.current();
         let upstream = UpstreamTables::new(&self.source, &definitions, &upstream);
@@ -249,10 +258,11 @@ impl<'a> ColumnFollower<'a> {
         if !alterations.is_empty() {
             self.catch_up = JoinSet::new();
         }
-        if self.alter(&alterations).await? && is_complete {
+        let is_altered = self.alter(&alterations).await?;
+        if is_altered && is_complete {
             self.compared = newest;
         }
-        Ok(())
+        Ok(is_altered)
     }
 
     /// Returns `false` if a statement has changed one of the tables meanwhile. That change starts the next comparison.
