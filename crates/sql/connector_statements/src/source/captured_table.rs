@@ -114,12 +114,17 @@ impl CapturedTable {
 
     /// The definition to store for the table `name`.
     pub fn text(&self, name: &str) -> String {
-        format!("{}{MARKER}{}", self.statement(name), serde_json::to_string(self).expect("plain values become JSON"))
+        let statement = self.statement_with(name, CapturedColumn::sql);
+        format!("{statement}{MARKER}{}", serde_json::to_string(self).expect("plain values become JSON"))
     }
 
-    /// The statement for an ordinary table `name` with the same rows.
+    /// The statement for an ordinary table `name` over the topic. It reads fields by name, because another server has other ids.
     pub fn statement(&self, name: &str) -> String {
-        let mut parts: Vec<_> = self.columns.iter().map(CapturedColumn::sql).collect();
+        self.statement_with(name, CapturedColumn::name_and_type)
+    }
+
+    fn statement_with(&self, name: &str, column: fn(&CapturedColumn) -> String) -> String {
+        let mut parts: Vec<_> = self.columns.iter().map(column).collect();
         let key = self.columns.iter().filter(|column| column.upstream.is_key);
         let key: Vec<_> = key.map(|column| quote_identifier(&column.upstream.name)).collect();
         if !key.is_empty() {
@@ -264,9 +269,13 @@ impl CapturedColumn {
         self.values_from = old.values_from.filter(|_| has_same_type && self.missing_value == old.missing_value);
     }
 
-    fn sql(&self) -> String {
+    fn name_and_type(&self) -> String {
         let sql_type = self.declared.as_ref().unwrap_or(&self.upstream.sql_type);
-        let mut sql = format!("{} {sql_type} FROM COLUMN {}", quote_identifier(&self.upstream.name), self.id_in_topic);
+        format!("{} {sql_type}", quote_identifier(&self.upstream.name))
+    }
+
+    fn sql(&self) -> String {
+        let mut sql = format!("{} FROM COLUMN {}", self.name_and_type(), self.id_in_topic);
         if self.id != self.id_in_topic {
             sql += &format!(" ID {}", self.id);
         }

@@ -86,7 +86,7 @@ impl SchemaVersions {
         }
 
         let paths = Vec::from_iter(self.columns.iter().map(|column| match column.origin {
-            // A dump has created the table on a server on which no source writes to the topic.
+            // No source has written to the topic, so its records can have only the present names.
             ColumnOrigin::Captured(_) if self.history.is_empty() => vec![JsonPath::field(&column.name)],
             ColumnOrigin::Captured(id) => {
                 let mut ids = [id].into_iter().chain(self.successors.get(&id).into_iter().flatten().copied());
