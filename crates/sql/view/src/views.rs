@@ -49,6 +49,9 @@ use crate::state_transfer::{DumpPages, dump};
 use crate::table::{TableHandle, has_same_columns};
 use crate::wake_ups::WakeUps;
 
+/// How often a dump begins while migrations change its relations. Each attempt waits a few seconds for them.
+const DUMP_ATTEMPTS_MAX: usize = 4;
+
 type EraseInSessions = Box<dyn Fn(&Erasures) + Send>;
 
 /// The views of a shard. Clones are cheap.
@@ -208,12 +211,26 @@ impl Views {
         let is_wanted = |running: &&Running| {
             !running.shared.is_elsewhere() && only.is_none_or(|name| name == state_name(&running.dir))
         };
-        let begin = |running: &Running| dump(ViewHandle::new(Arc::clone(&running.shared)), running.dir.clone());
-        let dumps: Vec<_> = self.inner.running.lock().views.values().filter(is_wanted).map(begin).collect();
-        if self.inner.running.lock().is_closed {
-            return Err("the server is stopping".to_owned());
+        let state_of = |running: &Running| (ViewHandle::new(Arc::clone(&running.shared)), running.dir.clone());
+
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let states: Vec<_> = self.inner.running.lock().views.values().filter(is_wanted).map(state_of).collect();
+            if self.inner.running.lock().is_closed {
+                return Err("the server is stopping".to_owned());
+            }
+            let dumps = Vec::from_iter(states.iter().cloned().map(|(view, dir)| dump(view, dir)));
+            let dumps = futures::future::try_join_all(dumps).await;
+
+            // A migration closes the run of a table, and the next run can need time to write the rows again.
+            let is_closed = states.iter().any(|(view, _)| view.is_stopping());
+            let is_opening = states.iter().any(|(view, _)| view.is_table() && view.shared.kept.read().is_none());
+            let may_succeed_later = is_closed || dumps.is_err() && is_opening;
+            if !may_succeed_later || attempts == DUMP_ATTEMPTS_MAX {
+                return Ok(Box::new(dumps?.into_iter().flatten()));
+            }
         }
-        Ok(Box::new(futures::future::try_join_all(dumps).await?.into_iter().flatten()))
     }
 
     /// It does not wait for planning, so the state can be that of an earlier definition with this name.
