@@ -52,7 +52,10 @@ impl<'a> LiveState<'a> {
         records: Option<Arc<Mutex<LastRecords>>>,
         has_stepped: bool,
     ) -> Result<Self, RunError> {
-        let state = StateTables::stored(tables.clone()).with_due_rows_max(context.options.chunk_records);
+        // The dataflow of a table has no state. Its stored layout would have the names of the columns, which can change.
+        let state =
+            if context.shared.is_table { StateTables::in_memory() } else { StateTables::stored(tables.clone()) };
+        let state = state.with_due_rows_max(context.options.chunk_records);
         let dataflow = context.compiled.dataflow(state).map_err(|error| match error {
             CompileError::StateOfAnotherPlan => RunError::Rebuild(error.to_string()),
             CompileError::State(error) => RunError::Rebuild(error.to_string()),
