@@ -208,28 +208,21 @@ fn revived_rows(survey: &Survey, parts_of_keys: &[(TopicId, PartitionIndex, Offs
     survey.definitions.tables().filter_map(refusal).collect()
 }
 
-/// A renamed column keeps its field, so an erasure of the field with its new name does not reach its values. That is
-/// certainly a mistake if the table defines the fields of its topic, and has never had one with that name.
+/// For a producer's topic, a request names fields and not columns. A renamed column keeps its field, so an erasure of the
+/// field with its new name does not reach its values.
 fn report_renamed_columns(survey: &Survey, request: &ErasureRequest, plan: &mut ErasurePlan) {
     let is_erased = |name: &str| survey.catalog.topic(name).is_some_and(|topic| request.topics.contains(&topic.id));
     let is_named = |name: &str| {
         request.fields.iter().filter_map(|steps| steps.first()).any(|first| first.eq_ignore_ascii_case(name))
     };
 
-    for table in survey.definitions.tables().filter(|table| is_erased(&table.topic)) {
+    for table in survey.definitions.tables().filter(|table| table.own_topic.is_none() && is_erased(&table.topic)) {
         for (at, column) in table.columns.iter().enumerate() {
             let name = &column.name;
             let Some(field) = table.field_of(at).filter(|field| is_named(name) && !is_named(field)) else { continue };
             let location = format!("column \"{name}\" of table \"{}\"", table.name);
             let cause = format!("is the field \"{field}\" in the records; name that field to erase it");
-
-            let is_also_field = table.dropped_fields.contains(name)
-                || table.columns.iter().any(|other| other.field_name() == Some(name.as_str()));
-            if table.own_topic.is_some() && !is_also_field {
-                plan.refusals.push(format!("{location} {cause}"));
-            } else {
-                plan.steps.push((location, cause));
-            }
+            plan.steps.push((location, cause));
         }
     }
 }
