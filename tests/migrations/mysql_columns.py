@@ -9,6 +9,7 @@ from psycopg.rows import dict_row
 
 ORDERS = """CREATE TABLE orders (id INT PRIMARY KEY, amount INT, tax INT, note VARCHAR(9));
     INSERT INTO orders VALUES (1, 100, 1, 'a'), (2, 200, 2, 'b')"""
+BLOCKED = "SELECT 1 FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table%'"
 
 
 def test_mariadb_follows_columns_without_reading_rows():
@@ -88,11 +89,32 @@ def test_mariadb_columns_swapped_during_a_copy_keep_their_values():
         with app.upstream.connect() as locker:
             locker.cursor().execute("LOCK TABLES orders WRITE")
             app.sql(f"CREATE SOURCE app FROM MYSQL (connection = '{app.upstream.url}') FOR ALL TABLES")
-            blocked = "SELECT 1 FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table%'"
-            wait_until("the copy waits for the lock", lambda: app.upstream.sql(blocked))
+            wait_until("the copy waits for the lock", lambda: app.upstream.sql(BLOCKED))
             locker.cursor().execute("ALTER TABLE orders RENAME COLUMN amount TO tax, RENAME COLUMN tax TO amount")
         app.wait()
         expect_verified(app, "orders")
+
+
+@long_tier
+def test_mariadb_migration_is_read_again_after_a_restart():
+    with shop(MariaDbDatabase, "CREATE TABLE visits (order_id INT, a INT); INSERT INTO visits VALUES (1, 1), (1, 2), (2, 3)") as app:
+        app.replicate()
+        # While the comparison of visits waits for the lock, no step is stored, because the replica reads both tables.
+        with app.upstream.connect() as locker:
+            app.sql("ALTER SOURCE app PAUSE")
+            app.wait_for_rows("SELECT state FROM daybook.sources", [("paused",)])
+            app.upstream.sql("ALTER TABLE visits DROP a, ADD b INT DEFAULT 5; DELETE FROM visits LIMIT 1; ALTER TABLE visits ADD c INT NOT NULL",
+                             "ALTER TABLE orders ADD cents INT; UPDATE orders SET cents = amount * 100",
+                             "ALTER TABLE orders DROP amount; ALTER TABLE orders RENAME COLUMN cents TO amount")
+            locker.cursor().execute("LOCK TABLES visits WRITE")
+            app.sql("ALTER SOURCE app RESUME")
+            wait_until("the copy waits for the lock", lambda: app.upstream.sql(BLOCKED))
+            app.restart()
+        app.wait()
+        for query in ("SELECT id, amount FROM app.orders ORDER BY id", "SELECT order_id, b, c FROM app.visits ORDER BY order_id"):
+            results = [database.sql(query) for database in (app.upstream, app, app.replica)]
+            assert results[0] == results[1] == results[2], results
+        app.expect("SELECT * FROM total", [(30_000,)])
 
 
 def follows_columns(database, is_paused):
