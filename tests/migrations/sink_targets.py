@@ -100,6 +100,14 @@ def test_an_excluded_table_stays_excluded_after_a_rename():
 
 
 @long_tier
+def test_an_excluded_table_stays_excluded_when_another_takes_its_name():
+    with captured_orders() as app:
+        app.replicate(exclude_tables="orders")
+        app.migrate("ALTER TABLE orders RENAME TO archive; CREATE TABLE orders (id int PRIMARY KEY); CREATE TABLE sent (id int PRIMARY KEY)")
+        assert app.replica.sql("SELECT tablename FROM pg_tables WHERE tablename IN ('orders', 'archive', 'sent')") == [("sent",)]
+
+
+@long_tier
 def test_the_option_key_follows_its_column():
     with captured_orders() as app:
         app.sql(f"CREATE SINK by_a FROM orders INTO POSTGRES (connection = '{app.replica.url}', key = 'a')")

@@ -27,7 +27,14 @@ pub(crate) async fn bind_options(
         }
         let bound = match &sink.input {
             SinkInput::Source(name) if *name == source.name => {
-                definitions.with_bound_options(sink, &context.status.borrow().tables)
+                // If an excluded table is replaced, its topic stays with the name, and its rows get another topic.
+                let mut extended = sink.clone();
+                for (topic, other) in source.related_topics() {
+                    if let Some(exclusion) = sink.bound.excluded.get(&topic) {
+                        extended.bound.excluded.entry(other).or_insert_with(|| exclusion.clone());
+                    }
+                }
+                definitions.with_bound_options(&extended, &context.status.borrow().tables)
             }
             SinkInput::Schema(_) => definitions.with_bound_options(sink, &[]),
             _ => continue,
