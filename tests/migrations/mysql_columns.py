@@ -171,3 +171,22 @@ def expect_verified(app, table):
     with app.connect() as session:
         for result in session.cursor(row_factory=dict_row).execute("VERIFY SOURCE app"):
             assert (result["missing"], result["extra"], result["different"]) == (0, 0, 0), result
+
+
+@long_tier
+def test_a_replica_causes_no_second_table_for_a_reversed_rename():
+    with Deployment(MariaDbDatabase) as app:
+        app.upstream.sql(ORDERS)
+        app.capture()
+        app.replicate()
+        app.create_user("ann")
+        app.sql("GRANT USAGE ON SCHEMA app TO ann", "GRANT SELECT ON orders TO ann")
+
+        for tax in (3, 4, 5):
+            with app.paused():
+                app.upstream.sql("RENAME TABLE orders TO sales", f"UPDATE sales SET tax = {tax}", "RENAME TABLE sales TO orders")
+            app.expect("SELECT count(*) FROM daybook.tables", [(1,)])
+            app.expect("SELECT tax FROM orders", [(tax,), (tax,)], user="ann")
+
+        app.migrate("CREATE TABLE notes (id INT PRIMARY KEY)", "INSERT INTO notes VALUES (1)")
+        app.expect_equal("orders", "notes")

@@ -167,7 +167,9 @@ impl<'a> ColumnFollower<'a> {
         }
 
         let upstream = self.upstream.tables(&self.context, &self.progress).await?;
-        for table in upstream.iter().filter(|table| wanted.contains(&table.name)) {
+        // A name that the capture has not reached can be a later name of a known table. A second SQL table would take that
+        // name without the policies and grants. If the table is new, `follow` allows another attempt when it is reached.
+        for table in upstream.iter().filter(|table| wanted.contains(&table.name) && !table.is_ahead) {
             tables_for_sinks::create(&self.context, &self.source, &self.catalog.current(), table).await?;
         }
         self.attempted = wanted;
