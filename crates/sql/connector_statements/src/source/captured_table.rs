@@ -6,7 +6,7 @@
 mod successors;
 
 use daybook_text::{quote_identifier, sqlstate, stored_name};
-use daybook_types::{ColumnId, Lsn, SchemaHistory, SchemaType, TopicId};
+use daybook_types::{ColumnId, Lsn, SchemaHistory, SchemaType, TableVersion, TopicId};
 use serde::{Deserialize, Serialize};
 
 use self::successors::DroppedColumn;
@@ -65,6 +65,9 @@ pub struct CapturedColumn {
     /// The dropped columns whose dependents it has taken over.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     predecessors: Vec<ColumnId>,
+    /// The version in which it last became a successor. Its names before that were only temporary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    successor_since: Option<TableVersion>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     missing_value: Option<String>,
     /// See [`CapturedTable::values_from`].
@@ -212,6 +215,7 @@ impl CapturedTable {
         for column in &mut next.columns {
             if let Some(old) = self.columns.iter().find(|old| is_same(old, column)) {
                 column.continue_from(old);
+                column.successor_since.take_if(|_| self.topic_id != history.topic);
             } else {
                 column.id = column.id.max(ColumnId(next.last_id.0 + 1));
                 column.values_from = None;
@@ -264,6 +268,7 @@ impl CapturedColumn {
         self.id = old.id;
         self.declared.clone_from(&old.declared);
         self.predecessors.clone_from(&old.predecessors);
+        self.successor_since = old.successor_since;
 
         let has_same_type = without_labels(&self.upstream.sql_type) == without_labels(&old.upstream.sql_type);
         self.values_from = old.values_from.filter(|_| has_same_type && self.missing_value == old.missing_value);

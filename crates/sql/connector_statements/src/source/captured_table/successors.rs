@@ -9,7 +9,7 @@
 //!
 //! A source that is behind sees the same result for both. So in both, a view of `amount` must end up reading `cents`.
 
-use daybook_types::{ColumnId, SchemaHistory};
+use daybook_types::{ColumnId, SchemaHistory, TableVersion};
 use serde::{Deserialize, Serialize};
 
 use super::{CapturedColumn, CapturedTable};
@@ -24,6 +24,7 @@ pub(super) struct DroppedColumn {
     /// `None` if the table has got another topic since.
     id_in_topic: Option<ColumnId>,
     name: String,
+    successor_since: Option<TableVersion>,
 }
 
 impl CapturedTable {
@@ -35,6 +36,7 @@ impl CapturedTable {
             ids: [&column.predecessors[..], &[column.id]].concat(),
             id_in_topic: Some(column.id_in_topic),
             name: column.upstream.name.clone(),
+            successor_since: column.successor_since,
         }));
 
         for mut dropped in all {
@@ -43,6 +45,7 @@ impl CapturedTable {
                 Some(at) => {
                     self.columns[at].predecessors.extend(dropped.ids);
                     self.columns[at].values_from = None;
+                    self.columns[at].successor_since = Some(history.current());
                 }
                 None => self.dropped.push(dropped),
             }
@@ -59,7 +62,8 @@ impl DroppedColumn {
 
         // If two columns have exchanged their names and then restored them, neither has replaced the other.
         let has_taken_earlier_name = |column: &CapturedColumn| {
-            let holders = history.versions().filter_map(|(version, _)| history.id_in(version, &column.upstream.name));
+            let versions = history.versions().filter(|(version, _)| Some(*version) >= self.successor_since);
+            let holders = versions.filter_map(|(version, _)| history.id_in(version, &column.upstream.name));
             holders.take_while(|id| *id != column.id_in_topic).any(|id| Some(id) == self.id_in_topic)
         };
 

@@ -69,6 +69,11 @@ fn an_exchange_of_names_that_was_reversed_makes_no_successor() {
 }
 
 #[test]
+fn a_temporary_name_that_is_used_again_makes_no_successor() {
+    assert_eq!(after(&[&[(2, "a")], &[(2, "a"), (3, "b")], &[(3, "b")]]).columns(), "b 3");
+}
+
+#[test]
 fn facts_for_sinks_change_neither_views_nor_rows() {
     let mut described = upstream(&[(1, "a"), (2, "b")]);
     described.columns[0].is_required = true;
