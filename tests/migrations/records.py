@@ -83,6 +83,19 @@ def test_an_erasure_follows_renamed_columns():
 
 
 @long_tier
+def test_an_erasure_finds_the_keys_of_an_earlier_source():
+    with Deployment() as app:
+        capture_people(app)
+        app.migrate("ALTER TABLE people RENAME id TO person")
+        app.sql("DROP SOURCE app")
+        app.capture()
+        assert records_with(app, "mail-1") == 2
+
+        app.run("erase", "--topic", TOPIC, "--key", '{"person":1}', "--wait")
+        assert records_with(app, "mail-1") == 0
+
+
+@long_tier
 def test_an_erasure_follows_renamed_columns_of_an_own_table():
     with Deployment() as app:
         app.sql(

@@ -14,7 +14,7 @@ use daybook_types::{Lsn, Offset, PartitionIndex};
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::erasure::renamed_columns::{fields_by_version, key_fields, stored_key};
+use crate::erasure::renamed_columns::{earlier_keys, fields_by_version, key_fields, stored_key};
 use crate::erasure::scan::{Matches, has_keyed_state, scan};
 
 /// The selectors of one request.
@@ -87,9 +87,10 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
     let written_keys = Vec::from_iter(keys(&request.selectors).cloned());
     let history = ShardClient::from(shard.clone()).schema_history(topic.id);
     let fields_by_version = fields_by_version(&history, &fields);
+    let earlier_keys = earlier_keys(&history, &written_keys);
     request.translate_keys(&key_fields(&history));
 
-    let mut selectors = request.selectors.clone();
+    let mut selectors = [request.selectors.clone(), earlier_keys].concat();
     if topic.settings.streams && fields.is_empty() {
         let metadata = |key: &Bytes| Selector::Key([METADATA_PREFIX.as_bytes(), &key[..]].concat().into());
         selectors.extend(Vec::from_iter(keys(&selectors).map(metadata)));

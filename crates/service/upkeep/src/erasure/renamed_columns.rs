@@ -52,6 +52,19 @@ pub(crate) fn key_fields(history: &SchemaHistory) -> Vec<ColumnField<'_>> {
     columns.filter_map(|column| Some((column.name.as_str(), history.key_field(column.id)?))).collect()
 }
 
+/// The keys `given` under each earlier set of names. A source that was created again has begun to use the names of that time.
+pub(crate) fn earlier_keys(history: &SchemaHistory, given: &[Bytes]) -> Vec<Selector> {
+    let key = Vec::from_iter(history.current_columns().iter().filter(|column| history.key_field(column.id).is_some()));
+    let spellings = BTreeSet::from_iter(history.versions().map(|(version, _)| {
+        Vec::from_iter(
+            key.iter().filter_map(|column| Some((column.name.as_str(), history.name_in(version, column.id)?))),
+        )
+    }));
+
+    let spelled = spellings.iter().flat_map(|names| given.iter().filter_map(|key| stored_key(names, key)));
+    spelled.map(Selector::Key).collect()
+}
+
 /// The value for [`ErasureRule::fields_by_version`](daybook_record::erasure_rule::ErasureRule::fields_by_version).
 pub(crate) fn fields_by_version(
     history: &SchemaHistory,
