@@ -224,6 +224,12 @@ impl CapturedTable {
         }
         next.find_successors(self, history);
 
+        // A row is missing while its new key is NULL, and with it the values of all its columns.
+        let was_key = |id| self.columns.iter().any(|old| old.id == id && old.upstream.is_key);
+        if next.columns.iter().any(|new| new.upstream.is_key && (new.values_from.is_none() || !was_key(new.id))) {
+            next.columns.iter_mut().for_each(|column| column.values_from = None);
+        }
+
         // Without a key, a dropped column also changes what identifies a row.
         let outline = |column: &CapturedColumn| (column.id, column.upstream.is_key);
         if next.columns.iter().any(|column| column.values_from.is_none())

@@ -119,6 +119,16 @@ fn a_column_awaits_its_values_after_a_new_type_but_not_after_a_new_label() {
 }
 
 #[test]
+fn all_columns_await_their_values_when_the_table_gets_another_key() {
+    let mut keyed = upstream(&[(1, "a"), (2, "b")]);
+    keyed.columns[1].is_key = true;
+
+    let mut followed = after(&[]);
+    followed.follow(&keyed);
+    assert_eq!(followed.table.values_from(ColumnId(1)), None);
+}
+
+#[test]
 fn with_another_topic_a_table_keeps_its_ids_and_loses_its_subject() {
     let mut followed = after(&[]);
     followed.table.format = Some(SchemaType::Avro);
