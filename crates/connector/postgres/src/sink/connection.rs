@@ -145,6 +145,10 @@ pub(super) fn is_duplicate(error: &Error) -> bool {
 
 pub(super) fn ask_owner(error: TargetError, statement: &str) -> TargetError {
     match error {
+        // The owner would get the same error.
+        TargetError::Invalid(text) if text.contains("cannot alter type of a column used") => TargetError::Invalid(
+            format!("{text}; drop that object in the target, so that the sink can run: {statement}"),
+        ),
         TargetError::Invalid(text) => TargetError::Invalid(format!("{text}; ask the owner to run: {statement}")),
         other => other,
     }
