@@ -86,10 +86,9 @@ pub use file_calls::{FileCall, FileFormat};
 pub use internal_schemas::WRITTEN_SCHEMA;
 pub use interruption::{check_interruption, interrupted};
 pub use names::{Named, Names, Versions};
-pub use one_relation::{
-    columns_of, context_of_rows, is_row_by_row, over_scan, select_from_rows, with_column_names, written_like,
-};
+pub use one_relation::{context_of_rows, is_row_by_row, over_scan, select_from_rows};
 pub use parse::as_of::{AsOf, cut_as_of};
+pub use parse::column_names::{columns_of, with_column_names, written_like};
 pub use parse::create_function::CreateFunction;
 pub use parse::create_policy::{CreatePolicy, PolicyClauses, PolicyCommand, PolicyCondition};
 pub use parse::create_view::{CreateView, view_options};

@@ -2,6 +2,7 @@
 
 pub(crate) mod as_of;
 mod as_of_join;
+pub(crate) mod column_names;
 pub(crate) mod create_function;
 pub(crate) mod create_policy;
 pub(crate) mod create_view;

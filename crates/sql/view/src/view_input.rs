@@ -116,7 +116,7 @@ impl ViewInput {
     }
 }
 
-/// The columns that `plan` reads in the scans that `is_wanted` accepts. `None` if there is no such scan.
+/// The columns that `plan` reads in the scans that `is_wanted` accepts. `None` if it accepts none.
 pub(crate) fn scanned_columns(
     plan: &LogicalPlan,
     is_wanted: impl Fn(&TableScan) -> bool,

@@ -9,6 +9,8 @@
 //! shop.orders WHERE (total > 0)   some of its rows
 //! ```
 
+pub(crate) mod condition;
+
 use std::fmt;
 
 use daybook_text::{Token, TokenCursor, quoted, tokenize};

@@ -13,10 +13,11 @@ use datafusion::arrow::datatypes::Schema;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::datasource::empty::EmptyTable;
 use datafusion::logical_expr::Expr;
-use daybook_text::{SpannedToken, Token, TokenCursor, Wording, quote_identifier, tokenize};
+use daybook_text::{Wording, quote_identifier};
 
 use super::{InputColumns, passing_rows};
 use crate::internal_schemas::UNFILTERED_SCHEMA;
+use crate::parse::column_names::{NameToken, name_tokens, with_replaced_names};
 use crate::subquery_order::Destination;
 use crate::{PolicyCondition, QueryContext, build, parse_expression, relation_names, visit_plan_expressions};
 
@@ -27,13 +28,6 @@ pub(super) struct RowProbe<'a> {
     context: QueryContext,
     alias: &'a str,
     row: &'a Schema,
-}
-
-/// A word that has the name of a column of the row.
-struct Candidate {
-    /// The index of its token.
-    at: usize,
-    replacement: String,
 }
 
 impl<'a> RowProbe<'a> {
@@ -51,33 +45,23 @@ impl<'a> RowProbe<'a> {
     /// The indexes of the tokens. `None` if changing tokens cannot adapt the condition to other columns.
     pub fn references_in(&self, condition: &PolicyCondition) -> Option<Vec<usize>> {
         let text = condition.text();
-        let tokens = tokenize(text).ok()?;
-        let mut candidates = Vec::from_iter((0..tokens.len()).filter_map(|at| self.candidate(text, &tokens, at)));
+        let mut candidates = name_tokens(text)?;
+        candidates.retain(|word| self.row.column_with_name(&word.name).is_some());
         if candidates.len() > CANDIDATES_MAX || !has_plain_relations(condition) {
             return None;
         }
 
-        let count_with = |replaced: &[Candidate]| {
-            let mut text = text.to_owned();
-            for Candidate { at, replacement } in replaced.iter().rev() {
-                text.replace_range(tokens[*at].start..tokens[*at].end, replacement);
-            }
-            self.count_references(&text)
+        let count_with = |replaced: &[NameToken]| {
+            self.count_references(&with_replaced_names(text, replaced, |word| self.reference_to_copy(word)))
         };
         let all = count_with(&[])?;
         candidates.retain(|candidate| count_with(std::slice::from_ref(candidate)).is_some_and(|count| count < all));
         (count_with(&candidates)? == 0).then(|| candidates.iter().map(|candidate| candidate.at).collect())
     }
 
-    fn candidate(&self, text: &str, tokens: &[SpannedToken], at: usize) -> Option<Candidate> {
-        let is_word = matches!(tokens[at].token, Token::Word(_));
-        let name = is_word.then(|| TokenCursor::new(text, &tokens[at..]).identifier().ok())??;
-        self.row.column_with_name(&name)?;
-
-        let copy = quote_identifier(&copy_of(&name));
-        let is_qualified = at > 0 && tokens[at - 1].token == Token::Period;
-        let replacement = if is_qualified { copy } else { format!("{}.{copy}", quote_identifier(self.alias)) };
-        Some(Candidate { at, replacement })
+    fn reference_to_copy(&self, word: &NameToken) -> String {
+        let copy = quote_identifier(&copy_of(&word.name));
+        if word.is_qualified { copy } else { format!("{}.{copy}", quote_identifier(self.alias)) }
     }
 
     /// The planner gives another name to a relation of a subquery that has the name of the row.
