@@ -28,7 +28,7 @@ async fn old_values_that_do_not_fit_a_new_type_wait_for_the_comparison_also_afte
     pair.expect("SELECT DISTINCT v FROM delivered ORDER BY v", &["3", "abc"]).await;
 
     rows(&holder, HOLD_COPIES).await;
-    rows(&pair.there, "ALTER TABLE t ADD w int DEFAULT 7").await;
+    rows(&pair.there, "ALTER TABLE t ADD w serial").await;
     let notice =
         "\"t\" can be out of date, and have NULL in a changed column: its source has not read the new values yet";
     pair.expect_notices("SELECT * FROM t", &[notice]).await;
