@@ -122,3 +122,16 @@ def test_more_partitions_need_new_topics():
         app.expect("SELECT partitions FROM daybook.topics WHERE name = 'wide.people'", [(4,)])
         app.expect("SELECT * FROM lengths", [(6400,)])
         expect_verified(app)
+
+
+@long_tier
+def test_the_last_record_of_a_row_loses_a_column_that_is_revoked():
+    with Deployment() as app:
+        app.upstream.sql(
+            "CREATE TABLE people (id int PRIMARY KEY, mail text); INSERT INTO people VALUES (1, 'mail-1')",
+            "CREATE USER reads_columns REPLICATION; GRANT SELECT (id, mail) ON people TO reads_columns",
+            "CREATE PUBLICATION people FOR TABLE people",
+        )
+        app.capture(connection=app.upstream.url.replace(f"//{app.upstream.server.user}@", "//reads_columns@"), publication="people")
+        app.migrate("REVOKE SELECT (mail) ON people FROM reads_columns")
+        app.expect(f"""SELECT value LIKE '%mail-1%' FROM records('{TOPIC}') ORDER BY "offset" DESC LIMIT 1""", [(False,)])

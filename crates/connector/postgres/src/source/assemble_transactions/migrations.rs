@@ -278,7 +278,7 @@ impl Assembly {
         if has_changed {
             self.has_column_change = true;
             self.migrations.altered.insert(table.oid);
-            self.compare_altered(table.oid, &table.name, ComparisonReason::Columns);
+            self.compare_altered(table.oid, &table.name, ComparisonReason::Options);
         }
     }
 
