@@ -96,7 +96,7 @@ impl ViewHandle {
                 {
                     return Err(self.shared.replaced(at));
                 }
-                if self.shared.is_stopped() {
+                if self.shared.remains_stopped() {
                     return Err(self.shared.refusal(lsn));
                 }
                 if *seen.borrow_and_update() >= lsn {

@@ -1,7 +1,7 @@
 //! State shared between a view's runner and its readers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use datafusion::arrow::datatypes::SchemaRef;
@@ -79,6 +79,8 @@ pub(crate) struct SharedView {
     pub changelog: Mutex<Weak<Mutex<ChangelogProgress>>>,
     /// Whether an erasure is about to replace the view, or to end it if it is temporary.
     pub has_erased_rows: AtomicBool,
+    /// Whether its state comes from [`Self::stall_for_input`].
+    pub is_stalled_by_input: AtomicBool,
     /// A view is known to have no record that was erased up to this LSN.
     pub free_of_erased_up_to: Mutex<Lsn>,
     pub definitions: CatalogReader,
@@ -165,8 +167,25 @@ impl SharedView {
         // A relation that has moved away ends like a dropped one, but it still exists.
         let state = if state == ViewState::Dropped && self.is_elsewhere() { ViewState::Elsewhere } else { state };
         *self.state.lock() = state;
+        self.is_stalled_by_input.store(false, Ordering::Release);
         // Wake the callers waiting for an LSN that may now never be reached.
         self.lsn.send_modify(|_| {});
+    }
+
+    /// Stalls the view because a column that it reads is gone, or because an upstream relation has stopped.
+    pub fn stall_for_input(&self, reason: String) {
+        self.set_state(ViewState::Stalled { reason });
+        self.is_stalled_by_input.store(true, Ordering::Release);
+    }
+
+    /// Whether it is stopped for a cause that still exists. A view notices only in its next pass that its input has
+    /// returned, and a reader must wait for that pass.
+    pub fn remains_stopped(self: &Arc<Self>) -> bool {
+        let has_cause = |view: &Arc<Self>| {
+            (!view.is_stalled_by_input.load(Ordering::Acquire) && view.is_stopped())
+                || view.links().columns.obstacle.is_some()
+        };
+        self.is_stopped() && self.with_all_upstreams().iter().any(has_cause)
     }
 
     /// Builds the error that explains why the view is not readable at `wanted`.

@@ -112,10 +112,10 @@ impl Live<'_> {
             _ if self.context.is_stopping() => return Ok(false),
             Some(reason) if self.context.is_temporary => return Err(RunError::Stalled(reason.clone())),
             Some(reason) => {
-                let stalled = ViewState::Stalled { reason: format!("{reason}. {RESTORE_OR_REPLACE}") };
-                if *shared.state.lock() != stalled {
+                let explained = format!("{reason}. {RESTORE_OR_REPLACE}");
+                if !matches!(&*shared.state.lock(), ViewState::Stalled { reason } if *reason == explained) {
                     tracing::error!(view = %shared.name(), %reason, "view stalled");
-                    shared.set_state(stalled);
+                    shared.stall_for_input(explained);
                 }
             }
             None if had_lacked => {
@@ -238,7 +238,7 @@ impl Live<'_> {
                 let kind = span.view.kind();
                 let reason =
                     format!("it reads {kind} \"{name}\", which has stopped; it continues when that {kind} does");
-                shared.set_state(ViewState::Stalled { reason });
+                shared.stall_for_input(reason);
             }
             None if shared.is_stopped() => {
                 shared.set_state(if self.phase.is_exact() { ViewState::Live } else { ViewState::Opening });

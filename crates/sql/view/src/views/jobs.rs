@@ -75,6 +75,7 @@ impl Inner {
             earlier: Mutex::default(),
             changelog: Mutex::default(),
             has_erased_rows: false.into(),
+            is_stalled_by_input: false.into(),
             free_of_erased_up_to: Mutex::default(),
             failures: Mutex::default(),
             checkpoints: watch::Sender::new(0),
