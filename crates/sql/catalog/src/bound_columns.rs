@@ -13,10 +13,10 @@ use daybook_connector_statements::source::SourceKind;
 use daybook_handle::DefinitionKind;
 use daybook_query::{CreatePolicy, StoredQuery, type_category};
 use daybook_table::Column;
-use daybook_text::{ColumnMatch, PresentColumn, Scope, SqlError};
+use daybook_text::{ColumnMatch, PresentColumn, Scope, SqlError, Wording, sqlstate};
 use daybook_types::ColumnId;
 
-use crate::{CatalogItem, SqlCatalog};
+use crate::{Binding, CatalogItem, SqlCatalog};
 
 /// A column of a table that a definition reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,10 +68,27 @@ impl SqlCatalog {
         self.users(table).filter(is_reader).cloned().collect()
     }
 
-    /// Fails if a column that `item` reads, directly or through views, is gone.
+    /// Fails if a column that `item` reads, directly or through views, is gone or has lost a label.
     pub fn check_columns(&self, item: &CatalogItem) -> Result<(), SqlError> {
+        self.check_labels(item)?;
         let mut inputs = self.nested_scopes(item.scope(), true).into_iter().flat_map(|scope| self.matches(scope));
         inputs.try_for_each(|(name, columns)| columns.check(&name))
+    }
+
+    /// Fails if `item`, or a plain view that it uses, names a label that a captured enum in its input no longer has.
+    pub fn check_labels(&self, item: &CatalogItem) -> Result<(), SqlError> {
+        let used = item.uses.iter().filter_map(|name| self.get(name)).map(Arc::as_ref);
+        for reader in used.filter(|used| used.kind == DefinitionKind::View).chain([item]) {
+            for (name, columns) in self.nested_scopes(reader.scope(), true).into_iter().flat_map(Scope::bound_inputs) {
+                let mut read = columns.iter().filter(|column| column.is_read).filter_map(|column| column.id);
+                if let Some((column, label)) = read.find_map(|id| self.lost_label(reader, &name, id)) {
+                    let message = format!("column \"{column}\" of \"{name}\" no longer has the label '{label}'");
+                    return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
+                        .with_hint("replace the definition that names this label"));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The policy with conditions for the present columns. The error says why it cannot keep its meaning.
@@ -121,6 +138,25 @@ impl SqlCatalog {
             _ => return item.shown(source_kinds),
         };
         shown.unwrap_or_else(|_| item.shown(source_kinds))
+    }
+
+    /// The present name of a column, and a label that it has lost and that `reader` or one of its functions names.
+    fn lost_label(&self, reader: &CatalogItem, table: &str, id: ColumnId) -> Option<(&str, &str)> {
+        let table = self.get(table)?;
+        let captured = table.captured()?;
+        let column = table.table().ok()?.column_for(id).filter(|column| column.comparison.is_some())?;
+
+        let names = |label: &str| {
+            let used = reader.uses.iter().filter_map(|name| self.get(name)).map(Arc::as_ref);
+            let mut functions = used.filter(|used| used.kind == DefinitionKind::Function);
+            // A constant can be an array, and the body of a function can itself be a string.
+            let has_label =
+                |text: &String| text == label || text.split(['{', ',', '}', '"']).any(|part| part.trim() == label);
+            Wording::of(reader.statement()).is_ok_and(|wording| wording.strings.iter().any(has_label))
+                || functions.any(|function| function.statement().contains(&format!("'{label}'")))
+        };
+        let defined = reader.binding().map_or(reader.altered, |_| Binding::of(reader).bound_at());
+        Some((&column.name, captured.lost_label(column.id, defined, names)?))
     }
 
     fn spelled_text(&self, text: &str, scope: &Scope) -> String {

@@ -3,12 +3,14 @@
 //! It is stored as an ordinary `CREATE TABLE … FROM TOPIC`. A comment on the last line holds the [`CapturedTable`] from
 //! which that statement was generated, so only the code that changes the table needs to know about sources.
 
+mod lost_labels;
 mod successors;
 
 use daybook_text::{quote_identifier, sqlstate, stored_name};
 use daybook_types::{ColumnId, Lsn, SchemaHistory, SchemaType, TableVersion, TopicId};
 use serde::{Deserialize, Serialize};
 
+use self::lost_labels::LostLabel;
 use self::successors::DroppedColumn;
 use crate::source::{SourceColumn, SqlError, TableLag, TableName, UpstreamTable};
 
@@ -70,6 +72,8 @@ pub struct CapturedColumn {
     successor_since: Option<TableVersion>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     missing_value: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    lost_labels: Vec<LostLabel>,
     /// See [`CapturedTable::values_from`].
     values_from: Option<Lsn>,
 }
@@ -184,6 +188,7 @@ impl CapturedTable {
         let mut next = (lag != self.lag).then(|| Self { lag, ..self.clone() })?;
         for column in &mut next.columns {
             column.values_from = column.values_from.or(lag.values_from());
+            column.lost_labels.iter_mut().for_each(|lost| lost.since = lost.since.or(lag.values_from()));
         }
         Some(next)
     }
@@ -278,6 +283,7 @@ impl CapturedColumn {
 
         let has_same_type = without_labels(&self.upstream.sql_type) == without_labels(&old.upstream.sql_type);
         self.values_from = old.values_from.filter(|_| has_same_type && self.missing_value == old.missing_value);
+        self.find_lost_labels(old);
     }
 
     fn name_and_type(&self) -> String {

@@ -236,7 +236,10 @@ impl SessionNames {
                 self.uses.lock().tables.extend(stored.clone());
                 Ok(Named::Table(self.topic_scan(relation, stored, &readable, has_row_security(definition))))
             }
-            DefinitionKind::View => Ok(Named::View { select: definition.view()?.select.clone() }),
+            DefinitionKind::View => {
+                self.definitions.check_labels(definition)?;
+                Ok(Named::View { select: definition.view()?.select.clone() })
+            }
             DefinitionKind::MaterializedView if self.from_log || is_changed && changed.is_none() => {
                 Ok(Named::View { select: definition.view()?.select.clone() })
             }

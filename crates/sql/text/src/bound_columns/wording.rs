@@ -10,7 +10,7 @@ use sqlparser::keywords::RESERVED_FOR_TABLE_ALIAS;
 use super::ColumnMatch;
 use crate::references::{is_at, relation_references};
 use crate::scope::word;
-use crate::{SpannedToken, SqlError, Token, is_keyword, stored_name, tokenize};
+use crate::{SpannedToken, SqlError, Token, TokenCursor, is_keyword, stored_name, tokenize};
 
 /// Between two parentheses, these words are not the alias of a relation.
 const OPERATORS: [&str; 7] = ["AND", "OR", "IN", "AS", "FROM", "OVER", "FILTER"];
@@ -20,6 +20,8 @@ const OPERATORS: [&str; 7] = ["AND", "OR", "IN", "AS", "FROM", "OVER", "FILTER"]
 pub struct Wording {
     /// The stored name of each relation that it names.
     pub relations: Vec<String>,
+    /// The contents of its string constants.
+    pub strings: BTreeSet<String>,
     words: BTreeSet<String>,
     /// The words that follow neither a period nor `AS`.
     unqualified: BTreeSet<String>,
@@ -44,6 +46,7 @@ impl Wording {
             // The alias of such a table follows an expression.
             wording.uses_positions |= is_keyword(token, "SYSTEM_TIME");
 
+            wording.strings.extend(TokenCursor::new(text, &tokens[at..]).peek_string().map(str::to_owned));
             let Some(name) = word(text, spanned) else { continue };
             if is_at(&tokens, at + 1, &Token::LParen) {
                 let can_follow_relation = *previous == Token::RParen || ends.contains(&at);

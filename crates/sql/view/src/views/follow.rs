@@ -423,7 +423,8 @@ impl Set {
         let origin = binding.origin.as_ref().map(|origin| origin.lsn).unwrap_or_default();
 
         let tables = running.planned.as_ref().map(|planned| Arc::clone(&planned.tables));
-        let columns = PresentColumns::of(tables.unwrap_or_default(), definitions);
+        let mut columns = PresentColumns::of(tables.unwrap_or_default(), definitions);
+        columns.obstacle = columns.obstacle.or_else(|| Some(definitions.check_labels(item).err()?.message));
         let sinks = sinks_of(&shared.name(), definitions).map(|(name, _)| name.clone()).collect();
         let definitions = Arc::clone(definitions.stored());
         let upstreams = upstreams.collect();
