@@ -192,7 +192,7 @@ impl CacheInner {
     /// Evicts chunks until `needed` fits in place of `freed`. The caller holds `writing`.
     pub fn make_room(&self, set: &ChunkSet, needed: Size, freed: Size) -> Result<(), CacheError> {
         let is_free = |room: DiskRoom| room.free_bytes + freed.disk_bytes >= room.reserved_bytes + needed.disk_bytes;
-        let fits = || self.fits(needed, freed) && self.files.disk_room().is_none_or(is_free);
+        let fits = || self.fits(needed, freed) && self.disk_room().is_none_or(is_free);
 
         let scanned_at = set.scanned_at();
         let is_older = |other: &ChunkSet| match (other.scanned_at(), scanned_at) {
@@ -205,7 +205,11 @@ impl CacheInner {
     /// The periodic work. Records need the disk more than chunks do, so chunks are deleted when it fills.
     pub fn check(&self) {
         self.remove_dropped();
-        self.evict(|_| true, || self.files.disk_room().is_none_or(|room| room.free_bytes >= room.reserved_bytes / 2));
+        self.evict(|_| true, || self.disk_room().is_none_or(|room| room.free_bytes >= room.reserved_bytes / 2));
+    }
+
+    fn disk_room(&self) -> Option<DiskRoom> {
+        self.files.disk_room(self.options.reserved_bytes_max)
     }
 
     fn load(self: &Arc<Self>) -> io::Result<()> {

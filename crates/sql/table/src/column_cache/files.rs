@@ -26,9 +26,8 @@ const BLOCK_BYTES: u64 = 4096;
 const PIECE_BYTES: usize = 1 << 20;
 /// A smaller piece is not worth an fsync.
 const SYNCED_BYTES_MIN: usize = 128 << 10;
-/// The cache leaves a tenth of the disk free, within these limits.
-const FREE_BYTES_MIN: u64 = 256 << 20;
-const FREE_BYTES_MAX: u64 = 2 << 30;
+/// See [`super::CacheOptions::reserved_bytes_max`].
+const RESERVED_BYTES_MIN: u64 = 256 << 20;
 
 pub(crate) struct Files {
     dir: PathBuf,
@@ -168,9 +167,10 @@ impl Files {
     }
 
     /// `None` if it cannot be measured.
-    pub fn disk_room(&self) -> Option<DiskRoom> {
+    pub fn disk_room(&self, reserved_bytes_max: u64) -> Option<DiskRoom> {
         let disk = self.dir.ancestors().take(2).find_map(|dir| rustix::fs::statvfs(dir).ok())?;
-        let reserved_bytes = (disk.f_blocks.saturating_mul(disk.f_frsize) / 10).clamp(FREE_BYTES_MIN, FREE_BYTES_MAX);
+        let reserved_bytes =
+            (disk.f_blocks.saturating_mul(disk.f_frsize) / 10).max(RESERVED_BYTES_MIN).min(reserved_bytes_max);
         Some(DiskRoom { free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize), reserved_bytes })
     }
 

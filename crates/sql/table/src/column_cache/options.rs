@@ -5,6 +5,8 @@
 pub struct CacheOptions {
     /// The budget on disk. 0 turns the cache off.
     pub disk_bytes_max: u64,
+    /// The cache leaves a tenth of the disk free, and at least 256 MiB, but not more than this.
+    pub reserved_bytes_max: u64,
     /// The rows of a full chunk.
     pub chunk_rows: usize,
     /// For tests: [`crate::column_cache::ChunkSet::request`] does the work before it returns, scans verify some of the chunks that they
@@ -17,13 +19,19 @@ pub struct CacheOptions {
 
 impl Default for CacheOptions {
     fn default() -> Self {
-        Self { disk_bytes_max: 10 << 30, chunk_rows: 128 * 1024, is_immediate: false, origin: String::new() }
+        Self {
+            disk_bytes_max: 10 << 30,
+            reserved_bytes_max: 2 << 30,
+            chunk_rows: 128 * 1024,
+            is_immediate: false,
+            origin: String::new(),
+        }
     }
 }
 
 impl CacheOptions {
-    /// Options for tests: chunks have `chunk_rows` rows and are written at once.
+    /// Options for tests: chunks have `chunk_rows` rows and are written at once, also if the disk is nearly full.
     pub fn immediate(chunk_rows: usize) -> Self {
-        Self { chunk_rows, is_immediate: true, ..Self::default() }
+        Self { chunk_rows, is_immediate: true, reserved_bytes_max: 0, ..Self::default() }
     }
 }

@@ -60,7 +60,7 @@ fn identity(name: &str) -> SetIdentity {
 }
 
 fn open(dir: &TempDir, options: CacheOptions) -> ColumnCache {
-    ColumnCache::open(dir.path().join("cache"), options).unwrap()
+    ColumnCache::open(dir.path().join("cache"), CacheOptions { reserved_bytes_max: 0, ..options }).unwrap()
 }
 
 fn numbers_set(cache: &ColumnCache, name: &str) -> ChunkSet {
