@@ -6,7 +6,7 @@ import subprocess
 
 from harness import run, wait_until
 
-# Detects a hang. It is enough to copy 20 million rows with a development build.
+# Detects a hang. It is enough to copy 50 million rows with a development build.
 WAIT_SECONDS_MAX = 6 * 3600
 FILL_ROWS = 1_000_000
 ROWS_PER_TRANSACTION = 10
@@ -45,13 +45,13 @@ class Database:
     def of(cls, postgres):
         return cls(postgres, f"postgresql://{postgres.user}@127.0.0.1:{postgres.port}/postgres")
 
-    def psql(self, text):
-        return [self.postgres.program("psql"), self.url, "-XqAt", "-v", "ON_ERROR_STOP=1", "-c", text]
+    def psql(self, *statements):
+        return [self.postgres.program("psql"), self.url, "-XqAt", "-v", "ON_ERROR_STOP=1", *(f"--command={text}" for text in statements)]
 
-    def sql(self, text):
-        ran = subprocess.run(self.psql(text), capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+    def sql(self, *statements):
+        ran = subprocess.run(self.psql(*statements), capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
         if ran.returncode != 0:
-            raise RuntimeError(f"{text}: {ran.stderr.strip()}")
+            raise RuntimeError(f"{'; '.join(statements)}: {ran.stderr.strip()}")
         return ran.stdout.strip()
 
     def digest(self, query):
@@ -79,12 +79,12 @@ class Orders:
     """Both servers must run. `source` is the captured database, and `daybook` has the copy."""
 
     def __init__(self, postgres, server, rows):
-        self.postgres, self.rows, self.marks = postgres, rows, 0
+        self.postgres, self.rows = postgres, rows
         self.source = Database.of(postgres)
         self.daybook = Database(postgres, f"postgresql://orders@{server.addresses['sql']}/daybook?options=-cdaybook.wait_ms%3D{WAIT_SECONDS_MAX * 1000}")
 
     def fill(self):
-        self.source.sql(f"{SCHEMA}; CREATE TABLE marks (id int PRIMARY KEY)")
+        self.source.sql(SCHEMA)
         for first in range(1, self.rows + 1, FILL_ROWS):
             self.source.sql(FILL.format(rows=self.rows, first=first, last=min(first + FILL_ROWS - 1, self.rows)))
         self.source.sql(INDEX)
@@ -106,11 +106,8 @@ class Orders:
 
     def catch_up(self, views=()):
         """Waits until the table and these views have all changes that PostgreSQL has committed."""
-        self.marks += 1
-        self.source.sql(f"INSERT INTO marks VALUES ({self.marks})")
-        self.wait_for("SELECT max(id) FROM marks", str(self.marks))
-        for name in ["orders", *views]:
-            self.daybook.sql(f"SELECT 1 FROM {name} LIMIT 1")
+        reads = [f"SELECT 1 FROM {name} LIMIT 1" for name in ["orders", *views]]
+        self.daybook.sql(f"WAIT FOR SOURCE shop TIMEOUT {WAIT_SECONDS_MAX * 1000}", *reads)
 
     def wait_for(self, query, answer):
         wait_until(f"{query} returns {answer}", lambda: self.daybook.sql(query) == answer, WAIT_SECONDS_MAX, pause_seconds=0.25)

@@ -43,7 +43,8 @@ struct Scanned {
 impl Cached {
     fn new(relation: Relation, topic: &'static str, options: CacheOptions) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let cache = ColumnCache::open(dir.path().join("cache"), CacheOptions { reserved_bytes_max: 0, ..options }).unwrap();
+        let cache =
+            ColumnCache::open(dir.path().join("cache"), CacheOptions { reserved_bytes_max: 0, ..options }).unwrap();
         Self { cache, relation: Arc::new(relation), topic, dir }
     }
 
