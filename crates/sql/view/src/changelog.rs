@@ -100,11 +100,11 @@ impl SharedView {
     }
 
     pub fn changelog_hold(&self) -> Option<Lsn> {
-        Some(self.changelog.lock().upgrade()?.lock().held_after)
+        Some(self.holders.changelog()?.lock().held_after)
     }
 
     pub fn changelog_failure(&self) -> Option<String> {
-        self.changelog.lock().upgrade()?.lock().failure.clone()
+        self.holders.changelog()?.lock().failure.clone()
     }
 }
 

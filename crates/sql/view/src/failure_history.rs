@@ -144,12 +144,12 @@ impl Period {
 impl SharedView {
     /// Why not all rows can be read at `lsn`, which the view must have reached. The reason can quote values.
     pub fn failure_at(&self, lsn: Lsn) -> Option<String> {
-        self.failures.lock().first_at(lsn).map(|period| period.reason.to_string())
+        self.status.failures().first_at(lsn).map(|period| period.reason.to_string())
     }
 
     /// The check for a reader that needs all rows, such as a sink.
     pub fn check_failure(&self, lsn: Lsn) -> Result<(), SnapshotError> {
-        let first = self.failures.lock().first_at(lsn);
+        let first = self.status.failures().first_at(lsn);
         first.map_or(Ok(()), |period| Err(period.error(self)))
     }
 
@@ -158,7 +158,7 @@ impl SharedView {
         if std::mem::take(&mut failing.has_changed) {
             let reason = failing.list(1)?.first().map(ToString::to_string).unwrap_or_default();
             let affected = failing.affected.rows();
-            let mut history = self.failures.lock();
+            let mut history = self.status.failures();
             if !affected.is_empty() && !history.skips_errors && history.own.current.is_empty() {
                 tracing::warn!(view = %self.name(), %lsn, "view has failing rows; daybook.errors lists them");
             }

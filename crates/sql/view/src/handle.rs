@@ -2,7 +2,6 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use datafusion::arrow::array::RecordBatch;
@@ -162,12 +161,12 @@ impl ViewHandle {
 
     /// Whether records were removed before the view could read them.
     pub fn has_missed_input(&self) -> bool {
-        self.shared.about.lock().report.missed.count > 0
+        self.shared.status.details().report.missed.count > 0
     }
 
     /// Whether the view can still show erased records, because its new state is being built.
     pub fn has_erased_rows(&self) -> bool {
-        self.shared.has_erased_rows.load(Ordering::Acquire)
+        self.shared.registration.has_erased_rows()
     }
 
     /// Fails if failing rows make any part of the view unreadable now.
@@ -188,17 +187,17 @@ impl ViewHandle {
 
     /// Whether it has failing rows, and lets clients read its result without them.
     pub fn omits_failing_rows(&self) -> bool {
-        self.failing_count() > 0 && self.shared.failures.lock().skips_errors
+        self.failing_count() > 0 && self.shared.status.failures().skips_errors
     }
 
     /// The records that the view and each of its tables have most recently rejected, oldest first.
     pub fn rejected(&self) -> Vec<RejectedRecord> {
-        self.shared.tables().iter().chain([&self.shared]).flat_map(|each| each.rejected.lock().latest()).collect()
+        self.shared.tables().iter().chain([&self.shared]).flat_map(|each| each.status.rejected().latest()).collect()
     }
 
     /// Summarizes the rejected records of this view, or else of one that it reads. `None` if no record was rejected.
     pub fn rejected_summary(&self) -> Option<RejectedSummary> {
-        self.shared.with_all_upstreams().iter().find_map(|view| view.rejected.lock().summary())
+        self.shared.with_all_upstreams().iter().find_map(|view| view.status.rejected().summary())
     }
 
     /// The current state, lag and sizes of the view.
@@ -217,14 +216,14 @@ impl ViewHandle {
         let views = shared.with_all_upstreams().into_iter().map(Self::new);
         let (lag_records, lag_ms) = views.map(|view| view.lag(view.latest())).max().unwrap_or_default();
         let failure = shared.failure_at(lsn);
-        let rejected = shared.tables().iter().chain([shared]).map(|each| each.rejected.lock().total()).sum();
+        let rejected = shared.tables().iter().chain([shared]).map(|each| each.status.rejected().total()).sum();
         let awaits_source = self.awaits_source();
-        let about = shared.about.lock();
+        let about = shared.status.details();
         ViewStatus {
             awaits_source,
             failure,
             name: shared.name(),
-            state: shared.state.lock().clone(),
+            state: shared.status.state(),
             lsn,
             oldest,
             lag_records,
@@ -243,9 +242,8 @@ impl ViewHandle {
 
     /// Makes the view's state durable, as of now or later: for a copy of the data directory, and for tests.
     pub async fn checkpoint_and_wait(&self) {
-        let mut checkpoints = self.shared.checkpoints.subscribe();
-        self.shared.wants_checkpoint.store(true, Ordering::Release);
-        self.shared.stop.send_modify(|_| {});
+        let mut checkpoints = self.shared.status.watch_checkpoints();
+        self.shared.requests.ask_for_checkpoint();
         // An error means that the view has ended and there is nothing left to store.
         let _ = checkpoints.changed().await;
     }
@@ -267,7 +265,7 @@ impl ViewHandle {
 
     /// Whether the view was asked to stop.
     pub fn is_stopping(&self) -> bool {
-        *self.shared.stop.borrow() != Stop::Not
+        self.shared.requests.stop() != Stop::Not
     }
 
     /// Records that aren't in the view, and the age of the oldest of them.
@@ -298,7 +296,7 @@ impl ViewHandle {
     /// Connects the view to the sink that writes its changelog. The view holds its changes and shows the failure for as
     /// long as `progress` exists.
     pub fn attach_changelog(&self, progress: &Arc<Mutex<ChangelogProgress>>) {
-        *self.shared.changelog.lock() = Arc::downgrade(progress);
+        self.shared.holders.set_changelog(progress);
     }
 }
 
@@ -318,7 +316,7 @@ impl Deref for TemporaryView {
 
 impl Drop for TemporaryView {
     fn drop(&mut self) {
-        self.handle.shared.stop.send_replace(Stop::Drop);
+        self.handle.shared.requests.set_stop(Stop::Drop);
         self.handle.shared.set_state(ViewState::Dropped);
     }
 }

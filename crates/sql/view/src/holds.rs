@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 pub use self::size::HeldBytes;
 use self::subscribers::Subscribers;
 use crate::change_history::{Change, Piece};
+use crate::changelog::ChangelogProgress;
 use crate::run_error::RunError;
 use crate::shared::SharedView;
 use crate::sink_batch_marks::SinkProgress;
@@ -24,11 +25,16 @@ pub(crate) struct Hold(Mutex<Option<Lsn>>);
 
 /// The readers of one relation.
 #[derive(Default)]
-pub(crate) struct Holders {
+pub(crate) struct Holders(Mutex<Readers>);
+
+#[derive(Default)]
+struct Readers {
     views: Vec<Weak<Hold>>,
     /// By name. A sink that is missing here holds all changes.
     sinks: BTreeMap<String, Lsn>,
-    pub subscribers: Weak<Subscribers>,
+    subscribers: Weak<Subscribers>,
+    /// Set while this member writes the changelog of the relation.
+    changelog: Weak<Mutex<ChangelogProgress>>,
 }
 
 impl Default for Hold {
@@ -54,9 +60,18 @@ impl Hold {
 }
 
 impl Holders {
-    pub fn add_view(&mut self, hold: &Arc<Hold>) {
-        self.views.retain(|known| known.strong_count() > 0 && known.as_ptr() != Arc::as_ptr(hold));
-        self.views.push(Arc::downgrade(hold));
+    pub fn add_view(&self, hold: &Arc<Hold>) {
+        let mut readers = self.0.lock();
+        readers.views.retain(|known| known.strong_count() > 0 && known.as_ptr() != Arc::as_ptr(hold));
+        readers.views.push(Arc::downgrade(hold));
+    }
+
+    pub fn set_changelog(&self, progress: &Arc<Mutex<ChangelogProgress>>) {
+        self.0.lock().changelog = Arc::downgrade(progress);
+    }
+
+    pub fn changelog(&self) -> Option<Arc<Mutex<ChangelogProgress>>> {
+        self.0.lock().changelog.upgrade()
     }
 }
 
@@ -66,16 +81,17 @@ impl SharedView {
         // A new definition can have added a reader.
         let Some(links) = self.current_links() else { return Some(Lsn(0)) };
 
-        let holders = self.holders.lock();
+        let changelog = self.changelog_hold();
+        let holders = self.holders.0.lock();
         let views = holders.views.iter().filter_map(|hold| *hold.upgrade()?.0.lock());
         let subscribers = holders.subscribers.upgrade().and_then(|subscribers| subscribers.hold());
-        let views = views.chain(self.changelog_hold()).chain(subscribers);
+        let views = views.chain(changelog).chain(subscribers);
         views.chain(links.sinks.iter().map(|sink| holders.sinks.get(sink).copied().unwrap_or_default())).min()
     }
 
     /// The latest LSN that a view has stored. After a crash, it can be later than the LSN that the log has applied.
     pub fn latest_hold(&self) -> Lsn {
-        self.holders.lock().views.iter().filter_map(|hold| *hold.upgrade()?.0.lock()).max().unwrap_or_default()
+        self.holders.0.lock().views.iter().filter_map(|hold| *hold.upgrade()?.0.lock()).max().unwrap_or_default()
     }
 
     /// The rows of a piece of this relation's changes. Fails if it is no longer held.
@@ -100,7 +116,7 @@ impl SharedView {
     /// Reads the positions of the sinks, and removes the changes that are no longer needed. Returns whether the next
     /// checkpoint has stored ones to remove.
     pub fn trim_changes(&self, now: TimestampMs) -> bool {
-        let known = self.holders.lock().sinks.clone();
+        let known = self.holders.0.lock().sinks.clone();
         let position = |sink: &String| {
             // A later position would release nothing. Reading it is costly if the sink has many tables.
             if let Some(lsn) = known.get(sink).filter(|lsn| self.has_no_change_after(**lsn)) {
@@ -114,7 +130,7 @@ impl SharedView {
             (sink.clone(), lsn)
         };
         let sinks = self.links().sinks.iter().map(position).collect();
-        self.holders.lock().sinks = sinks;
+        self.holders.0.lock().sinks = sinks;
 
         let hold = self.held_after();
         let mut kept = self.kept.write();

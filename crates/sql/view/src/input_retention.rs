@@ -322,7 +322,7 @@ impl Views {
                 }
             }
 
-            let about = running.as_ref().map(|running| running.about.lock());
+            let about = running.as_ref().map(|running| running.status.details());
             // A source can have moved a table to another topic since the view was bound.
             topics.extend(
                 about
@@ -368,7 +368,7 @@ impl SharedView {
         match self.presence() {
             Presence::Kept => false,
             Presence::Arriving => {
-                let is_building = matches!(*self.state.lock(), ViewState::Backfilling { .. });
+                let is_building = matches!(self.status.state(), ViewState::Backfilling { .. });
                 is_building || !self.hold.has_checkpoint() && !self.is_stalled()
             }
             Presence::Leaving | Presence::HandedOver | Presence::Elsewhere => true,
@@ -376,6 +376,6 @@ impl SharedView {
     }
 
     fn is_stalled(&self) -> bool {
-        matches!(*self.state.lock(), ViewState::Stalled { .. })
+        matches!(self.status.state(), ViewState::Stalled { .. })
     }
 }

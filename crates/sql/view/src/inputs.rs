@@ -36,7 +36,7 @@ impl ViewHandle {
             // A state keeps the records that were erased after it was created.
             let erased = view.kept.read().as_ref().and_then(|kept| Some(kept.table.as_ref()?.identity.erased));
             let read_at = Lsn(view.links().origin.0.saturating_sub(1)).max(erased.unwrap_or_default());
-            view.about.lock().names.values().for_each(|topic| from.add(topic, derivation, read_at));
+            view.status.details().names.values().for_each(|topic| from.add(topic, derivation, read_at));
         }
         from
     }
@@ -49,7 +49,7 @@ impl ViewHandle {
         let mut read_topics = BTreeSet::new();
         for view in shared.with_all_upstreams() {
             if !view.is_table || shared.is_table {
-                read_topics.extend(view.about.lock().topics.iter().copied());
+                read_topics.extend(view.status.details().topics.iter().copied());
             }
 
             let (topics, ends) = view.read_offsets();
@@ -60,15 +60,15 @@ impl ViewHandle {
             }
         }
 
-        let is_stalled = matches!(*shared.state.lock(), ViewState::Stalled { .. });
+        let is_stalled = matches!(shared.status.state(), ViewState::Stalled { .. });
         let latest = self.latest();
         let failure = shared.failure_at(latest).or_else(|| shared.changelog_failure());
         let has_failed = is_stalled || failure.is_some() || self.lacks_rights();
-        let can_skip_rows = !is_stalled && shared.failures.lock().fails_by_own_rows(latest);
+        let can_skip_rows = !is_stalled && shared.status.failures().fails_by_own_rows(latest);
 
         let views = shared.upstreams().iter().filter(|view| !view.is_table).map(|view| view.name()).collect();
         let tables = shared.tables().iter().map(|table| table.name()).collect();
-        let topics = shared.about.lock().topics.clone();
+        let topics = shared.status.details().topics.clone();
         let stored_topics = offsets.keys().map(|id| id.topic).filter(|id| !read_topics.contains(id)).collect();
         ViewInputs {
             stored_topics,
@@ -86,12 +86,13 @@ impl ViewHandle {
 impl SharedView {
     /// The topics that the view reads directly or through its tables, and the next offset in each partition that it has read.
     pub fn read_offsets(&self) -> (Vec<TopicId>, BTreeMap<PartitionId, i64>) {
-        let about = self.about.lock();
+        let about = self.status.details();
         let mut topics = about.topics.clone();
         let mut ends = about.ends.clone();
         drop(about);
 
-        let mut of_tables = Vec::from_iter(self.tables().iter().flat_map(|table| table.about.lock().topics.clone()));
+        let mut of_tables =
+            Vec::from_iter(self.tables().iter().flat_map(|table| table.status.details().topics.clone()));
         of_tables.retain(|topic| !topics.contains(topic));
         let lsn = *self.lsn.borrow();
         let cut = if of_tables.is_empty() || lsn == Lsn(0) {

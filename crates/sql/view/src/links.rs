@@ -55,18 +55,18 @@ pub(crate) enum Role {
 
 impl SharedView {
     pub fn links(&self) -> Arc<Links> {
-        Arc::clone(&self.links.lock())
+        self.registration.links()
     }
 
     /// Makes the upstream relations keep the changes that this view has not stored.
     pub fn hold_inputs(&self, links: &Links) {
-        links.upstreams.iter().for_each(|link| link.view.holders.lock().add_view(&self.hold));
+        links.upstreams.iter().for_each(|link| link.view.holders.add_view(&self.hold));
     }
 
     pub fn set_links(&self, links: Links) {
         self.hold_inputs(&links);
-        *self.links.lock() = Arc::new(links);
-        self.stop.send_modify(|_| {});
+        self.registration.set_links(links);
+        self.requests.wake();
         self.lsn.send_modify(|_| {});
     }
 

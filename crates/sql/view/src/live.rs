@@ -17,7 +17,6 @@ mod store;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use daybook_handle::CLOCK_TOPIC;
@@ -51,7 +50,7 @@ impl Live<'_> {
     /// Does the work that is due. Returns whether there may be more to do.
     pub fn take_turn(&mut self) -> Result<bool, RunError> {
         let has_moved = self.pass()?;
-        if self.context.shared.wants_checkpoint.swap(false, Ordering::AcqRel) || self.is_checkpoint_due() {
+        if self.context.shared.requests.take_checkpoint() || self.is_checkpoint_due() {
             self.checkpoint()?;
         }
 

@@ -52,7 +52,7 @@ impl NeededRows {
 
     /// Fails if a needed row within `selection` is affected at `at`, which the view must have reached.
     pub fn check(&self, view: &SharedView, at: Lsn, selection: Option<&RowSelection>) -> Result<(), SnapshotError> {
-        let periods = view.failures.lock().periods(at..=at, false);
+        let periods = view.status.failures().periods(at..=at, false);
         self.first_failure(periods, view, selection).map_or(Ok(()), |period| Err(period.error(view)))
     }
 

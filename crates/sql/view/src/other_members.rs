@@ -5,7 +5,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use daybook_handle::{MissedOffsets, Presence, ViewReport};
@@ -60,7 +59,7 @@ impl RunContext {
     /// Waits until another member has the view, and copies it. The view is stalled for as long as none can have it.
     /// A state that has missed more than `missed_max` is not accepted.
     pub fn recover_from_others(&self, reason: String, missed_max: Option<MissedOffsets>) -> Result<(), RunError> {
-        self.shared.about.lock().report.has_lost_input = true;
+        self.shared.status.details().report.has_lost_input = true;
         if self.options.other_members.is_none() || !self.shard.is_replicated() {
             return Err(RunError::Stalled(reason));
         }
@@ -86,7 +85,7 @@ impl RunContext {
         let view = self.shared.name();
         tracing::info!(%view, from = node.0, "copying a view, because it has moved here or input that it needs was removed");
         // The pause limits the rate of copies if input is removed again before the view has caught up.
-        let is_first = self.shared.copies.fetch_add(1, Ordering::AcqRel) == 0;
+        let is_first = self.shared.status.note_copy() == 0;
         if self
             .rest(ViewState::Copying { from: node }, if is_first { Duration::ZERO } else { self.options.retry_pause })
         {
@@ -141,7 +140,7 @@ impl RunContext {
         let reports = self.shard.member_reports();
         let leader = self.shard.leader();
         let name = state_name(&self.dir);
-        let fingerprint = self.shared.about.lock().report.fingerprint;
+        let fingerprint = self.shared.status.details().report.fingerprint;
         let is_in_sync = |node| {
             reports.get(&node).is_none_or(|report| report.in_sync) || leader.is_some_and(|leader| leader.node == node)
         };

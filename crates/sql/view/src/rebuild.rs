@@ -96,7 +96,7 @@ impl RunContext {
 
     /// After a change of its name or options, a view starts while its previous run is still storing the state.
     pub fn wait_for_earlier_run(&self) -> Result<(), RunError> {
-        let earlier = std::mem::take(&mut *self.shared.earlier.lock());
+        let earlier = self.shared.registration.take_earlier_run();
         while earlier.upgrade().is_some_and(|earlier| !earlier.is_stopped()) {
             if self.rest(ViewState::Opening, CLOSE_INTERVAL) {
                 return Err(RunError::Stopped);

@@ -54,12 +54,12 @@ impl RunContext {
     pub fn rest(&self, state: ViewState, pause: Duration) -> bool {
         *self.shared.kept.write() = None;
         self.shared.set_state(state);
-        let mut stop = self.shared.stop.subscribe();
+        let mut stop = self.shared.requests.subscribe();
         let until = Instant::now() + pause;
         while *stop.borrow_and_update() == Stop::Not && Instant::now() < until {
             park_on(pin!(stop.changed()), until);
         }
-        *self.shared.stop.borrow() != Stop::Not
+        self.shared.requests.stop() != Stop::Not
     }
 
     /// The state of a view that reads the topics of tables with keys has the bytes of those keys.
@@ -73,7 +73,7 @@ impl RunContext {
     }
 
     pub fn is_stopping(&self) -> bool {
-        *self.shared.stop.borrow() != Stop::Not
+        self.shared.requests.stop() != Stop::Not
     }
 
     /// Notes records of `table` that the relation omits.
@@ -83,7 +83,7 @@ impl RunContext {
         }
 
         let table = table();
-        let mut rejected = self.shared.rejected.lock();
+        let mut rejected = self.shared.status.rejected();
         for record in records {
             rejected.push_first_of(
                 record.records,

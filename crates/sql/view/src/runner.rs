@@ -53,13 +53,13 @@ impl Runner {
         let can_quote_values = matches!(ended, Ok(Err(RunError::InvalidRow(_))) | Err(_));
         let reason = match ended {
             Ok(Ok(()) | Err(RunError::Stopped)) => {
-                let stop = *self.context.shared.stop.borrow();
+                let stop = self.context.shared.requests.stop();
                 tracing::debug!(view = %name, ?stop, "view closed");
                 self.context.shared.set_state(if stop == Stop::Drop { ViewState::Dropped } else { ViewState::Closed });
                 return;
             }
             // Dropping a view interrupts its functions.
-            Ok(Err(_)) if *self.context.shared.stop.borrow() == Stop::Drop => {
+            Ok(Err(_)) if self.context.shared.requests.stop() == Stop::Drop => {
                 return self.context.shared.set_state(ViewState::Dropped);
             }
             Ok(Err(error)) => error.to_string(),
@@ -132,7 +132,7 @@ impl Runner {
                 Err(RunError::DiskShortage { reason, awaited_bytes, discards_state }) => {
                     if discards_state {
                         self.context.remove_stored_state()?;
-                        self.context.shared.about.lock().state_bytes = 0;
+                        self.context.shared.status.details().state_bytes = 0;
                     }
                     self.wait_for_disk(&reason, awaited_bytes)?;
                 }
@@ -152,7 +152,7 @@ impl Runner {
             return Err(RunError::Stalled(format!("{reason}; subscribe again")));
         }
 
-        self.context.shared.copies.fetch_add(1, Ordering::AcqRel);
+        self.context.shared.status.note_copy();
         self.context.shared.set_state(ViewState::Opening);
         self.context.discard_state(reason)
     }
@@ -200,7 +200,7 @@ impl Runner {
         let interest = &self.context.shared.interest;
         loop {
             // Subscribe first, so that a change during this turn causes another one.
-            let mut stop = self.context.shared.stop.subscribe();
+            let mut stop = self.context.shared.requests.subscribe();
             let upstreams = live.upstreams();
             let mut signals: Vec<_> = upstreams.iter().map(|view| view.lsn.subscribe()).collect();
             signals.push(interest.requested.subscribe());
@@ -227,13 +227,13 @@ impl Runner {
 
     /// Returns whether there may be more to do.
     fn take_turn(&self, live: &mut Live<'_>) -> Result<bool, RunError> {
-        if self.context.is_temporary && self.context.shared.has_erased_rows.load(Ordering::Acquire) {
+        if self.context.is_temporary && self.context.shared.registration.has_erased_rows() {
             return Err(RunError::Stalled("records of its input were erased; subscribe again".to_owned()));
         }
 
-        if self.context.shared.wants_rebuild.load(Ordering::Acquire) {
+        if self.context.shared.requests.wants_rebuild() {
             *self.context.shared.kept.write() = None;
-            self.context.shared.wants_rebuild.store(false, Ordering::Release);
+            self.context.shared.requests.set_wants_rebuild(false);
             return Err(RunError::Rebuild("the stored rows differ from the topic".to_owned()));
         }
 
@@ -254,7 +254,7 @@ impl Runner {
     async fn wait_for_topic(&self) -> Result<(), RunError> {
         let Some(table) = self.context.compiled.table() else { return Ok(()) };
         loop {
-            let mut stop = self.context.shared.stop.subscribe();
+            let mut stop = self.context.shared.requests.subscribe();
             let mut woken = self.context.shared.interest.requested.subscribe();
             if self.context.shard.catalog().topic(&table.topic).is_some() {
                 return Ok(());

@@ -103,7 +103,7 @@ impl SharedView {
 
     /// Fails if a table was written again since it had `codec`. It then has other files under the same names.
     pub(crate) fn check_opening(&self, codec: &Arc<RowCodec>) -> Result<(), SnapshotError> {
-        self.is_scanned.store(true, std::sync::atomic::Ordering::Relaxed);
+        self.registration.note_scan();
         if self.is_table && !self.is_opened_with(codec) { Err(self.changed_during_scan()) } else { Ok(()) }
     }
 

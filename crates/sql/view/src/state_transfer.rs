@@ -133,7 +133,7 @@ impl SharedView {
             return false;
         }
 
-        let about = self.about.lock();
+        let about = self.status.details();
         let topics = about.topics.clone();
         let stored = about.stored_offsets.clone();
         let has_lost_input = about.report.has_lost_input;

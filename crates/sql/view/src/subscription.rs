@@ -10,7 +10,6 @@ mod switch;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::ZBatch;
@@ -137,7 +136,7 @@ impl Subscription {
     /// Starts after `from`.
     pub(crate) fn new(view: Arc<SharedView>, from: Lsn) -> Self {
         let lsn = view.lsn.subscribe();
-        let copies = view.copies.load(Ordering::Acquire);
+        let copies = view.status.copies();
         let history = view.kept.read().as_ref().filter(|kept| kept.is_exact).map(Published::history);
         let taken = VecDeque::new();
         Self {
@@ -308,7 +307,7 @@ impl Subscription {
 
         let from = self.at;
         let taken = self.take_from_window(kept).inspect_err(|_| self.keep_taken_before(from, from))?;
-        let failures = view.failures.lock().periods(from..=self.at, self.has_begun);
+        let failures = view.status.failures().periods(from..=self.at, self.has_begun);
         drop(guard);
 
         let Some(failure) = self.needed.first_failure(failures, &view, self.selection()) else {
@@ -362,7 +361,7 @@ impl Subscription {
     }
 
     fn check_history_of(&self, kept: &Published) -> Result<(), SubscriptionError> {
-        let is_copied = self.view.copies.load(Ordering::Acquire) != self.copies;
+        let is_copied = self.view.status.copies() != self.copies;
         let is_rewritten = self.history.is_some_and(|history| history != kept.history());
         if is_copied || is_rewritten { Err(self.fell_behind(kept.lsn)) } else { Ok(()) }
     }
@@ -370,7 +369,7 @@ impl Subscription {
     /// A table whose topic was deleted waits for a new one. Its subscribers must not keep the rows meanwhile.
     fn check_topic(&self) -> Result<(), SubscriptionError> {
         let catalog = self.view.shard.catalog();
-        let is_deleted = self.view.about.lock().topics.iter().any(|topic| catalog.topic_by_id(*topic).is_none());
+        let is_deleted = self.view.status.details().topics.iter().any(|topic| catalog.topic_by_id(*topic).is_none());
         if self.view.is_table && self.has_begun && is_deleted {
             let cause = "its topic was deleted; subscribe again".to_owned();
             return Err(SnapshotError::Unreadable { view: self.view.name(), cause }.into());

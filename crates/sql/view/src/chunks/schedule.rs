@@ -75,7 +75,7 @@ impl RelationChunks {
 
         let erasures = shared.shard.erasures();
         let erased_to = topics.iter().map(|topic| erasures.last_of(*topic)).max().unwrap_or_default();
-        if self.erased.unwrap_or_else(|| *shared.free_of_erased_up_to.lock()) < erased_to {
+        if self.erased.unwrap_or_else(|| shared.registration.free_of_erased_up_to()) < erased_to {
             return None;
         }
 

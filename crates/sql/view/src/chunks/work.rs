@@ -204,7 +204,7 @@ impl RelationChunks {
 
     /// False once the relation is stopping, because its last checkpoint can name chunks that the ranges no longer use.
     fn is_open_in(&self, shared: &SharedView) -> bool {
-        let is_running = *shared.stop.borrow() == Stop::Not;
+        let is_running = shared.requests.stop() == Stop::Not;
         is_running && shared.kept.read().as_ref().is_some_and(|kept| std::ptr::eq(&*kept.chunks, self))
     }
 }

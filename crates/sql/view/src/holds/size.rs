@@ -24,7 +24,7 @@ impl ViewHandle {
         let read = self.latest();
         let stored = (*own.0.lock())?;
         let is_held =
-            |input: &Arc<SharedView>| input.holders.lock().views.iter().any(|hold| hold.as_ptr() == Arc::as_ptr(own));
+            |input: &Arc<SharedView>| input.holders.0.lock().views.iter().any(|hold| hold.as_ptr() == Arc::as_ptr(own));
 
         let inputs = self.shared.upstreams().into_iter().filter(is_held);
         let of_changelog = self.shared.changelog_hold().and_then(|written| self.shared.held_bytes(written, written));
@@ -43,7 +43,7 @@ impl ViewHandle {
             return Some(HeldBytes { bytes: outbox.bytes(), bytes_max, is_lost: false });
         }
 
-        let committed = *self.shared.holders.lock().sinks.get(sink)?;
+        let committed = *self.shared.holders.0.lock().sinks.get(sink)?;
         self.shared.held_bytes(committed, committed)
     }
 }

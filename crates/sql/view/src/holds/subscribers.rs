@@ -20,7 +20,7 @@ pub(crate) struct Subscribers {
 }
 
 impl Subscribers {
-    pub fn new(table: &Arc<SharedView>) -> Self {
+    fn new(table: &Arc<SharedView>) -> Self {
         Self { latest_run: Mutex::new(Arc::downgrade(table)), large_steps: Mutex::default() }
     }
 
@@ -38,9 +38,17 @@ impl Subscribers {
 }
 
 impl SharedView {
+    /// What the continuing subscriptions of this table share. The first of them creates it.
+    pub(crate) fn subscribers(self: &Arc<Self>) -> Arc<Subscribers> {
+        let mut readers = self.holders.0.lock();
+        let subscribers = readers.subscribers.upgrade().unwrap_or_else(|| Arc::new(Subscribers::new(self)));
+        readers.subscribers = Arc::downgrade(&subscribers);
+        subscribers
+    }
+
     /// Holds the window and the step after the LSN `after` for the subscribers. Call it before each piece of that step.
     pub(crate) fn hold_large_step(&self, after: Lsn) {
-        let Some(subscribers) = self.holders.lock().subscribers.upgrade() else { return };
+        let Some(subscribers) = self.holders.0.lock().subscribers.upgrade() else { return };
         let oldest = self.kept.read().as_ref().map_or(after, |kept| kept.window.oldest());
 
         let now = Instant::now();
@@ -49,8 +57,8 @@ impl SharedView {
 
     /// Tells the subscribers which run continues with the state of this one. Call it before this one is closed.
     pub(crate) fn pass_subscribers_to(&self, next: &Arc<Self>) {
-        let Some(subscribers) = self.holders.lock().subscribers.upgrade() else { return };
+        let Some(subscribers) = self.holders.0.lock().subscribers.upgrade() else { return };
         *subscribers.latest_run.lock() = Arc::downgrade(next);
-        next.holders.lock().subscribers = Arc::downgrade(&subscribers);
+        next.holders.0.lock().subscribers = Arc::downgrade(&subscribers);
     }
 }

@@ -1,7 +1,5 @@
 //! Takes one step: reads the input up to a cut, runs the operators and publishes the changes.
 
-use std::sync::atomic::Ordering;
-
 use daybook_dataflow::{Input, SourceId, ZBatch};
 use daybook_handle::{VisibleError, VisibleRecords};
 use daybook_record::DecodedRecords;
@@ -165,7 +163,7 @@ impl Live<'_> {
         // The upstream view was corrected, so the rows that were published for this LSN are wrong too.
         if self.phase.is_exact() && goal.cut.lsn <= self.input.position().lsn {
             self.publish_part(goal, step)?;
-            self.context.shared.copies.fetch_add(1, Ordering::AcqRel);
+            self.context.shared.status.note_copy();
         }
 
         step.input_bytes += change.rows.get_array_memory_size();
@@ -395,8 +393,8 @@ impl Live<'_> {
         }
 
         // Set the state before publishing the position, so that waiters see a live view.
-        if *shared.state.lock() != ViewState::Live {
-            *shared.state.lock() = ViewState::Live;
+        if shared.status.state() != ViewState::Live {
+            shared.status.set_state(ViewState::Live);
             self.tick();
         }
         shared.lsn.send_replace(lsn);
@@ -405,7 +403,7 @@ impl Live<'_> {
 
     /// Stores the progress since the last checkpoint, if possible.
     fn stop_in_between(&mut self) -> RunError {
-        let is_closing = *self.context.shared.stop.borrow() == Stop::Close;
+        let is_closing = self.context.shared.requests.stop() == Stop::Close;
         if is_closing
             && !self.phase.is_exact()
             && let Err(error) = self.checkpoint()

@@ -21,7 +21,7 @@ impl Live<'_> {
         let earlier = std::mem::take(&mut self.inherited);
         let mut periods = Vec::new();
         for (number, view) in upstreams.iter().enumerate() {
-            let of_view = view.failures.lock().periods(from.min(lsn)..=lsn, false);
+            let of_view = view.status.failures().periods(from.min(lsn)..=lsn, false);
             for period in of_view {
                 let input = (number, as_planned(&period.rows, view, &self.context.compiled.views[number]));
                 let affected = earlier.get(&input).cloned().unwrap_or_else(|| self.affected_by(number, &input.1));
@@ -41,7 +41,7 @@ impl Live<'_> {
 
             forget_columns(&mut all, AFFECTED_MAX, |_, _| {});
             let reason = reason.unwrap_or_default();
-            self.context.shared.failures.lock().inherited.set(at, all.into_keys().collect(), &reason);
+            self.context.shared.status.failures().inherited.set(at, all.into_keys().collect(), &reason);
         }
     }
 

@@ -165,7 +165,7 @@ impl<'a> LiveInput<'a> {
             }
         }
         if let Some(gone) = self.position.topics().find(|topic| !topics.contains_key(topic)) {
-            let known = self.context.shared.about.lock().names.get(&gone).cloned();
+            let known = self.context.shared.status.details().names.get(&gone).cloned();
             let name = known.unwrap_or_else(|| gone.to_string());
             return Err(RunError::Stalled(format!(
                 "topic \"{name}\", whose records are in the view, was deleted. {USE_REMAINING_RECORDS}"
@@ -179,7 +179,7 @@ impl<'a> LiveInput<'a> {
         }
         self.topics = topics;
         self.has_found_topics = true;
-        let mut about = self.context.shared.about.lock();
+        let mut about = self.context.shared.status.details();
         about.topics = self.topics.keys().copied().collect();
         for topic in self.topics.keys().filter_map(|id| catalog.topic_by_id(*id)) {
             about.names.insert(topic.id, topic.name.to_string());
@@ -325,7 +325,7 @@ impl<'a> LiveInput<'a> {
     }
 
     pub fn note_ends(&self, ends: impl Iterator<Item = (PartitionId, Offset)>) {
-        let mut about = self.context.shared.about.lock();
+        let mut about = self.context.shared.status.details();
         about.ends.extend(ends.map(|(partition, end)| (partition, end.0)));
     }
 
@@ -333,7 +333,7 @@ impl<'a> LiveInput<'a> {
     pub fn reject_outranked(&self, changes: Vec<(SourceId, KeyedChange)>) {
         for (SourceId(input), change) in changes {
             let Some((topic, _)) = self.topics.iter().find(|(_, inputs)| inputs.contains(&input)) else { continue };
-            self.context.shared.rejected.lock().push(RejectedRecord {
+            self.context.shared.status.rejected().push(RejectedRecord {
                 table: table_name(&self.inputs[input].relation),
                 partition: PartitionId { topic: *topic, index: PartitionIndex(change.partition) },
                 offset: Offset(change.offset),
@@ -472,7 +472,7 @@ impl<'a> LiveInput<'a> {
     /// The cut of the first LSN after the position that a reader waits for, or from which steps can be repeated.
     pub fn next_stop(&self, phase: Phase) -> Option<Cut> {
         let first = self.position.lsn.next().max(*self.context.readable_from.lock());
-        let stop = self.context.shared.stops.lock().range(first..).next().copied().filter(|_| phase.is_exact());
+        let stop = self.context.shared.requests.next_awaited_lsn(first).filter(|_| phase.is_exact());
         self.next_stored_cut(phase).or_else(|| self.cut_at(self.first_repeatable_lsn(phase).or(stop)?))
     }
 

@@ -85,7 +85,7 @@ impl<'a> LiveOutput<'a> {
             view_history,
             table,
         };
-        *context.shared.failures.lock() =
+        *context.shared.status.failures() =
             FailureHistory::open(meta.get(FAILURES).map_err(lost)?, context.definition.skips_errors)?;
         *context.shared.kept.write() = Some(kept);
         Ok(Self { context, codec, index_builder: IndexBuilder::default(), chunks, has_changed: false })
@@ -291,7 +291,7 @@ impl<'a> LiveOutput<'a> {
 
     /// The caller must commit `batch` and call [`Self::committed`], or drop this value.
     pub fn commit_into(&self, meta: &Table, progress: Progress, batch: &mut TablesBatch) -> Result<(), RunError> {
-        let is_last = *self.context.shared.stop.borrow() == Stop::Close;
+        let is_last = self.context.shared.requests.stop() == Stop::Close;
         self.chunks.commit_into(meta, progress, is_last, batch)?;
         self.outbox().map_or(Ok(()), |mut outbox| outbox.commit_into(meta, batch))?;
 
@@ -306,8 +306,8 @@ impl<'a> LiveOutput<'a> {
         kept.window.commit_into(&kept.tables, (&self.codec, &kept.held), batch)?;
 
         batch.put(meta, HISTORY, kept.view_history.to_be_bytes()).map_err(state_failed)?;
-        batch.put(meta, FAILURES, self.context.shared.failures.lock().encode()).map_err(state_failed)?;
-        batch.put(meta, REJECTED, self.context.shared.rejected.lock().encode()).map_err(state_failed)
+        batch.put(meta, FAILURES, self.context.shared.status.failures().encode()).map_err(state_failed)?;
+        batch.put(meta, REJECTED, self.context.shared.status.rejected().encode()).map_err(state_failed)
     }
 
     pub fn committed(&mut self) {

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use daybook_handle::{Cut, PartitionCut};
 use daybook_types::{Lsn, PartitionId, TopicId};
@@ -55,7 +54,7 @@ impl Live<'_> {
             return Ok(false);
         }
         // An erasure can switch to a new state only while both states advance.
-        let is_erasing = self.context.shared.has_erased_rows.load(Ordering::Acquire);
+        let is_erasing = self.context.shared.registration.has_erased_rows();
         let may_wait = self.phase.is_exact() && matches!(links.role, Role::Current { .. }) && !is_erasing;
         if self.output.waits_for_sink(&self.input.marks, self.input.position().lsn, may_wait) {
             return Ok(false);
@@ -113,7 +112,7 @@ impl Live<'_> {
             Some(reason) if self.context.is_temporary => return Err(RunError::Stalled(reason.clone())),
             Some(reason) => {
                 let explained = format!("{reason}. {RESTORE_OR_REPLACE}");
-                if !matches!(&*shared.state.lock(), ViewState::Stalled { reason } if *reason == explained) {
+                if !matches!(&shared.status.state(), ViewState::Stalled { reason } if *reason == explained) {
                     tracing::error!(view = %shared.name(), %reason, "view stalled");
                     shared.stall_for_input(explained);
                 }

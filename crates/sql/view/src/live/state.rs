@@ -254,7 +254,7 @@ impl<'a> LiveState<'a> {
 
     /// Updates the status of the relation.
     pub fn report(&self) {
-        let mut about = self.context.shared.about.lock();
+        let mut about = self.context.shared.status.details();
         about.operators = self.dataflow.operators();
         about.state_bytes = self.stored_bytes();
     }

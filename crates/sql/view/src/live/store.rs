@@ -81,8 +81,8 @@ impl<'a> Live<'a> {
             tracing::info!(view = %context.shared.name(), %lsn, "view resumes from its checkpoint");
         }
 
-        *context.shared.rejected.lock() = rejected;
-        let mut about = context.shared.about.lock();
+        *context.shared.status.rejected() = rejected;
+        let mut about = context.shared.status.details();
         about.names = topics;
         about.report.missed = input.missed();
         about.report.has_lost_input = false;
@@ -91,7 +91,7 @@ impl<'a> Live<'a> {
         about.checkpoint = (!is_new).then_some((lsn, progress.time));
         drop(about);
         if phase.is_exact() {
-            *context.shared.state.lock() = ViewState::Live;
+            context.shared.status.set_state(ViewState::Live);
             context.shared.lsn.send_replace(lsn);
             context.shared.hold.set(lsn);
         }
@@ -130,7 +130,7 @@ impl<'a> Live<'a> {
         self.output.commit_into(&meta, progress, &mut batch)?;
         batch.put(&meta, PROGRESS, progress.encode()).map_err(state_failed)?;
         batch.put(&meta, DEFINITION, self.context.compiled.definition_hash.to_be_bytes()).map_err(state_failed)?;
-        batch.put(&meta, TOPICS, encode_topics(&shared.about.lock().names)).map_err(state_failed)?;
+        batch.put(&meta, TOPICS, encode_topics(&shared.status.details().names)).map_err(state_failed)?;
 
         self.check_disk(&batch)?;
         self.state.commit(batch)?;
@@ -141,13 +141,13 @@ impl<'a> Live<'a> {
         // Any other state can lack records that another member has, so retention must not rely on it.
         if self.phase.is_exact() {
             shared.hold.set(position.lsn);
-            shared.about.lock().stored_offsets = position.first_unread();
+            shared.status.details().stored_offsets = position.first_unread();
         }
-        shared.about.lock().checkpoint = Some((position.lsn, time));
+        shared.status.details().checkpoint = Some((position.lsn, time));
         self.state.report();
 
         self.fit_memory_share()?;
-        shared.checkpoints.send_modify(|made| *made += 1);
+        shared.status.note_checkpoint();
         self.wait_for_write_buffers()
     }
 

@@ -1,7 +1,6 @@
 //! Reads a view or a stored table by the key of a sink: which keys have changed, and which row each of them has at an LSN.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use datafusion::arrow::array::{RecordBatch, UInt32Array};
 use datafusion::arrow::compute::{interleave, take_record_batch};
@@ -96,7 +95,7 @@ impl KeyedView {
         let codec = RowCodec::new(Arc::clone(keys.schema()), key_columns)
             .map_err(|error| SqlError::unsupported(error.to_string()))?;
         let codec = if view.is_table() && !uses_index { codec.ignoring_scales() } else { codec };
-        let copies = view.shared.copies.load(Ordering::Acquire);
+        let copies = view.shared.status.copies();
         let successors_from = values_from(stored, |column| !column.predecessors.is_empty()).unwrap_or_default();
         let values_from = values_from(stored, |_| true);
         Ok(Self {
@@ -166,7 +165,7 @@ impl KeyedView {
     /// A number that identifies the result of the view. Views with the same identity have the same keys and rows at the
     /// same LSN, on every member. The names of a table's columns are not a part of it.
     pub fn identity(&self) -> u64 {
-        let report = self.view.shared.about.lock().report;
+        let report = self.view.shared.status.details().report;
         let fingerprint = if self.view.is_table() { 0 } else { report.fingerprint };
         let parts = [fingerprint, report.missed.checksum].into_iter();
         let parts = parts.chain(self.keys.columns().iter().map(|column| *column as u64));
@@ -190,7 +189,7 @@ impl KeyedView {
 
     /// Makes the current state the one that later changes must continue.
     pub fn restart(&mut self) {
-        self.copies = self.view.shared.copies.load(Ordering::Acquire);
+        self.copies = self.view.shared.status.copies();
     }
 
     /// The rows from `cursor` on, in batches of up to `rows_max`. Their LSN is at least `lsn_min`: the latest, or for a
@@ -421,7 +420,7 @@ impl KeyedView {
 
     fn changes_after(&self, kept: &Published, lsn: Lsn) -> Result<impl Iterator<Item = Piece>, SnapshotError> {
         let shared = &self.view.shared;
-        if lsn < shared.named_since() || shared.copies.load(Ordering::Acquire) != self.copies {
+        if lsn < shared.named_since() || shared.status.copies() != self.copies {
             return Err(shared.gone(lsn, HistoryGap::Before { oldest: kept.lsn }));
         }
         kept.window.pieces_after(lsn).map_err(|gap| shared.gone(lsn, gap))

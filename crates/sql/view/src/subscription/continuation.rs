@@ -8,7 +8,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use datafusion::arrow::array::new_null_array;
 use daybook_dataflow::ZBatch;
@@ -59,11 +58,7 @@ impl Subscription {
             return self;
         }
 
-        let mut holders = self.view.holders.lock();
-        let subscribers = holders.subscribers.upgrade().unwrap_or_else(|| Arc::new(Subscribers::new(&self.view)));
-        holders.subscribers = Arc::downgrade(&subscribers);
-        drop(holders);
-
+        let subscribers = self.view.subscribers();
         let column_history = self.view.kept.read().as_ref().map(|kept| kept.history_of(columns.iter().copied()));
         let positions = columns.into_iter().map(|column| (column, column)).collect();
         let continuation =
@@ -77,7 +72,7 @@ impl Subscription {
         let Some(next) = self.continuation.as_ref().and_then(|own| own.subscribers.latest_run()) else {
             return Ok(false);
         };
-        let has_history = self.history.is_some() && self.view.copies.load(Ordering::Acquire) == self.copies;
+        let has_history = self.history.is_some() && self.view.status.copies() == self.copies;
         if !self.view.is_stopped() || Arc::ptr_eq(&next, &self.view) || !has_history {
             return Ok(false);
         }

@@ -1,7 +1,6 @@
 //! The handle through which statements read a stored table.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -41,7 +40,7 @@ impl TableHandle {
                 return reached;
             }
 
-            if *shared.state.lock() != ViewState::Opening {
+            if shared.status.state() != ViewState::Opening {
                 worked_at = Instant::now();
             }
             if worked_at.elapsed() > OPENING_MAX || shared.shard.catalog().topic(&self.topic).is_none() {
@@ -61,9 +60,9 @@ impl TableHandle {
     pub async fn rebuild(&self) {
         let shared = &self.rows.shared;
         let started = Instant::now();
-        shared.wants_rebuild.store(true, Ordering::Release);
+        shared.requests.set_wants_rebuild(true);
         shared.interest.wake(Lsn(0));
-        while shared.wants_rebuild.load(Ordering::Acquire) && started.elapsed() < OPENING_MAX {
+        while shared.requests.wants_rebuild() && started.elapsed() < OPENING_MAX {
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }

@@ -95,7 +95,7 @@ impl RunContext {
             result: ResultRows::open(tables.table(RESULT).map_err(state_failed)?, 0, 0, 0).map_err(state_failed)?,
             tables,
         };
-        *self.shared.rejected.lock() = RejectedRecords::new(self.options.rejected_max);
+        *self.shared.status.rejected() = RejectedRecords::new(self.options.rejected_max);
 
         let earlier =
             TableDefinition::parse(&identity.statement).ok().filter(|_| progress.phase.was_exact() && !is_erased);
@@ -213,7 +213,7 @@ impl Rewritten<'_> {
         let progress = Progress { rows: self.result.count(), result_bytes: self.result.total_bytes(), ..progress };
         batch.put(&meta, PROGRESS, progress.encode()).map_err(state_failed)?;
         batch.put(&meta, IDENTITY, identity.encode()).map_err(state_failed)?;
-        batch.put(&meta, REJECTED, self.context.shared.rejected.lock().encode()).map_err(state_failed)?;
+        batch.put(&meta, REJECTED, self.context.shared.status.rejected().encode()).map_err(state_failed)?;
         Shortened::commit_into(shortened, &meta, &mut batch)?;
         self.commit(batch, true)
     }

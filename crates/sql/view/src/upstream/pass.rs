@@ -28,7 +28,7 @@ impl Upstreams {
                 .view;
             let last = before(if let Role::Replaced { at, .. } = old.links().role { at } else { link.since });
             let has_values = links.columns.are_readable_at(last) && old.links().columns.are_readable_at(last);
-            let is_needed = position < last && has_values && *old.state.lock() == ViewState::Live;
+            let is_needed = position < last && has_values && old.status.state() == ViewState::Live;
             is_needed.then(|| Span { view: Arc::clone(old), first: Lsn(0), last })
         };
         let new_span =

@@ -15,7 +15,6 @@ mod tombstones;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Weak;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use daybook_command::{ChangeDefinitions, Erase};
@@ -115,9 +114,9 @@ impl Views {
         let mut proposals = Proposals::default();
         let Some(survey) = self.survey() else { return proposals };
         for view in survey.views.values() {
-            view.shared.has_erased_rows.store(view.condition == Condition::Outdated, Ordering::Release);
+            view.shared.registration.set_has_erased_rows(view.condition == Condition::Outdated);
             if view.condition == Condition::Clean {
-                *view.shared.free_of_erased_up_to.lock() = view.done;
+                view.shared.registration.set_free_of_erased_up_to(view.done);
             }
         }
 
@@ -194,13 +193,13 @@ impl Views {
         let mut is_running = false;
         for (started, view) in temporary {
             let Some(view) = view.upgrade().filter(|view| !view.is_stopped()) else { continue };
-            let topics = Vec::from_iter(view.about.lock().names.keys().copied());
+            let topics = Vec::from_iter(view.status.details().names.keys().copied());
             let links = view.links();
             let mut rebuilds = links.upstreams.iter().filter_map(|link| survey.views.get(&link.name)?.rebuilt_at);
 
             if topics.iter().any(|topic| survey.erasures.last_of(*topic) > started) || rebuilds.any(|at| at > started) {
-                view.has_erased_rows.store(true, Ordering::Release);
-                view.stop.send_modify(|_| {});
+                view.registration.set_has_erased_rows(true);
+                view.requests.wake();
                 is_running = true;
             }
         }

@@ -114,9 +114,9 @@ impl Inner {
                 None => known.expect("only a running view is not planned"),
             };
 
-            *running.shared.presence.lock() = presence;
+            running.shared.registration.set_presence(presence);
             if running.planned.is_some() {
-                *running.shared.name.lock() = binding.future_name.clone().unwrap_or_else(|| view.name.clone());
+                running.shared.registration.set_name(binding.future_name.clone().unwrap_or_else(|| view.name.clone()));
             }
 
             if let Some(old) = binding.replaces.as_ref().and_then(|state| by_state.remove(state)) {
@@ -292,7 +292,7 @@ impl Inner {
                 return known.job;
             }
             tracing::info!(relation = %definition.name, "removing the state of a relation that has moved to other members");
-            *known.shared.presence.lock() = Presence::Elsewhere;
+            known.shared.registration.set_presence(Presence::Elsewhere);
             Some(self.end(known))
         });
 
@@ -321,7 +321,7 @@ impl Inner {
         let earlier = known.as_ref().map(|known| Arc::downgrade(&known.shared)).unwrap_or_default();
         if let Some(known) = known {
             plan.iter().for_each(|(.., next)| known.shared.pass_subscribers_to(next));
-            known.shared.stop.send_replace(Stop::Close);
+            known.shared.requests.set_stop(Stop::Close);
             set.ending.extend(known.job);
         }
 
@@ -329,9 +329,9 @@ impl Inner {
             Ok(plan) => plan,
             Err(reason) => return Running { job: start.removal, ..self.stalled(definition, dir, reason) },
         };
-        shared.about.lock().report.fingerprint = planned.shape.fingerprint;
-        *shared.earlier.lock() = earlier;
-        *shared.presence.lock() = presence;
+        shared.status.details().report.fingerprint = planned.shape.fingerprint;
+        shared.registration.set_earlier_run(earlier);
+        shared.registration.set_presence(presence);
         if presence == Presence::Elsewhere {
             shared.set_state(ViewState::Elsewhere);
             shared.hold.release();
@@ -339,7 +339,7 @@ impl Inner {
             let catalog = self.shard.catalog();
             let inputs = planned.inputs.iter().chain(&planned.stored_tables);
             let topics = inputs.flat_map(|input| input.topics(&catalog).unwrap_or_default());
-            shared.about.lock().names =
+            shared.status.details().names =
                 topics.filter_map(|id| Some((id, catalog.topic_by_id(id)?.name.to_string()))).collect();
             return Running { planned: Some(planned), shared, job: start.removal, account: None, dir };
         }

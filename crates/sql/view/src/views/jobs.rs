@@ -9,7 +9,6 @@ use daybook_sql_catalog::CatalogItem;
 use daybook_table::TableDefinition;
 use daybook_types::Lsn;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use super::{Inner, Running, StateStart};
 use crate::compiled::Compiled;
@@ -20,7 +19,7 @@ use crate::pool::Job;
 use crate::removed_input::ViewOrigin;
 use crate::run_context::RunContext;
 use crate::runner::Runner;
-use crate::shared::{SharedView, StatusDetails, Stop};
+use crate::shared::{Registration, RunStatus, SharedView, Stop};
 use crate::state_dir::{remove_dir, remove_state};
 use crate::status::ViewState;
 
@@ -49,36 +48,20 @@ impl Inner {
     ) -> Arc<SharedView> {
         let interest = self.wake_ups.register();
         Arc::new(SharedView {
-            name: Mutex::new(view.name.clone()),
             schema,
             key,
             is_table: view.is_table,
             table: table.cloned().map(Box::new),
             topic: view.topic.as_ref().map(|(topic, _)| topic.clone()),
             kept: parking_lot::RwLock::new(None),
-            rejected: Mutex::new(RejectedRecords::new(self.options.rejected_max)),
-            about: Mutex::new(StatusDetails::default()),
-            state: Mutex::new(ViewState::Opening),
-            presence: Mutex::default(),
-            is_scanned: false.into(),
             lsn: interest.reached.clone(),
-            stop: watch::Sender::new(Stop::Not),
+            status: RunStatus::new(RejectedRecords::new(self.options.rejected_max)),
+            registration: Registration::new(view.name.clone()),
+            requests: Default::default(),
             interest,
-            stops: Mutex::default(),
             hold: Arc::default(),
-            holders: Mutex::default(),
+            holders: Default::default(),
             router: Default::default(),
-            wants_checkpoint: false.into(),
-            wants_rebuild: false.into(),
-            copies: 0.into(),
-            links: Mutex::default(),
-            earlier: Mutex::default(),
-            changelog: Mutex::default(),
-            has_erased_rows: false.into(),
-            is_stalled_by_input: false.into(),
-            free_of_erased_up_to: Mutex::default(),
-            failures: Mutex::default(),
-            checkpoints: watch::Sender::new(0),
             definitions: self.definitions.clone(),
             owner_check: Arc::clone(&self.owner_check),
             shard: self.shard.clone(),
@@ -128,7 +111,7 @@ impl Inner {
 
     /// Stops a view that was dropped or has moved away. The returned job removes its state.
     pub(super) fn end(&self, Running { shared, job, account, dir, .. }: Running) -> Job {
-        shared.stop.send_replace(Stop::Drop);
+        shared.requests.set_stop(Stop::Drop);
         shared.set_state(ViewState::Dropped);
         shared.hold.release();
         account.inspect(|account| account.interrupt(Interruption::Ended));

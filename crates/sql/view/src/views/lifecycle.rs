@@ -96,10 +96,10 @@ impl Views {
             let temporary = std::mem::take(&mut set.temporary);
             drop(set);
             for shared in temporary.iter().filter_map(|(_, shared)| shared.upgrade()) {
-                shared.stop.send_replace(Stop::Drop);
+                shared.requests.set_stop(Stop::Drop);
             }
             for running in views.values() {
-                running.shared.stop.send_replace(stop);
+                running.shared.requests.set_stop(stop);
             }
             views.into_values().filter_map(|running| running.job).chain(ending).for_each(Job::join);
         });
@@ -136,7 +136,7 @@ impl Drop for Inner {
     fn drop(&mut self) {
         let set = self.running.get_mut();
         for running in set.views.values().chain(set.replaced.iter().map(|(_, old)| old)) {
-            running.shared.stop.send_replace(Stop::Close);
+            running.shared.requests.set_stop(Stop::Close);
         }
     }
 }

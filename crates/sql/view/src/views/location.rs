@@ -164,9 +164,9 @@ impl Views {
 
 impl SharedView {
     pub(super) fn report(&self) -> ViewReport {
-        let known = self.about.lock().report;
+        let known = self.status.details().report;
         let is_stalled = known.has_lost_input || self.is_stopped();
-        let is_live = !is_stalled && *self.state.lock() == ViewState::Live;
+        let is_live = !is_stalled && self.status.state() == ViewState::Live;
         let is_replacement = matches!(self.links().role, Role::Unnamed);
         let lsn = *self.lsn.borrow();
 

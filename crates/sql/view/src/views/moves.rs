@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -117,10 +116,9 @@ impl Moves {
             self.readable_since.insert(item.id, since);
 
             if !shared.hold.has_checkpoint() {
-                shared.wants_checkpoint.store(true, Ordering::Release);
-                shared.stop.send_modify(|_| {});
+                shared.requests.ask_for_checkpoint();
             } else if relation.measure_lag() <= LAG_MS_MAX && !relation.awaits_sinks(since.elapsed(), definitions) {
-                *shared.presence.lock() = Presence::Kept;
+                shared.registration.set_presence(Presence::Kept);
             }
         }
     }
@@ -139,13 +137,13 @@ impl Moves {
         let mut earlier = std::mem::take(&mut self.handed_over);
         for LocalRelation { item, shared, .. } in local.iter().filter(|relation| relation.is_leaving()) {
             if needed.contains(&item.id) {
-                *shared.presence.lock() = Presence::Leaving;
+                shared.registration.set_presence(Presence::Leaving);
                 continue;
             }
 
-            *shared.presence.lock() = Presence::HandedOver;
+            shared.registration.set_presence(Presence::HandedOver);
             let mut handover = earlier.remove(&item.id).unwrap_or(Handover { at: now, scanned_at: now });
-            if shared.is_scanned.swap(false, Ordering::Relaxed) {
+            if shared.registration.take_scanned() {
                 handover.scanned_at = now;
             }
             self.handed_over.insert(item.id, handover);
@@ -178,7 +176,7 @@ impl LocalRelation {
         let behind = views.filter(|view| view.latest() < self.shared.shard.applied());
         let (records, lag_ms) = behind.map(|view| view.lag(view.latest())).max().unwrap_or_default();
 
-        let report = &mut self.shared.about.lock().report;
+        let report = &mut self.shared.status.details().report;
         report.lag_records = records;
         report.lag_ms = lag_ms;
         lag_ms
@@ -224,7 +222,7 @@ impl LocalRelation {
     }
 
     fn is_unbuilt(&self) -> bool {
-        let is_backfilling = matches!(*self.shared.state.lock(), ViewState::Backfilling { .. });
+        let is_backfilling = matches!(self.shared.status.state(), ViewState::Backfilling { .. });
         let was_readable = *self.shared.lsn.borrow() > Lsn(0);
         !was_readable && (is_backfilling || !has_checkpoint(&self.dir))
     }

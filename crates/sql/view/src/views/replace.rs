@@ -152,7 +152,7 @@ impl Views {
         let set = self.inner.running.lock();
         let running = set.views.get(name).filter(|running| running.is_run())?;
 
-        let about = running.shared.about.lock();
+        let about = running.shared.status.details();
         Some(StoredInput { topics: about.names.clone(), missed: about.report.missed })
     }
 }

@@ -144,7 +144,7 @@ impl LiveInput<'_> {
     fn note_missed(&mut self, missed: MissedOffsets) -> Result<(), RunError> {
         self.missed += missed;
         self.is_compared = false;
-        self.context.shared.about.lock().report.missed = self.missed;
+        self.context.shared.status.details().report.missed = self.missed;
         self.prefer_better_state()
     }
 
@@ -176,7 +176,7 @@ impl LiveInput<'_> {
         }
 
         // The lost state may have missed nothing, so no other member may publish a build that has missed something.
-        context.shared.about.lock().report.missed = MissedOffsets::default();
+        context.shared.status.details().report.missed = MissedOffsets::default();
         Err(RunError::InputLost(format!(
             "its state has to be built again, but records of topic \"{}\" that it had read are no longer available. \
              Restore a backup to get the state back. {USE_REMAINING_RECORDS}",
@@ -187,7 +187,7 @@ impl LiveInput<'_> {
     /// Returns whether the log is known to produce the same result again, and if so, lets the next build rely on that.
     fn allow_rebuild(&self) -> bool {
         let context = self.context;
-        let read = StoredInput { topics: context.shared.about.lock().names.clone(), missed: self.missed };
+        let read = StoredInput { topics: context.shared.status.details().names.clone(), missed: self.missed };
 
         let checked_at = context.shard.applied();
         let is_complete = context.origin.completeness(&context.shard, Some(&read)) == Completeness::Complete;

@@ -93,7 +93,7 @@ impl Views {
         }
         for (definition, shared, inputs) in running {
             // The state can also have records of a topic that was deleted.
-            let mut topics = BTreeSet::from_iter(shared.about.lock().names.keys().copied());
+            let mut topics = BTreeSet::from_iter(shared.status.details().names.keys().copied());
             match inputs.clone().or_else(|| self.bound_topics(&definition.name)) {
                 Some(read) => topics.extend(read.iter().flat_map(|input| survey.topics_of(input))),
                 None => topics.extend(survey.catalog.topics().map(|topic| topic.id)),

@@ -1,0 +1,89 @@
+//! What the set of views decides about one view while it runs: its name, its links, its place and its erasures.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use daybook_handle::Presence;
+use daybook_types::Lsn;
+use parking_lot::Mutex;
+
+use super::SharedView;
+use crate::links::Links;
+
+#[derive(Default)]
+pub(crate) struct Registration {
+    name: Mutex<String>,
+    links: Mutex<Arc<Links>>,
+    presence: Mutex<Presence>,
+    is_scanned: AtomicBool,
+    earlier_run: Mutex<Weak<SharedView>>,
+    has_erased_rows: AtomicBool,
+    free_of_erased_up_to: Mutex<Lsn>,
+}
+
+impl Registration {
+    pub fn new(name: String) -> Self {
+        Self { name: Mutex::new(name), ..Self::default() }
+    }
+
+    pub fn name(&self) -> String {
+        self.name.lock().clone()
+    }
+
+    pub fn set_name(&self, name: String) {
+        *self.name.lock() = name;
+    }
+
+    pub fn links(&self) -> Arc<Links> {
+        Arc::clone(&self.links.lock())
+    }
+
+    pub fn set_links(&self, links: Links) {
+        *self.links.lock() = Arc::new(links);
+    }
+
+    pub fn presence(&self) -> Presence {
+        *self.presence.lock()
+    }
+
+    pub fn set_presence(&self, presence: Presence) {
+        *self.presence.lock() = presence;
+    }
+
+    /// Each part of a scan calls this, so that a move does not remove the state during the scan.
+    pub fn note_scan(&self) {
+        self.is_scanned.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the view was scanned since the last call.
+    pub fn take_scanned(&self) -> bool {
+        self.is_scanned.swap(false, Ordering::Relaxed)
+    }
+
+    /// Names the run that used the same state before this one.
+    pub fn set_earlier_run(&self, run: Weak<SharedView>) {
+        *self.earlier_run.lock() = run;
+    }
+
+    pub fn take_earlier_run(&self) -> Weak<SharedView> {
+        std::mem::take(&mut *self.earlier_run.lock())
+    }
+
+    /// Whether an erasure is about to replace the view, or to end it if it is temporary.
+    pub fn has_erased_rows(&self) -> bool {
+        self.has_erased_rows.load(Ordering::Acquire)
+    }
+
+    pub fn set_has_erased_rows(&self, has_erased_rows: bool) {
+        self.has_erased_rows.store(has_erased_rows, Ordering::Release);
+    }
+
+    /// The view is known to have no record that was erased up to this LSN.
+    pub fn free_of_erased_up_to(&self) -> Lsn {
+        *self.free_of_erased_up_to.lock()
+    }
+
+    pub fn set_free_of_erased_up_to(&self, lsn: Lsn) {
+        *self.free_of_erased_up_to.lock() = lsn;
+    }
+}
