@@ -15,12 +15,14 @@
 //! - `records.rs`, `records_by_offset.rs`, `watch.rs`, `decoding_threads.rs`: reading records, waiting for them, and where they are
 //!   decoded.
 //! - `aborted_records.rs`, `visible.rs`, `cut.rs`, `past_cuts.rs`: which records are visible, now or at an earlier LSN.
+//! - `append_lsns.rs`: the order of records in different partitions.
 //! - `token.rs`: reading one's own writes.
 //! - `data_shards.rs`, `partition_leader.rs`, `relay.rs`, `spread_read.rs`: writes and reads of spread partitions.
 //! - `consistent_prefix.rs`: what a standby may apply.
 //! - `erasures.rs`: when an erasure counts as done.
 
 mod aborted_records;
+mod append_lsns;
 mod applied_state;
 mod client;
 mod consistent_prefix;

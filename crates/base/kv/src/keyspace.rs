@@ -65,10 +65,12 @@ pub enum Space {
     Sequences,
     /// The schema versions of captured tables, by topic.
     SchemaHistories,
+    /// The LSNs at which records were appended, by partition and offset.
+    AppendLsns,
 }
 
 impl Space {
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 33] = [
         Self::Meta,
         Self::Topics,
         Self::Partitions,
@@ -101,6 +103,7 @@ impl Space {
         Self::Erasures,
         Self::Sequences,
         Self::SchemaHistories,
+        Self::AppendLsns,
     ];
 
     /// Spaces that grow with the number of events.
@@ -143,6 +146,7 @@ impl Space {
             Self::Erasures => 90,
             Self::Sequences => 91,
             Self::SchemaHistories => 92,
+            Self::AppendLsns => 93,
         }
     }
 }
@@ -182,6 +186,7 @@ impl fmt::Display for Space {
             Self::Staged => "staged",
             Self::Erasures => "erasures",
             Self::Sequences => "sequences",
+            Self::AppendLsns => "append lsns",
         })
     }
 }

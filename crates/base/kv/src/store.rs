@@ -82,7 +82,7 @@ impl Store {
         };
 
         let engine = Engine::Files(Box::new(files));
-        let store = Self { engine, dir: dir.to_owned(), has_oversized: Default::default() };
+        let store = Self { engine, dir: dir.to_owned(), has_oversized: Space::ALL.map(|_| AtomicBool::new(false)) };
         for space in Space::ALL {
             // An error counts as an entry, so that the read that needs it reports the error.
             let first = store.engine.snapshot().prefix(space, &EngineKey::all_parts(space)).next();
@@ -93,7 +93,11 @@ impl Store {
 
     /// An empty store without files or threads, for simulations. Its contents last as long as the value.
     pub fn in_memory() -> Self {
-        Self { engine: Engine::Memory(Mutex::default()), dir: PathBuf::new(), has_oversized: Default::default() }
+        Self {
+            engine: Engine::Memory(Mutex::default()),
+            dir: PathBuf::new(),
+            has_oversized: Space::ALL.map(|_| AtomicBool::new(false)),
+        }
     }
 
     pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, KvError> {

@@ -1,5 +1,7 @@
 //! Keep only the latest record of each key, up to an offset.
 
+use std::ops::Range;
+
 use daybook_types::codec::Codec;
 use daybook_types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
@@ -15,6 +17,14 @@ pub struct CompactedTo {
     pub to: Offset,
     /// The offset up to which the files are already compacted. No aborted records remain below it.
     pub done_to: Offset,
+}
+
+/// Compaction has removed all records of some appends, so the LSNs of these appends are no longer needed.
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+pub struct ForgetAppends {
+    pub partition: PartitionId,
+    /// Each range covers whole appends.
+    pub offsets: Vec<Range<Offset>>,
 }
 
 /// How far a partition is to be compacted.
@@ -37,3 +47,9 @@ pub enum CompactionRefusal {
 }
 
 impl EstimatedSize for CompactedTo {}
+
+impl EstimatedSize for ForgetAppends {
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + size_of_val(&self.offsets[..])
+    }
+}

@@ -67,7 +67,7 @@ pub use access::{
 pub use acl::{Acl, AlterAcls, Operation, PatternType, Permission, ResourceType};
 pub use append::{AppendBatch, AppendRefusal, Appended};
 pub use apply_gate::ApplyGate;
-pub use compaction::{CompactedTo, CompactionBounds, CompactionRefusal};
+pub use compaction::{CompactedTo, CompactionBounds, CompactionRefusal, ForgetAppends};
 pub use config::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
 pub use data_shards::{
     AbandonShard, DrainMember, LostOffsets, PlanShard, PutSpreadShare, REPLICAS, RecoverShard, ReportShard,
@@ -220,4 +220,5 @@ declare::commands! {
     /// Whether the lease is still held.
     181 "check_lease" CheckLease -> bool;
     190 "register_columns" RegisterColumns -> Result<daybook_types::TableVersion, ColumnsRefusal>;
+    195 "forget_appends" ForgetAppends -> ();
 }

@@ -127,6 +127,8 @@ pub struct TopicSettings {
     pub value_schema: SchemaSettings,
     /// Whether records are checked against the tables of the topic before they are proposed. Apply does not check them.
     pub validates_constraints: bool,
+    /// What Debezium writes instead of an unchanged large value, if that is not its default.
+    pub debezium_placeholder: Option<String>,
     pub contract: Contract,
     /// See [`Self::takes_dead_letters`].
     pub dead_letters_enabled: bool,
@@ -190,6 +192,7 @@ impl TopicSettings {
             validates_constraints: configs
                 .get("daybook.constraint.validation")
                 .is_some_and(|value| value.trim().eq_ignore_ascii_case("true")),
+            debezium_placeholder: configs.get("daybook.debezium.placeholder").filter(|text| !text.is_empty()).cloned(),
             contract: Contract::of(configs),
             dead_letters_enabled: text("errors.deadletterqueue.group.enable").trim().eq_ignore_ascii_case("true"),
         }

@@ -179,6 +179,8 @@ definitions! {
         "How long every record must remain readable; -1 for no requirement. See daybook check.";
     "daybook.contract.standby.lag.ms" = "-1", Long, Accepts::WholeOrNone(1, i64::MAX), "daybook.contract.standby.lag.ms", true,
         "The longest time of writes that the loss of the primary region may cost; -1 for no limit. See daybook check.";
+    "daybook.debezium.placeholder" = "", String, Accepts::AnyText, "daybook.debezium.placeholder", true,
+        "Debezium's unavailable.value.placeholder, if it is not the default. Compaction keeps the values that it replaces.";
     "daybook.key.schema.subject" = "", String, Accepts::AnyText, "daybook.key.schema.subject", true,
         "The subject with the schemas of keys, instead of TOPIC-key. A * at its end stands for any text.";
     "daybook.key.schema.validation" = "false", Boolean, Accepts::Boolean, "daybook.key.schema.validation", true,

@@ -18,11 +18,13 @@
 //! - `time.rs`, `watermarks.rs`, `clock_jumps.rs`: the clock of the log, watermarks, and expiry after a jump of the
 //!   clock.
 //! - `steps.rs`, `as_of_history.rs`: which records are visible at an LSN, and how far back `AS OF` reads.
+//! - `append_lsns.rs`: the order of records in different partitions.
 //! - `data_shards.rs`: spreading topics, ordering and placing their batches, and recovering data shards.
 //! - `timelines.rs`, `promotion.rs`: a new history after entries were lost.
 //! - `kind.rs`, `kinds.rs`, `stored.rs`, `checkpoint.rs`, `digest.rs`: what checkpoints store and what members compare.
 
 mod access;
+mod append_lsns;
 mod as_of_history;
 mod change_counters;
 mod checkpoint;
@@ -58,6 +60,7 @@ mod transactions;
 mod watermarks;
 
 pub use crate::partition::{OrderProgress, PartitionLog, TransactionOutcome};
+pub use append_lsns::APPEND_LSNS_MAX;
 pub use as_of_history::{ALL_EVENT_TOPICS, History, PastCut, Removal};
 pub use change_counters::{CLOCK_TOPIC, ChangeCounters, Metadata};
 pub use data_shards::{Mismatch, MismatchKind, RecoveryPlan, SKIPPED_BATCHES, ShardOutline, StageProgress};

@@ -19,7 +19,7 @@ mod expected_version_and_retries;
 mod generation;
 mod index;
 mod lookup;
-mod stored;
+pub(crate) mod stored;
 mod streams;
 mod term;
 mod topics;

@@ -269,6 +269,7 @@ fn describe(command: &Command) -> String {
             format!("{name} partition {} to {to}", trim.partition)
         }
         Command::CompactedTo(compacted) => format!("{name} partition {} to {}", compacted.partition, compacted.to),
+        Command::ForgetAppends(forget) => format!("{name} partition {}", forget.partition),
         Command::WriteDeadLetters(write) => format!("{name} {} {}", write.put.group, write.letters.partition),
         Command::PutSharePartition(put) => {
             let state = &put.state;

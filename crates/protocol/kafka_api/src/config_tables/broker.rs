@@ -83,6 +83,7 @@ const FIXED: &[&str] = &[
     "daybook.contract.reader.rate",
     "daybook.contract.replay.ms",
     "daybook.contract.standby.lag.ms",
+    "daybook.debezium.placeholder",
     "daybook.key.schema.subject",
     "daybook.key.schema.validation",
     "daybook.ldes",

@@ -16,6 +16,7 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::watch;
 
 use crate::access::AccessState;
+use crate::apply::append_lsns::AppendLsns;
 use crate::apply::as_of_history::{History, Removal, Removals};
 use crate::apply::change_counters::{ChangeCounters, Metadata};
 use crate::apply::clock_jumps::ClockJumps;
@@ -67,6 +68,7 @@ pub struct DerivedState {
     pub(crate) clock_jumps: RwLock<ClockJumps>,
     pub(crate) steps: RwLock<Steps>,
     pub(crate) history: RwLock<History>,
+    pub(crate) append_lsns: AppendLsns,
     pub(crate) removals: RwLock<Removals>,
     pub(crate) streams: Arc<StreamIndex>,
     pub(crate) digest: watch::Sender<Option<Digest>>,
@@ -111,6 +113,7 @@ impl DerivedState {
             clock_jumps: RwLock::default(),
             steps: RwLock::new(Steps::new(Lsn(0), std::iter::empty())),
             history: RwLock::default(),
+            append_lsns: AppendLsns::default(),
             removals: RwLock::default(),
             streams,
             digest: watch::Sender::default(),

@@ -137,6 +137,10 @@ impl ShardState {
             Command::SyncLog(_) => Outcome::SyncLog(()),
             Command::TrimPartition(trim) => Outcome::TrimPartition(self.trim(at.lsn, trim)),
             Command::CompactedTo(compacted) => Outcome::CompactedTo(self.compact(at.lsn, time, compacted)),
+            Command::ForgetAppends(forget) => {
+                self.forget_appends(forget);
+                Outcome::ForgetAppends(())
+            }
             Command::TakeDigest(_) => {
                 self.publish_digest(at.lsn);
                 Outcome::TakeDigest(())
@@ -238,6 +242,7 @@ impl ShardState {
 
         self.changed.step.sort_unstable();
         self.changed.step.dedup();
+        self.mark_appends(lsn);
 
         let mut steps = self.derived.steps.write();
         if let Some(counters) = self.derived.counters.get() {

@@ -179,6 +179,7 @@ impl ShardState {
             self.changed.partitions.remove(&id);
             self.changed.recent_keys.extend(self.recent_keys.remove(&id).map(|_| id));
             self.derived.steps.write().forget(id);
+            self.derived.append_lsns.unstored.lock().remove(&id);
             if let Some(partition) = self.partitions.remove(&id) {
                 partition.close();
                 let producers = partition.producers().into_iter().map(|(id, _)| id).collect();

@@ -1,6 +1,7 @@
 //! The state of a shard, and the record of what has changed since the last checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use daybook_catalog::{Catalog, Topic};
@@ -63,6 +64,8 @@ pub(crate) struct Changed {
     pub has_definition_values: bool,
     pub access: AccessChanges,
     pub recent_keys: BTreeSet<PartitionId>,
+    /// The offsets whose LSNs are no longer needed.
+    pub forgotten_appends: BTreeMap<PartitionId, Vec<Range<Offset>>>,
     /// The number of new erasures.
     pub erasures: usize,
     /// Those that readers do not see yet.

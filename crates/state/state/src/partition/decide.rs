@@ -30,6 +30,8 @@ pub struct Partition {
     pub(crate) compaction: Compaction,
     pub(crate) spread: Option<(Placement, Arc<DecisionQueue>)>,
     pub(crate) changed: Changes,
+    /// The first offset that the current entry has given to a record, for `apply/append_lsns.rs`.
+    pub(crate) first_unmarked: Option<Offset>,
 }
 
 /// Changes not yet written to a checkpoint.
@@ -97,7 +99,15 @@ impl Partition {
             placement: None,
         };
         let log = PartitionLog::new(id, tail, producers);
-        Self { log, open, contents: stored.contents, compaction, spread: None, changed: Changes::default() }
+        Self {
+            log,
+            open,
+            contents: stored.contents,
+            compaction,
+            spread: None,
+            changed: Changes::default(),
+            first_unmarked: None,
+        }
     }
 
     /// The half that readers share.
@@ -136,6 +146,7 @@ impl Partition {
         }
 
         let answer = self.accept(batch, header, at);
+        self.first_unmarked.get_or_insert(answer.base_offset);
         Ok((answer, (answer.next_offset.0 - answer.base_offset.0) as u64))
     }
 

@@ -102,3 +102,11 @@ fn plans_reports_and_share_groups() {
         "4:3 8:4 4:1 x T 4:1 1:0 4:0 4:0 8:0 4:0 8:9 1:1 T 4:1 x",
     );
 }
+
+#[test]
+fn forgotten_appends_have_the_documented_bytes() {
+    let topic = daybook_types::TopicId::from_bytes([0xaa; 16]);
+    let partition = daybook_types::PartitionId { topic, index: daybook_types::PartitionIndex(2) };
+    let offsets = vec![Offset(3)..Offset(5), Offset(7)..Offset(8)];
+    check(crate::ForgetAppends { partition, offsets }, 195, "T 4:2 4:2 8:3 8:5 8:7 8:8");
+}

@@ -37,6 +37,8 @@ impl Kind for PartitionsKind {
     }
 
     fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
+        state.derived.append_lsns.store.get_or_init(|| Arc::clone(kv));
+
         let mut producers: HashMap<PartitionId, BTreeMap<ProducerId, ProducerWindow>> = HashMap::new();
         scan(kv, Space::Producers, |(id, producer), value| {
             producers.entry(id).or_default().insert(producer, ProducerWindow::decode(value)?);
@@ -102,6 +104,7 @@ impl Kind for PartitionsKind {
             changed.into_iter().for_each(|(id, changes)| put_changes(id, changes, &mut ops));
             Ok(ops)
         }));
+        state.checkpoint_append_lsns(content);
     }
 
     fn digest(&self, state: &ShardState, out: &mut KindHasher) {

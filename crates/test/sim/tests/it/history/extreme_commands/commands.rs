@@ -80,6 +80,10 @@ impl Generator {
             "compacted_to" => {
                 CompactedTo { partition: self.partition(), to: self.offset(1), done_to: self.offset(1) }.into()
             }
+            "forget_appends" => {
+                let offsets = vec![self.offset(1)..self.offset(1), self.offset(1)..self.offset(1)];
+                ForgetAppends { partition: self.partition(), offsets }.into()
+            }
             "put_share_partition" => self.put_share_partition().into(),
             "write_dead_letters" => WriteDeadLetters {
                 put: self.put_share_partition(),
