@@ -17,6 +17,7 @@
 //! - Which schema reads a record: `reader`, `subject` and `renamed_fields`.
 //! - From rows to records: `record_encoder`, and `record_patcher` for the bytes that an `UPDATE` changes.
 //! - The current row of a key: `last_records`. `table/identity` decides which keys are equal.
+//! - The bytes of a stored row: `row_format`.
 //! - Scans: `scan`, `scan_report` and `uncommitted`. `scan/conditions` chooses the offsets to read.
 //! - Copies of rows in Parquet files: `column_cache`. `chunks` decides which offsets they cover, and when they are current.
 //! - Comparing the rows of two scans: `range_checksums`.
@@ -43,6 +44,7 @@ mod record_patcher;
 mod records;
 mod relation;
 mod renamed_fields;
+mod row_format;
 mod scan;
 mod scan_report;
 mod subject;
@@ -68,6 +70,7 @@ pub use record_encoder::{RecordEncoder, refuse_validating_topic, schema_text};
 pub use record_patcher::{Assignment, RecordPatcher};
 pub use relation::{Relation, RelationId};
 pub use renamed_fields::refuse_renamed_fields;
+pub use row_format::{PackedRows, PrimaryKeyFormat, RowFormat, primary_key_values, put_varint, take_varint, widened};
 pub use scan::RelationTable;
 pub use scan_report::{RecordCounts, ScanReport};
 pub use subject::with_schema_ids;

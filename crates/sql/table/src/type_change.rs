@@ -60,7 +60,7 @@ impl TypeChange {
     }
 }
 
-fn is_wider(old: &DataType, new: &DataType) -> bool {
+pub(crate) fn is_wider(old: &DataType, new: &DataType) -> bool {
     use DataType::{Decimal128, Decimal256, Int16, Int32, Int64, List};
     match (old, new) {
         (Int16, Int32 | Int64) | (Int32, Int64) => true,

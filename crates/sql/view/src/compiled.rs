@@ -249,8 +249,7 @@ impl Compiled {
 
     /// Encodes the rows of the result.
     pub fn codec(&self, schema: &SchemaRef, key: Option<Vec<usize>>) -> Result<RowCodec, ArrowError> {
-        let codec = RowCodec::new(Arc::clone(schema), key)?;
-        Ok(if self.is_table { codec.ignoring_scales() } else { codec })
+        RowCodec::of_relation(Arc::clone(schema), key, self.table())
     }
 
     /// Unlike a fingerprint, this also compares the settings that functions carry.

@@ -8,6 +8,7 @@
 use std::borrow::Cow;
 
 use daybook_kv::{Table, TablesBatch, TablesError};
+use daybook_table::{put_varint, take_varint};
 use hashbrown::DefaultHashBuilder;
 use indexmap::IndexMap;
 use indexmap::map::raw_entry_v1::{RawEntryApiV1 as _, RawEntryMut};
@@ -21,8 +22,10 @@ const ENTRY_OVERHEAD_BYTES: usize = 96;
 const COPIED_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A larger result is not loaded when it opens, so that the time of a restart does not grow with it.
 const LOADED_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// A special row length: the row's bytes equal its storage key.
-const SAME: u32 = u32::MAX;
+/// The bits of the number before a stored row. The higher ones are its length.
+const EQUALS_KEY: u64 = 1;
+const HAS_COUNT: u64 = 2;
+const FLAG_BITS: u32 = 2;
 
 /// The rows under one storage key, each with a nonzero multiplicity.
 pub(crate) type Rows = Vec<(Box<[u8]>, i64)>;
@@ -246,34 +249,35 @@ fn bytes_of(storage_key: &[u8], rows: &Rows) -> usize {
 }
 
 fn encode_rows(storage_key: &[u8], rows: &Rows) -> Vec<u8> {
-    let mut out = Vec::new();
-    for (row, weight) in rows {
+    let mut out = Vec::with_capacity(rows.iter().map(|(row, _)| row.len() + 4).sum());
+    for (row, count) in rows {
+        let has_count = if *count == 1 { 0 } else { HAS_COUNT };
         if **row == *storage_key {
-            out.extend_from_slice(&SAME.to_be_bytes());
+            put_varint(&mut out, EQUALS_KEY | has_count);
         } else {
-            out.extend_from_slice(&(row.len() as u32).to_be_bytes());
+            put_varint(&mut out, ((row.len() as u64) << FLAG_BITS) | has_count);
             out.extend_from_slice(row);
         }
-        out.extend_from_slice(&weight.to_be_bytes());
+        if *count != 1 {
+            put_varint(&mut out, count.unsigned_abs());
+        }
     }
     out
 }
 
-/// Omits undecodable data; the store itself verifies its bytes.
-fn decode_rows(storage_key: &[u8], mut value: &[u8]) -> Rows {
-    let mut rows = Rows::new();
-    while let Some((length, rest)) = value.split_first_chunk::<4>() {
-        let length = u32::from_be_bytes(*length);
-        let (row, rest): (&[u8], _) = match length {
-            SAME => (storage_key, rest),
-            length => match rest.split_at_checked(length as usize) {
-                Some(split) => split,
-                None => break,
-            },
-        };
-        let Some((weight, rest)) = rest.split_first_chunk::<8>() else { break };
-        rows.push((row.into(), i64::from_be_bytes(*weight)));
-        value = rest;
+/// The rows of a stored entry as they were written, so they can have the values of dropped columns. Omits undecodable
+/// data; the store itself verifies its bytes.
+pub(crate) fn decode_rows(storage_key: &[u8], mut value: &[u8]) -> Rows {
+    let mut take_row = || {
+        let head = take_varint(&mut value)?;
+        let row = if head & EQUALS_KEY == 0 { value.split_off(..(head >> FLAG_BITS) as usize)? } else { storage_key };
+        let count = if head & HAS_COUNT == 0 { 1 } else { take_varint(&mut value)? };
+        Some((Box::<[u8]>::from(row), count as i64))
+    };
+
+    let mut rows = Rows::with_capacity(1);
+    while let Some(row) = take_row() {
+        rows.push(row);
     }
     rows
 }

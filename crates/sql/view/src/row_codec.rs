@@ -1,13 +1,17 @@
 //! Rows of a result as bytes: equal bytes are equal rows.
+//!
+//! A table has the compact [`RowFormat`], which survives migrations. A view can have columns of any type, and has Arrow's
+//! row format. That one sorts like the values, so all keys have it too.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use datafusion::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, new_empty_array};
+use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::row::{RowConverter, Rows, SortField};
 use daybook_dataflow::{ZBatch, with_one_zero};
+use daybook_table::{PackedRows, PrimaryKeyFormat, RowFormat, TableDefinition, widened};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// A longer storage key is truncated and gets a hash of the full value.
@@ -19,25 +23,45 @@ pub(crate) const BATCH_BYTES: usize = 1024 * 1024;
 
 /// Encodes rows of one schema and computes their storage keys: the encoded key if the result has one,
 /// otherwise the encoded row.
+#[derive(Clone)]
 pub(crate) struct RowCodec {
     schema: SchemaRef,
-    /// `None` if there are no columns; each row is then empty.
-    rows: Option<RowConverter>,
-    key: Option<Key>,
-    /// Gives equal values of a key column equal bytes.
-    comparable: fn(&ArrayRef) -> ArrayRef,
+    rows: Format,
+    key: Option<Arc<Key>>,
+}
+
+#[derive(Clone)]
+enum Format {
+    /// There are no columns, so each row is empty.
+    Empty,
+    View(Arc<RowConverter>),
+    Table(Arc<RowFormat>),
 }
 
 struct Key {
     columns: Vec<usize>,
-    /// None: the key has no columns; there is one row at most.
-    converter: Option<RowConverter>,
+    format: KeyFormat,
+}
+
+enum KeyFormat {
+    /// The key has no columns, so there is one row at most.
+    Empty,
+    /// The key of a view or of an index.
+    Ordered(RowConverter),
+    Primary(PrimaryKeyFormat),
+}
+
+#[derive(Debug)]
+enum RowBytes {
+    Empty,
+    View(Rows),
+    Table(PackedRows),
 }
 
 /// Encoded rows and their storage keys.
 #[derive(Debug)]
 pub(crate) struct EncodedRows {
-    rows: Option<Rows>,
+    rows: RowBytes,
     keys: Option<Option<Rows>>,
     /// If rows were merged after encoding, the indexes of those that remain.
     remaining: Option<Vec<u32>>,
@@ -51,19 +75,40 @@ pub(crate) struct EncodedChanges {
 
 impl RowCodec {
     pub fn new(schema: SchemaRef, key: Option<Vec<usize>>) -> Result<Self, ArrowError> {
-        let field = |column: &usize| SortField::new(schema.field(*column).data_type().clone());
-        let all: Vec<usize> = (0..schema.fields().len()).collect();
-        let rows = converter(all.iter().map(field).collect())?;
-        let key = match key {
-            Some(columns) => Some(Key { converter: converter(columns.iter().map(field).collect())?, columns }),
-            None => None,
-        };
-        Ok(Self { schema, rows, key, comparable: with_one_zero })
+        let fields = Vec::from_iter(schema.fields().iter().map(|field| SortField::new(field.data_type().clone())));
+        let rows = if fields.is_empty() { Format::Empty } else { Format::View(Arc::new(RowConverter::new(fields)?)) };
+        Self { schema, rows, key: None }.with_key(key)
     }
 
-    /// Gives 1.0 and 1.00 the same storage key, as the primary key of a table needs.
-    pub fn ignoring_scales(self) -> Self {
-        Self { comparable: daybook_table::comparable, ..self }
+    /// For the stored rows of a view, or of `table`. The key of a table is its primary key.
+    pub fn of_relation(
+        schema: SchemaRef,
+        key: Option<Vec<usize>>,
+        table: Option<&TableDefinition>,
+    ) -> Result<Self, ArrowError> {
+        let Some(table) = table else { return Self::new(schema, key) };
+        let key = match table.key_columns() {
+            Some(columns) => {
+                let format = KeyFormat::Primary(PrimaryKeyFormat::of_table(table)?);
+                Some(Arc::new(Key { columns: columns.to_vec(), format }))
+            }
+            None => None,
+        };
+        Ok(Self { schema, rows: Format::Table(Arc::new(RowFormat::of_table(table)?)), key })
+    }
+
+    /// Gives the same rows the storage keys that an index on these columns has.
+    pub fn with_key(self, key: Option<Vec<usize>>) -> Result<Self, ArrowError> {
+        let Some(columns) = key else { return Ok(Self { key: None, ..self }) };
+        let fields =
+            Vec::from_iter(columns.iter().map(|at| SortField::new(key_type(self.schema.field(*at).data_type()))));
+        let format = if fields.is_empty() { KeyFormat::Empty } else { KeyFormat::Ordered(RowConverter::new(fields)?) };
+        Ok(Self { key: Some(Arc::new(Key { columns, format })), ..self })
+    }
+
+    /// A codec for the same bytes that computes no keys. The columns of `schema` can also allow NULL.
+    pub fn without_key(&self, schema: SchemaRef) -> Self {
+        Self { schema, rows: self.rows.clone(), key: None }
     }
 
     pub fn schema(&self) -> &SchemaRef {
@@ -72,13 +117,13 @@ impl RowCodec {
 
     pub fn encode(&self, batch: &RecordBatch) -> Result<EncodedRows, ArrowError> {
         let all = batch.columns();
-        let rows = self.rows.as_ref().map(|rows| rows.convert_columns(all)).transpose()?;
+        let rows = match &self.rows {
+            Format::Empty => RowBytes::Empty,
+            Format::View(converter) => RowBytes::View(converter.convert_columns(all)?),
+            Format::Table(format) => RowBytes::Table(format.encode(all, batch.num_rows())?),
+        };
         let keys = match &self.key {
-            Some(key) => {
-                let columns: Vec<ArrayRef> =
-                    key.columns.iter().map(|column| (self.comparable)(&all[*column])).collect();
-                Some(key.converter.as_ref().map(|keys| keys.convert_columns(&columns)).transpose()?)
-            }
+            Some(key) => Some(key.encode(&Vec::from_iter(key.columns.iter().map(|at| Arc::clone(&all[*at]))))?),
             None => None,
         };
         Ok(EncodedRows { rows, keys, remaining: None })
@@ -97,12 +142,10 @@ impl RowCodec {
 
     /// The storage keys for these values, with one array for each key column. `None` if the result has no key.
     pub fn storage_keys_of(&self, values: &[ArrayRef]) -> Option<Result<Vec<Vec<u8>>, ArrowError>> {
-        let key = self.key.as_ref()?;
-        let Some(converter) = &key.converter else { return Some(Ok(vec![Vec::new()])) };
-
-        let values: Vec<ArrayRef> = values.iter().map(self.comparable).collect();
-        let storage_keys = |rows: Rows| rows.iter().map(|row| storage_key_of(row.data()).into_owned()).collect();
-        Some(converter.convert_columns(&values).map(storage_keys))
+        Some(self.key.as_ref()?.encode(values).map(|keys| match keys {
+            Some(keys) => keys.iter().map(|key| storage_key_of(key.data()).into_owned()).collect(),
+            None => vec![Vec::new()],
+        }))
     }
 
     pub fn key_columns(&self) -> Option<&[usize]> {
@@ -111,19 +154,41 @@ impl RowCodec {
 
     /// The batch of rows that this codec encoded.
     pub fn decode<'a>(&self, rows: impl IntoIterator<Item = &'a [u8]>) -> Result<RecordBatch, ArrowError> {
-        let Some(converter) = &self.rows else {
-            let options = RecordBatchOptions::new().with_row_count(Some(rows.into_iter().count()));
-            return RecordBatch::try_new_with_options(Arc::clone(&self.schema), Vec::new(), &options);
+        let columns = match &self.rows {
+            Format::Empty => {
+                let options = RecordBatchOptions::new().with_row_count(Some(rows.into_iter().count()));
+                return RecordBatch::try_new_with_options(Arc::clone(&self.schema), Vec::new(), &options);
+            }
+            Format::View(converter) => {
+                let parser = converter.parser();
+                converter.convert_rows(rows.into_iter().map(|row| parser.parse(row)))?
+            }
+            Format::Table(format) => format.decode(rows)?,
         };
-        let parser = converter.parser();
-        let columns = converter.convert_rows(rows.into_iter().map(|row| parser.parse(row)))?;
         RecordBatch::try_new(Arc::clone(&self.schema), columns)
+    }
+}
+
+impl Key {
+    /// `None` if the key has no columns.
+    fn encode(&self, values: &[ArrayRef]) -> Result<Option<Rows>, ArrowError> {
+        match &self.format {
+            KeyFormat::Empty => Ok(None),
+            KeyFormat::Ordered(converter) => {
+                converter.convert_columns(&Vec::from_iter(values.iter().map(key_values))).map(Some)
+            }
+            KeyFormat::Primary(format) => format.encode(values).map(Some),
+        }
     }
 }
 
 impl EncodedRows {
     pub fn row(&self, index: usize) -> &[u8] {
-        self.rows.as_ref().map_or(&[], |rows| rows.row(self.encoded_at(index)).data())
+        match &self.rows {
+            RowBytes::Empty => &[],
+            RowBytes::View(rows) => rows.row(self.encoded_at(index)).data(),
+            RowBytes::Table(rows) => rows.row(self.encoded_at(index)),
+        }
     }
 
     /// The row's storage key. Rows with different storage keys are different.
@@ -137,7 +202,12 @@ impl EncodedRows {
 
     /// The size in memory.
     pub fn bytes(&self) -> usize {
-        self.rows.iter().chain(self.keys.iter().flatten()).map(Rows::size).sum()
+        let row_bytes = match &self.rows {
+            RowBytes::Empty => 0,
+            RowBytes::View(rows) => rows.size(),
+            RowBytes::Table(rows) => rows.bytes(),
+        };
+        row_bytes + self.keys.iter().flatten().map(Rows::size).sum::<usize>()
     }
 
     fn encoded_at(&self, index: usize) -> usize {
@@ -155,6 +225,12 @@ pub(crate) fn storage_key_of(identity: &[u8]) -> Cow<'_, [u8]> {
     storage_key.into()
 }
 
-fn converter(fields: Vec<SortField>) -> Result<Option<RowConverter>, ArrowError> {
-    if fields.is_empty() { Ok(None) } else { RowConverter::new(fields).map(Some) }
+/// The values of a column as the key of a view or of an index has them.
+pub(crate) fn key_values(values: &ArrayRef) -> ArrayRef {
+    widened(&with_one_zero(values))
+}
+
+/// The type that [`key_values`] returns.
+pub(crate) fn key_type(data_type: &DataType) -> DataType {
+    key_values(&new_empty_array(data_type)).data_type().clone()
 }

@@ -21,6 +21,10 @@ const POSITIVE: u8 = 3;
 const INFINITY: u8 = 4;
 const NOT_A_NUMBER: u8 = 5;
 const DIGITS_AT: usize = 5;
+/// The bits of the first byte of the short form. No class has the first one.
+const SHORT: u8 = 0x80;
+const SHORT_NEGATIVE: u8 = 0x40;
+const SHORT_SCALE: u8 = 0x3f;
 
 impl Numeric {
     /// Encodes the number for an Arrow column. Fails if the number has more than 131,072 digits before the point.
@@ -85,6 +89,40 @@ impl Numeric {
     /// The part of an encoded number that is the same for equal numbers, such as 1.0 and 1.00.
     pub fn key(bytes: &[u8]) -> &[u8] {
         &bytes[..bytes.len().saturating_sub(2)]
+    }
+
+    /// Appends a shorter form of an encoded number, which does not sort: a byte with the sign and the scale, a byte with
+    /// the number of digits before the point, and two digits in each further byte. Any other number is copied.
+    pub fn shorten(encoded: &[u8], out: &mut Vec<u8>) {
+        let (first, mask, magnitude) = match encoded {
+            [POSITIVE, magnitude @ .., 0, 0, scale @ ..=SHORT_SCALE] => (SHORT | scale, 0_u8, magnitude),
+            [NEGATIVE, magnitude @ .., 0xff, 0, scale @ ..=SHORT_SCALE] => {
+                (SHORT | SHORT_NEGATIVE | scale, 0xff, magnitude)
+            }
+            _ => return out.extend_from_slice(encoded),
+        };
+        let Some((whole, digits)) = magnitude.split_first_chunk::<4>() else { return out.extend_from_slice(encoded) };
+        let whole = i32::from_be_bytes(whole.map(|byte| byte ^ mask)) ^ i32::MIN;
+        let Ok(whole) = i8::try_from(whole) else { return out.extend_from_slice(encoded) };
+
+        let digit = |byte: &u8| (byte ^ mask) & 0x0f;
+        out.extend_from_slice(&[first, whole as u8]);
+        out.extend(digits.chunks(2).map(|pair| (digit(&pair[0]) << 4) | pair.get(1).map_or(0, digit)));
+    }
+
+    /// Appends the encoded number from which [`Self::shorten`] has made `short`.
+    pub fn lengthen(short: &[u8], out: &mut Vec<u8>) {
+        let [first @ SHORT..=u8::MAX, whole, pairs @ ..] = short else { return out.extend_from_slice(short) };
+        let (class, mask) = if first & SHORT_NEGATIVE == 0 { (POSITIVE, 0_u8) } else { (NEGATIVE, 0xff) };
+
+        out.push(class);
+        out.extend((i32::from(*whole as i8) ^ i32::MIN).to_be_bytes().map(|byte| byte ^ mask));
+        for pair in pairs {
+            out.extend_from_slice(&[(b'0' | (pair >> 4)) ^ mask, (b'0' | (pair & 0x0f)) ^ mask]);
+        }
+        // The last significant digit is never zero, so a zero only fills its byte.
+        out.pop_if(|last| *last == b'0' ^ mask);
+        out.extend_from_slice(&[mask, 0, first & SHORT_SCALE]);
     }
 }
 

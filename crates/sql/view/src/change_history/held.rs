@@ -76,7 +76,7 @@ pub(crate) struct HeldStore {
 
 impl HeldStore {
     pub fn open(tables: &Tables, result: &RowCodec) -> Result<Self, RunError> {
-        let codec = RowCodec::new(nullable(result.schema()), None).map_err(cannot_encode)?;
+        let codec = result.without_key(nullable(result.schema()));
         let table = |name| tables.table(name).map_err(state_failed);
         Ok(Self { table: table(TABLE)?, list: table(LIST)?, codec, in_use: Mutex::default() })
     }

@@ -62,7 +62,7 @@ impl Window {
             });
         }
 
-        let codec = RowCodec::new(Arc::clone(codec.schema()), None).map_err(cannot_encode)?;
+        let codec = codec.without_key(Arc::clone(codec.schema()));
         let restored = Self::stored(changes, lsn, retain);
         let mut window = Self { held, store: Some(WindowStore { table, codec }), ..restored };
         let meta = tables.table(META).map_err(lost)?;

@@ -22,7 +22,7 @@ use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, ident};
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr, expressions};
 use datafusion::sql::sqlparser::ast;
-use daybook_dataflow::{evaluate_rows, with_one_zero};
+use daybook_dataflow::evaluate_rows;
 use daybook_query::{
     QueryContext, SqlError, adds_time_zone, context_of_rows, is_row_by_row, move_to_utc, on_expr, over_scan,
     parse_expression, select_from_rows, to_sql_error,
@@ -34,6 +34,8 @@ use daybook_text::sqlstate;
 use daybook_value::{Cells, Zone, write_text};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+
+use crate::row_codec::{key_type, key_values};
 
 /// Stands for the number of a column in the prefix of an index. A hash of the expression follows it.
 const COMPUTED: u16 = u16::MAX;
@@ -145,7 +147,7 @@ impl IndexKey {
 
     /// Bytes that sort like the `values` of all parts.
     pub(super) fn encode(&self, values: &[ArrayRef]) -> Result<Rows, ArrowError> {
-        self.converter.convert_columns(&Vec::from_iter(values.iter().map(with_one_zero)))
+        self.converter.convert_columns(&Vec::from_iter(values.iter().map(key_values)))
     }
 
     fn of_parts(parts: Vec<Arc<KeyPart>>) -> Result<Self, SqlError> {
@@ -157,7 +159,7 @@ impl IndexKey {
             }
         }
 
-        let fields = parts.iter().map(|part| SortField::new(part.data_type.clone())).collect();
+        let fields = parts.iter().map(|part| SortField::new(key_type(&part.data_type))).collect();
         let converter = RowConverter::new(fields).map_err(|error| SqlError::unsupported(error.to_string()))?;
         Ok(Self { parts, id: xxh3_128(&prefix).to_be_bytes(), prefix, converter })
     }

@@ -7,17 +7,18 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use bytes::Bytes;
-use datafusion::arrow::array::{ArrayRef, RecordBatch};
+use datafusion::arrow::array::{Array, ArrayRef, RecordBatch};
 use datafusion::arrow::compute::concat_batches;
+use datafusion::arrow::datatypes::Field;
 use datafusion::arrow::row::{RowConverter, SortField};
-use daybook_dataflow::with_one_zero;
 use daybook_kv::TablesError;
+use daybook_table::primary_key_values;
 use daybook_types::Lsn;
 
 use super::{IndexKey, LOOKUP_BYTES_MAX, entry};
 use crate::published::Published;
 use crate::result::Rows;
-use crate::row_codec::{STORAGE_KEY_BYTES_MAX, storage_key_of};
+use crate::row_codec::{STORAGE_KEY_BYTES_MAX, key_values, storage_key_of};
 use crate::shared::SharedView;
 use crate::{SnapshotError, ViewHandle};
 
@@ -55,6 +56,12 @@ pub struct FirstRows<'a> {
 type Entry = Result<(Bytes, Rows), TablesError>;
 type Keys = Range<Vec<u8>>;
 type Entries<'a> = Box<dyn Iterator<Item = Entry> + 'a>;
+
+/// Gives the values of a [`KeyRange`] the bytes that they have in the stored keys.
+struct KeyEncoder<'a> {
+    /// Empty unless the range is one of the primary key of a table.
+    primary_key: Vec<&'a Field>,
+}
 
 /// The rows that were read so far, each as often as it existed at the LSN of the read.
 struct Found {
@@ -95,10 +102,13 @@ impl SharedView {
         range: &KeyRange<'_>,
     ) -> Result<Option<RecordBatch>, SnapshotError> {
         let is_key = self.key.as_deref().is_some_and(|key| range.key.has_columns(key));
-        let Some(prefixes) = range.prefixes().filter(|_| is_key || kept.indexes.has(range.key)) else {
+        let primary_key = self.key.iter().flatten().filter(|_| is_key && self.is_table);
+        let encoder = KeyEncoder { primary_key: primary_key.map(|column| self.schema.field(*column)).collect() };
+        let Some(prefixes) = range.prefixes(&encoder).filter(|_| is_key || kept.indexes.has(range.key)) else {
             return Ok(None);
         };
-        let Some(parts) = prefixes.iter().map(|prefix| range.bytes(prefix)).collect::<Option<Vec<_>>>() else {
+        let Some(parts) = prefixes.iter().map(|prefix| range.bytes(&encoder, prefix)).collect::<Option<Vec<_>>>()
+        else {
             return Ok(None);
         };
 
@@ -115,7 +125,9 @@ impl SharedView {
         let later = self.later(kept, at, &|_| true)?;
         let found = Found { decoded: Vec::new(), rows: Vec::new(), room: range.rows_max, bytes: 0, later };
         let prefix = prefixes.first().map_or(&[][..], Vec::as_slice);
-        let Some(mut found) = found.read(kept, range, prefix, entries).map_err(|error| self.unreadable(error))? else {
+        let Some(mut found) =
+            found.read(kept, range, &encoder, prefix, entries).map_err(|error| self.unreadable(error))?
+        else {
             return Ok(None);
         };
 
@@ -132,12 +144,12 @@ impl SharedView {
 
 impl KeyRange<'_> {
     /// The bytes of the rows of `equal`, ascending and without duplicates.
-    fn prefixes(&self) -> Option<Vec<Vec<u8>>> {
+    fn prefixes(&self, encoder: &KeyEncoder<'_>) -> Option<Vec<Vec<u8>>> {
         if self.equal.is_empty() {
             return Some(vec![Vec::new()]);
         }
 
-        let mut prefixes = encode(&self.equal)?;
+        let mut prefixes = encoder.encode(&self.equal, 0)?;
         prefixes.sort_unstable();
         prefixes.dedup();
         assert!(self.first.is_none() || prefixes.len() <= 1, "the first rows are those of one range");
@@ -146,14 +158,15 @@ impl KeyRange<'_> {
 
     /// The ranges of the keys that begin with `prefix`, in the order in which they are read. `None` if a value is so long
     /// that keys have only its beginning.
-    fn bytes(&self, prefix: &[u8]) -> Option<Vec<Keys>> {
+    fn bytes(&self, encoder: &KeyEncoder<'_>, prefix: &[u8]) -> Option<Vec<Keys>> {
         if self.equal.len() == self.key.parts.len() {
             let storage_key = storage_key_of(prefix).into_owned();
             return Some(Vec::from([storage_key.clone()..successor(storage_key)?]));
         }
 
         let with = |rest: &[u8]| Some([prefix, rest].concat()).filter(|key| key.len() <= STORAGE_KEY_BYTES_MAX);
-        let with_value = |value: &ArrayRef| with(&encode(std::slice::from_ref(value))?.pop()?);
+        let with_value =
+            |value: &ArrayRef| with(&encoder.encode(std::slice::from_ref(value), self.equal.len())?.pop()?);
         let from = self.from.as_ref().map_or_else(|| with(&[1]), with_value)?;
         let to = self.to.as_ref().map_or_else(|| with(&[u8::MAX]), |to| successor(with_value(to)?))?;
 
@@ -168,12 +181,30 @@ impl KeyRange<'_> {
     }
 }
 
+impl KeyEncoder<'_> {
+    /// The bytes of each row of `values`, which are the parts of the key from `first` on. `None` if a key cannot have one
+    /// of these values.
+    fn encode(&self, values: &[ArrayRef], first: usize) -> Option<Vec<Vec<u8>>> {
+        let stored =
+            values.iter().map(key_values).zip(first..).map(|(values, part)| match self.primary_key.get(part) {
+                Some(field) => Some(primary_key_values(&values, field)).filter(|stored| stored.null_count() == 0),
+                None => Some(values),
+            });
+        let stored = stored.collect::<Option<Vec<_>>>()?;
+
+        let fields = stored.iter().map(|part| SortField::new(part.data_type().clone()));
+        let rows = RowConverter::new(fields.collect()).ok()?.convert_columns(&stored).ok()?;
+        Some(rows.iter().map(|row| row.data().to_vec()).collect())
+    }
+}
+
 impl Found {
     /// `None` if the rows are too many, or if the first rows cannot be determined.
     fn read(
         mut self,
         kept: &Published,
         range: &KeyRange<'_>,
+        encoder: &KeyEncoder<'_>,
         prefix: &[u8],
         mut entries: Entries<'_>,
     ) -> Result<Option<Self>, TablesError> {
@@ -207,7 +238,8 @@ impl Found {
                 break;
             } else if passed >= first.count {
                 let last = range.key.stored_values(&rows.slice(rows.num_rows() - 1, 1)).ok();
-                let last = last.and_then(|values| encode(&values[range.equal.len()..][..1])?.pop());
+                let part = range.equal.len();
+                let last = last.and_then(|values| encoder.encode(&values[part..=part], part)?.pop());
                 let Some(last) = last else { return Ok(None) };
                 tie = Some([prefix, &last].concat());
             }
@@ -287,14 +319,6 @@ fn merged<'a, T: 'a>(
 
 fn directed<I: DoubleEndedIterator>(mut items: I, is_descending: bool) -> impl Iterator<Item = I::Item> {
     std::iter::from_fn(move || if is_descending { items.next_back() } else { items.next() })
-}
-
-/// The bytes of each row of `values`.
-fn encode(values: &[ArrayRef]) -> Option<Vec<Vec<u8>>> {
-    let converter =
-        RowConverter::new(values.iter().map(|part| SortField::new(part.data_type().clone())).collect()).ok()?;
-    let rows = converter.convert_columns(&Vec::from_iter(values.iter().map(with_one_zero))).ok()?;
-    Some(rows.iter().map(|row| row.data().to_vec()).collect())
 }
 
 /// The first key after all those that begin with `key`.

@@ -90,11 +90,12 @@ struct Found {
 impl KeyedView {
     pub(super) fn new(view: ViewHandle, keys: RowKeys, stored: &CatalogItem) -> Result<Self, SqlError> {
         let uses_index = !keys.include(view.key().as_deref());
-        let key_columns = if uses_index { Some(keys.columns().to_vec()) } else { view.key() };
+        let mut codec = RowCodec::of_relation(Arc::clone(keys.schema()), view.key(), view.shared.table.as_deref());
+        if uses_index {
+            codec = codec.and_then(|codec| codec.with_key(Some(keys.columns().to_vec())));
+        }
+        let codec = codec.map_err(|error| SqlError::unsupported(error.to_string()))?;
 
-        let codec = RowCodec::new(Arc::clone(keys.schema()), key_columns)
-            .map_err(|error| SqlError::unsupported(error.to_string()))?;
-        let codec = if view.is_table() && !uses_index { codec.ignoring_scales() } else { codec };
         let copies = view.shared.status.copies();
         let successors_from = values_from(stored, |column| !column.predecessors.is_empty()).unwrap_or_default();
         let values_from = values_from(stored, |_| true);

@@ -62,9 +62,9 @@ impl CommonColumns {
 
         Ok(Self {
             positions,
-            old: RowCodec::new(earlier, None).map_err(cannot_encode)?,
+            old: RowCodec::of_relation(earlier, None, Some(old)).map_err(cannot_encode)?,
             common,
-            padded: RowCodec::new(nullable(schema), None).map_err(cannot_encode)?,
+            padded: RowCodec::of_relation(nullable(schema), None, Some(new)).map_err(cannot_encode)?,
             keeps_meaning: has_same_key && changed.is_empty(),
             has_new_values: false,
             sum: 0,
