@@ -23,6 +23,7 @@ const OUTSIDE: &str = "outside Daybook";
 const MOVED_ROWS: &str = "moved rows in topic ";
 /// The location with which the SQL process confirms that its other locations reflect an erasure.
 const VIEWS: &str = "views";
+const HISTORY_DISCARDED: &str = "the earlier versions of all rows were discarded";
 
 /// The progress of one location on one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +40,8 @@ pub struct LocationReport {
     pub is_out_of_reach: bool,
     /// The topic whose rows it replaces for each erasure, if it is a changelog or a sink into a topic.
     pub rewrites: Option<TopicId>,
+    /// For a table, the latest erasures that also discard the earlier versions of the rows which they do not select.
+    pub discards_history: Vec<Lsn>,
 }
 
 /// The state of one erasure in one location.
@@ -48,7 +51,7 @@ pub struct ErasureLocation {
     /// The name of the location. SQL and the HTTP API show it as `place`.
     pub place: String,
     pub state: LocationState,
-    /// Empty if it is done.
+    /// If it is done, this is empty, unless other data was lost too.
     pub reason: String,
 }
 
@@ -133,7 +136,9 @@ impl LocationReport {
         let concerns = |erasure: &Erasure| self.topics.is_empty() || self.topics.iter().any(|id| erasure.concerns(*id));
         let last = erasures.iter().rfind(|erasure| concerns(erasure))?;
 
+        let discards_history = erasures.iter().any(|erasure| self.discards_history.contains(&erasure.lsn));
         let (state, reason) = match self.is_out_of_reach {
+            _ if self.done >= last.lsn && discards_history => (LocationState::Done, HISTORY_DISCARDED.to_owned()),
             _ if self.done >= last.lsn => (LocationState::Done, String::new()),
             true => (LocationState::OutOfReach, self.reason.clone()),
             false => (LocationState::Waiting, self.reason.clone()),

@@ -42,18 +42,29 @@ fn decode_view(view: &ReportedView) -> (String, ViewReport) {
 }
 
 pub(crate) fn encode_location(
-    LocationReport { place: location, topics, done, reason, is_out_of_reach, rewrites }: LocationReport,
+    LocationReport { place: location, topics, done, reason, is_out_of_reach, rewrites, discards_history }: LocationReport,
 ) -> ReportedLocation {
     let topic_ids = topics.iter().flat_map(|topic| *topic.as_bytes()).collect();
     let rewritten_topic_id = rewrites.iter().flat_map(|topic| *topic.as_bytes()).collect();
-    ReportedLocation { location, topic_ids, done: done.0, reason, is_out_of_reach, rewritten_topic_id }
+    let discards_history = discards_history.iter().map(|lsn| lsn.0).collect();
+    ReportedLocation {
+        location,
+        topic_ids,
+        done: done.0,
+        reason,
+        is_out_of_reach,
+        rewritten_topic_id,
+        discards_history,
+    }
 }
 
 fn decode_location(reported: ReportedLocation) -> LocationReport {
-    let ReportedLocation { location, topic_ids, done, reason, is_out_of_reach, rewritten_topic_id } = reported;
+    let ReportedLocation { location, topic_ids, done, reason, is_out_of_reach, rewritten_topic_id, discards_history } =
+        reported;
     let topics = topic_ids.as_chunks().0.iter().copied().map(TopicId::from_bytes).collect();
     let rewrites = rewritten_topic_id.first_chunk().copied().map(TopicId::from_bytes);
-    LocationReport { place: location, topics, done: Lsn(done), reason, is_out_of_reach, rewrites }
+    let discards_history = discards_history.into_iter().map(Lsn).collect();
+    LocationReport { place: location, topics, done: Lsn(done), reason, is_out_of_reach, rewrites, discards_history }
 }
 
 pub(crate) fn decode(report: &Report) -> MemberReport {

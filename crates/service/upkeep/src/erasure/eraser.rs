@@ -260,7 +260,7 @@ impl Eraser {
             done: Lsn(0),
             reason: reason.to_owned(),
             is_out_of_reach: true,
-            rewrites: None,
+            ..LocationReport::default()
         };
 
         let name = own.place.clone();

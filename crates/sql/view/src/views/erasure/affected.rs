@@ -218,7 +218,7 @@ impl SurveyedView {
 
 /// A location that waits for the erasures of `topics` after `done`.
 pub(super) fn location_report(location: String, topics: Vec<TopicId>, done: Lsn, reason: &str) -> LocationReport {
-    LocationReport { place: location, topics, done, reason: reason.to_owned(), is_out_of_reach: false, rewrites: None }
+    LocationReport { place: location, topics, done, reason: reason.to_owned(), ..LocationReport::default() }
 }
 
 /// The erasures of any of `topics`, beginning with the last.
