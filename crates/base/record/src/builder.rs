@@ -126,15 +126,7 @@ impl BatchBuilder {
         if self.record_count == 0 {
             return Err(BatchError::Empty);
         }
-        let codec = self.attributes.compression();
-        let mut bytes = self.bytes;
-        if codec != Compression::None {
-            let mut out = Vec::with_capacity(HEADER_BYTES + bytes.len() / 2);
-            out.extend_from_slice(&bytes[..HEADER_BYTES]);
-            let out = compression::compress(codec, &bytes[HEADER_BYTES..], out)
-                .map_err(|_| BatchError::Undecodable { compression: codec })?;
-            bytes = Bytes::from(out).into();
-        }
+let mut bytes = self.bytes;
         if bytes.len() - LENGTH_FROM > i32::MAX as usize {
             return Err(BatchError::Oversized { bytes: bytes.len() });
         }
@@ -152,6 +144,10 @@ impl BatchBuilder {
             base_sequence: self.base_sequence,
             record_count: self.record_count,
         };
+        if header.compression() != Compression::None {
+            return assemble(header, &bytes[HEADER_BYTES..], None);
+        }
+
         bytes[..HEADER_BYTES].copy_from_slice(&header.to_bytes());
         set_crc(&mut bytes);
         Ok(bytes.freeze())
@@ -172,6 +168,23 @@ pub fn join_transaction(
     batch[..HEADER_BYTES].copy_from_slice(&header.to_bytes());
     set_crc(batch);
     Ok(crate::sequence_plus(header.last_sequence(), 1))
+}
+
+/// Builds a batch of encoded `records`, with the codec that `header` names. Sets its length and its CRC.
+pub(crate) fn assemble(header: BatchHeader, records: &[u8], level: Option<i32>) -> Result<Bytes, BatchError> {
+    let codec = header.compression();
+    let mut bytes = compression::compress(codec, level, records, vec![0; HEADER_BYTES])
+        .map_err(|_| BatchError::Undecodable { compression: codec })?;
+    if bytes.len() - LENGTH_FROM > i32::MAX as usize {
+        return Err(BatchError::Oversized { bytes: bytes.len() });
+    }
+
+    let header = BatchHeader { batch_bytes: bytes.len(), ..header };
+    bytes[..HEADER_BYTES].copy_from_slice(&header.to_bytes());
+    set_crc(&mut bytes);
+    // The limits of queues and tails count the length of a batch, so it must not hold more memory than that.
+    bytes.shrink_to_fit();
+    Ok(bytes.into())
 }
 
 pub(crate) fn put_record(

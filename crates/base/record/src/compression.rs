@@ -89,7 +89,7 @@ pub(crate) fn decompress(compression: Compression, body: &Bytes, bytes_max: usiz
     if compression == Compression::None {
         return Ok(body.clone());
     }
-    let mut whole = Vec::with_capacity(body.len().saturating_mul(3).min(bytes_max));
+    let mut whole = Vec::with_capacity(expected_bytes(compression, body).min(bytes_max));
     reader(compression, body, bytes_max)?
         .take(bytes_max as u64 + 1)
         .read_to_end(&mut whole)
@@ -97,7 +97,22 @@ pub(crate) fn decompress(compression: Compression, body: &Bytes, bytes_max: usiz
     if whole.len() > bytes_max {
         return Err(BatchError::TooLarge { bytes_max });
     }
+    // Readers count the length as the memory of the records.
+    whole.shrink_to_fit();
     Ok(whole.into())
+}
+
+/// Estimates the size of `body` after decompression, so that its buffer need not grow and has little unused memory.
+fn expected_bytes(compression: Compression, body: &[u8]) -> usize {
+    /// gzip ends with the size, but a producer can write any number there.
+    const TRUSTED_RATIO_MAX: usize = 64;
+
+    match (compression, body.last_chunk()) {
+        (Compression::Gzip, Some(size)) => {
+            (u32::from_le_bytes(*size) as usize).min(body.len().saturating_mul(TRUSTED_RATIO_MAX))
+        }
+        _ => body.len().saturating_mul(3),
+    }
 }
 
 /// Why a stream from [`reader`] failed.
@@ -106,8 +121,8 @@ pub(crate) fn fault_of(compression: Compression, error: io::Error) -> BatchError
     error.downcast().unwrap_or(BatchError::Undecodable { compression })
 }
 
-/// Appends the compressed `body` to `out`.
-pub(crate) fn compress(compression: Compression, body: &[u8], out: Vec<u8>) -> io::Result<Vec<u8>> {
+/// Appends the compressed `body` to `out`. Only gzip and zstd have a `level`.
+pub(crate) fn compress(compression: Compression, level: Option<i32>, body: &[u8], out: Vec<u8>) -> io::Result<Vec<u8>> {
     let mut out = out;
     match compression {
         Compression::None => {
@@ -115,7 +130,8 @@ pub(crate) fn compress(compression: Compression, body: &[u8], out: Vec<u8>) -> i
             Ok(out)
         }
         Compression::Gzip => {
-            let mut encoder = GzEncoder::new(out, flate2::Compression::default());
+            let level = level.map(|level| flate2::Compression::new(level.clamp(1, 9).unsigned_abs()));
+let mut encoder = GzEncoder::new(out, level.unwrap_or_default());
             encoder.write_all(body)?;
             encoder.finish()
         }
@@ -128,7 +144,7 @@ pub(crate) fn compress(compression: Compression, body: &[u8], out: Vec<u8>) -> i
             encoder.finish().map_err(io::Error::other)
         }
         Compression::Zstd => {
-            let mut encoder = zstd::stream::write::Encoder::new(out, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+            let mut encoder = zstd::stream::write::Encoder::new(out, level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL))?;
             encoder.write_all(body)?;
             encoder.finish()
         }

@@ -8,9 +8,9 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 use daybook_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-use crate::builder::put_record;
-use crate::header::{Attributes, LENGTH_FROM, NO_SEQUENCE, crc_of, set_crc};
-use crate::{BatchError, BatchHeader, HEADER_BYTES, Record, TimestampType, compression, records};
+use crate::builder::{assemble, put_record};
+use crate::header::{Attributes, NO_SEQUENCE, crc_of};
+use crate::{BatchError, BatchHeader, HEADER_BYTES, Record, TimestampType, records};
 
 /// What happens to one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -150,28 +150,15 @@ impl FilteredBatch {
         if self.kept_records == 0 {
             return Err(BatchError::Empty);
         }
-        let codec = self.header.compression();
         let source = |is_changed: bool| if is_changed { &self.changed[..] } else { &self.body[..] };
         let parts: Vec<&[u8]> =
             self.kept.iter().map(|(is_changed, range)| &source(*is_changed)[range.clone()]).collect();
-        let records = parts.concat();
-        let mut bytes = Vec::with_capacity(HEADER_BYTES + records.len());
-        bytes.resize(HEADER_BYTES, 0);
-        let mut bytes = compression::compress(codec, &records, bytes)
-            .map_err(|_| BatchError::Undecodable { compression: codec })?;
-        if bytes.len() - LENGTH_FROM > i32::MAX as usize {
-            return Err(BatchError::Oversized { bytes: bytes.len() });
-        }
         let max_timestamp = match self.header.timestamp_type() {
             TimestampType::CreateTime => self.max_timestamp,
             // The time of every record.
             TimestampType::LogAppendTime => self.header.max_timestamp,
         };
-        let header =
-            BatchHeader { batch_bytes: bytes.len(), record_count: self.kept_records, max_timestamp, ..self.header };
-        bytes[..HEADER_BYTES].copy_from_slice(&header.to_bytes());
-        set_crc(&mut bytes);
-        Ok(bytes.into())
+assemble(BatchHeader { record_count: self.kept_records, max_timestamp, ..self.header }, &parts.concat(), None)
     }
 }
 

@@ -15,8 +15,8 @@
 //! - `header.rs`, `check.rs`: the header of a batch, and validation.
 //! - `record.rs`, `record_reader.rs`, `varint.rs`: reading records.
 //! - `decode.rs`, `expansion.rs`: invalid batches, and the budget of decoding.
-//! - `compression.rs`, `snappy.rs`: the codecs.
-//! - `builder.rs`, `filter.rs`, `timestamp.rs`: making and changing batches.
+//! - `compression.rs`, `snappy.rs`: the codecs; `topic_compression.rs` chooses one.
+//! - `builder.rs`, `filter.rs`, `merge.rs`, `timestamp.rs`: making and changing batches.
 //! - `transaction_marker.rs`, `mirror.rs`, `partial.rs`, `schema_version.rs`: special batches and records.
 //! - `partitioner.rs`: the partition of a key.
 //! - `erasure_rule`: the rules of erasures, and their effect on records (decision 134).
@@ -33,6 +33,7 @@ mod error;
 mod expansion;
 mod filter;
 mod header;
+mod merge;
 mod mirror;
 mod partial;
 mod partitioner;
@@ -41,6 +42,7 @@ mod record_reader;
 mod schema_version;
 mod snappy;
 mod timestamp;
+mod topic_compression;
 mod transaction_marker;
 mod varint;
 
@@ -56,6 +58,7 @@ pub use filter::{FilteredBatch, RecordChange, change_batch, empty_batch, filter_
 pub use header::{
     Attributes, BatchHeader, HEADER_BYTES, NO_SEQUENCE, STAMP_BYTES, TimestampType, sequence_plus, stamp,
 };
+pub use merge::{BatchMerger, batch_from};
 pub use mirror::{copy_without_producer, filler};
 pub use partial::PARTIAL_HEADER;
 pub use partitioner::partition_of_key;
@@ -65,4 +68,5 @@ pub use schema_version::schema_version_header;
 pub use timestamp::{
     latest_record, latest_record_from, offset_for_timestamp, with_log_append_time, with_max_timestamp,
 };
+pub use topic_compression::TopicCompression;
 pub use transaction_marker::{Marker, MarkerKind};

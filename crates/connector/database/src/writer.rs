@@ -25,7 +25,7 @@ use crate::outbox_duplicates::StoredEvents;
 use crate::refused_topics::RefusedTopics;
 use crate::{CapturedTopics, OutboxEvent, Record, Step};
 
-/// Records are gathered into batches of about this size: what Kafka's consumers fetch by default.
+/// Records are gathered into batches of about this size before compression. Kafka's consumers fetch more by default.
 const BATCH_BYTES: usize = 512 * 1024;
 /// Half of what one entry of the log can have, which also holds the other records of the step.
 const RECORD_BYTES_MAX: usize = 512 * 1024 * 1024;
@@ -273,7 +273,7 @@ impl StepWriter {
         producer: Option<&TransactionalProducer>,
         current: &mut usize,
     ) -> Result<Vec<(PartitionId, Bytes)>, CaptureError> {
-        let mut open: BTreeMap<PartitionId, BatchBuilder> = BTreeMap::new();
+        let mut open: BTreeMap<PartitionId, (Arc<Topic>, BatchBuilder)> = BTreeMap::new();
         let mut done = Vec::new();
         // Each with whether this step has a record for it.
         let mut topics: BTreeMap<&str, (Arc<Topic>, bool)> = BTreeMap::new();
@@ -310,14 +310,7 @@ impl StepWriter {
             };
             for index in chosen {
                 let id = PartitionId { topic: topic.id, index: PartitionIndex(index) };
-                let batch = open.entry(id).or_insert_with(|| match producer {
-                    Some(producer) => BatchBuilder::new(Compression::None).transactional(true).producer(
-                        producer.id,
-                        producer.epoch,
-                        self.sequences.get(&id).copied().unwrap_or_default(),
-                    ),
-                    None => BatchBuilder::new(Compression::None),
-                });
+let (_, batch) = open.entry(id).or_insert_with(|| (Arc::clone(topic), self.new_batch(id, producer)));
                 let key = record.key.as_deref();
                 let value = value.as_deref();
                 batch.push(TimestampMs(record.time_ms), key, value, &headers);
@@ -326,17 +319,25 @@ impl StepWriter {
                     *next = next.checked_add(1).unwrap_or_default();
                 }
                 if batch.bytes() >= BATCH_BYTES
-                    && let Some(full) = open.remove(&id)
+                    && let Some((_, full)) = open.remove(&id)
                 {
-                    done.push((id, full.build().map_err(|_| too_large())?));
+                    done.push((id, stored_batch(topic, full)?));
                 }
             }
         }
-        for (id, batch) in open {
-            done.push((id, batch.build().map_err(|_| too_large())?));
+        for (id, (topic, batch)) in open {
+            done.push((id, stored_batch(&topic, batch)?));
         }
         self.written.extend(done.iter().map(|(partition, _)| partition.topic));
         Ok(done)
+    }
+
+    fn new_batch(&self, partition: PartitionId, producer: Option<&TransactionalProducer>) -> BatchBuilder {
+        let batch = BatchBuilder::new(Compression::None);
+        let Some(producer) = producer else { return batch };
+
+        let sequence = self.sequences.get(&partition).copied().unwrap_or_default();
+        batch.transactional(true).producer(producer.id, producer.epoch, sequence)
     }
 
     /// The record's value in the format of the source. New columns register a new schema.
@@ -411,6 +412,7 @@ fn check_size(record: &Record, value: Option<&[u8]>) -> Result<(), CaptureError>
     Err(error.remedy("Shorten the row in the database, or omit its large column in the option tables.").of_table())
 }
 
-fn too_large() -> CaptureError {
-    CaptureError::new("a change exceeds the maximum record size")
+fn stored_batch(topic: &Topic, batch: BatchBuilder) -> Result<Bytes, CaptureError> {
+    let stored = batch.build().and_then(|batch| topic.settings.compress_own(batch));
+    stored.map_err(|_| CaptureError::new("a change exceeds the maximum record size"))
 }

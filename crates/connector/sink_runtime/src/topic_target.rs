@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use async_trait::async_trait;
 use bytes::{Buf, Bytes};
+use daybook_catalog::TopicSettings;
 use daybook_command::{AppendBatch, Derivation, DerivedFrom, NoteDerivation, SinkChange};
 use daybook_connector_api::sink::{
     Contents, Delivery, Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target, TargetError,
@@ -300,12 +301,12 @@ impl TopicTarget {
             self.log.shard.propose(NoteDerivation { topic: topic.id, from }).await?;
         }
 
-        let batches = self.take_batches()?;
+        let batches = self.take_batches(&topic.settings)?;
         let change = SinkChange::Append { epoch: self.epoch.0, position: to_json(&self.stored), batches };
         self.log.update(change).await.map(drop)
     }
 
-    fn take_batches(&mut self) -> Result<Vec<AppendBatch>, Fault> {
+    fn take_batches(&mut self, settings: &TopicSettings) -> Result<Vec<AppendBatch>, Fault> {
         let bytes_max = BATCH_BYTES_MAX.min(self.record_bytes_max);
         self.end_offsets += self.pending.len() as i64;
         self.pending_bytes = 0;
@@ -324,7 +325,7 @@ impl TopicTarget {
         for (index, batch) in full.into_iter().chain(open) {
             batches.push(AppendBatch {
                 partition: PartitionId { topic: self.stored.topic, index },
-                batch: batch.build()?,
+                batch: settings.compress_own(batch.build()?)?,
             });
         }
         Ok(batches)

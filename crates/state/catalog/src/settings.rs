@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use daybook_command::Stage;
+use daybook_record::{BatchError, BatchMerger, Compression, TopicCompression};
 
 use crate::internal_topic::INTERNAL_CONFIG;
 use crate::topic_config::definition;
@@ -92,6 +94,7 @@ pub struct TopicSettings {
     pub max_message_bytes: usize,
     /// Largest record accepted in a compressed batch, after decompression.
     pub max_decompressed_message_bytes: usize,
+    pub compression: TopicCompression,
     pub timestamp_kind: TimestampKind,
     /// How much older than the log's clock a producer's timestamp may be.
     pub message_timestamp_before_max_ms: i64,
@@ -111,6 +114,8 @@ pub struct TopicSettings {
     pub delete_retention_ms: i64,
     pub min_compaction_lag_ms: i64,
     pub max_compaction_lag_ms: i64,
+    /// The age at which records can be compacted although their segment is not full. `None` for Kafka's rule alone.
+    pub compaction_delay_ms: Option<i64>,
     /// Minimum fraction of uncompacted bytes that triggers compaction.
     pub min_cleanable_dirty_ratio: f64,
     /// Members that must have a batch before it is acknowledged, if that is more than a majority.
@@ -161,6 +166,14 @@ impl TopicSettings {
             max_message_bytes: usize::try_from(number("max.message.bytes")).unwrap_or(0),
             max_decompressed_message_bytes: usize::try_from(number("max.decompressed.message.bytes"))
                 .unwrap_or(usize::MAX),
+            compression: TopicCompression {
+                codec: match text("compression.type").trim() {
+                    "uncompressed" => Some(Compression::None),
+                    name => name.parse().ok(),
+                },
+                gzip_level: i32::try_from(number("compression.gzip.level")).ok().filter(|level| *level > 0),
+                zstd_level: i32::try_from(number("compression.zstd.level")).ok(),
+            },
             timestamp_kind: match text("message.timestamp.type") {
                 "LogAppendTime" => TimestampKind::LogAppendTime,
                 _ => TimestampKind::CreateTime,
@@ -180,6 +193,7 @@ impl TopicSettings {
             delete_retention_ms: number("delete.retention.ms"),
             min_compaction_lag_ms: number("min.compaction.lag.ms"),
             max_compaction_lag_ms: number("max.compaction.lag.ms"),
+            compaction_delay_ms: Some(number("daybook.compaction.delay.ms")).filter(|delay| *delay >= 0),
             min_cleanable_dirty_ratio: fraction("min.cleanable.dirty.ratio"),
             min_insync_replicas: usize::try_from(number("min.insync.replicas")).unwrap_or(1),
             // Not inherited from brokers, because the stream index is updated only when the topic itself changes.
@@ -196,6 +210,18 @@ impl TopicSettings {
             contract: Contract::of(configs),
             dead_letters_enabled: text("errors.deadletterqueue.group.enable").trim().eq_ignore_ascii_case("true"),
         }
+    }
+
+    /// Returns the form in which to propose an uncompressed batch that a source, SQL or a sink has built.
+    pub fn compress_own(&self, batch: Bytes) -> Result<Bytes, BatchError> {
+        // Apply reads each record of an event topic, and readers of a stream pick single records.
+        if self.streams { Ok(batch) } else { self.compression.compress_own(batch) }
+    }
+
+    /// Returns what merges the small batches of the topic, or `None` if they must stay as they were written.
+    pub fn batch_merger(&self) -> Option<BatchMerger> {
+        let merges = self.compaction_delay_ms.is_some() && !self.streams;
+        merges.then(|| BatchMerger::new(self.compression, self.max_message_bytes))
     }
 
     pub fn validates_schemas(&self) -> bool {

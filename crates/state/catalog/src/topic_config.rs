@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 
 use thiserror::Error;
 
+/// The name and the value of a config for each topic that Daybook creates for a table, a changelog or a sink.
+pub const EARLY_COMPACTION: (&str, &str) = ("daybook.compaction.delay.ms", "60000");
+
 /// Kafka's types of a config value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigKind {
@@ -159,14 +162,17 @@ macro_rules! definitions {
 definitions! {
     "cleanup.policy" = "delete", List, Accepts::SomeOf(&["compact", "delete"]), "log.cleanup.policy", true,
         "How old records are removed: delete them by age and size, keep only the latest of each key, or both.";
-    "compression.gzip.level" = "-1", Int, Accepts::WholeOrNone(1, 9), "compression.gzip.level", false,
-        "Level for gzip compression by the broker; Daybook keeps batches as the producer compressed them.";
+    "compression.gzip.level" = "-1", Int, Accepts::WholeOrNone(1, 9), "compression.gzip.level", true,
+        "Level for gzip compression by the server; -1 lets it choose.";
     "compression.lz4.level" = "9", Int, Accepts::Whole(1, 17), "compression.lz4.level", false,
-        "Level for lz4 compression by the broker; Daybook keeps batches as the producer compressed them.";
-    "compression.type" = "producer", String, Accepts::OneOf(COMPRESSION), "compression.type", false,
-        "Compression of the stored batches; they are kept as the producer compressed them.";
-    "compression.zstd.level" = "3", Int, Accepts::Whole(-131_072, 22), "compression.zstd.level", false,
-        "Level for zstd compression by the broker; Daybook keeps batches as the producer compressed them.";
+        "Level for lz4 compression by the server; Daybook has only one level.";
+    "compression.type" = "producer", String, Accepts::OneOf(COMPRESSION), "compression.type", true,
+        "Compression of new batches. With producer, they stay as they were sent, and sources, SQL and sinks use gzip.";
+    "compression.zstd.level" = "3", Int, Accepts::Whole(-131_072, 22), "compression.zstd.level", true,
+        "Level for zstd compression by the server.";
+    "daybook.compaction.delay.ms" = "-1", Long, Accepts::WholeOrNone(0, i64::MAX), "daybook.compaction.delay.ms", true,
+        "Age at which records that all known readers have read can be compacted before their segment is full. Small \
+         batches are then merged too, with any cleanup.policy. -1 turns both off.";
     "daybook.constraint.validation" = "false", Boolean, Accepts::Boolean, "daybook.constraint.validation", true,
         "Whether a record is refused unless it satisfies the column types, NOT NULL and CHECK of the topic's tables.";
     "daybook.contract.acknowledge" = "accepted", String, Accepts::OneOf(STAGES), "daybook.contract.acknowledge", true,

@@ -52,7 +52,7 @@ fn lz4_frames_of_other_encoders_are_read() {
 fn a_cut_stream_is_an_error_or_its_beginning() {
     let text = b"some text that is long enough to be compressed".repeat(100);
     for compression in Compression::ALL.into_iter().skip(1) {
-        let whole = Bytes::from(compress(compression, &text, Vec::new()).unwrap());
+        let whole = Bytes::from(compress(compression, None, &text, Vec::new()).unwrap());
         for cut in [1, whole.len() / 2, whole.len() - 1] {
             let found = decompress(compression, &whole.slice(..cut), EXPANDED_BYTES_MAX);
             // If a codec cannot detect truncation, the records end early, which is detected when they are parsed.
@@ -71,7 +71,7 @@ proptest! {
         compression in prop::sample::select(Compression::ALL.to_vec()),
     ) {
         let body = random.repeat(repeats);
-        let compressed = compress(compression, &body, vec![1, 2, 3]).unwrap();
+        let compressed = compress(compression, None, &body, vec![1, 2, 3]).unwrap();
         prop_assert_eq!(&compressed[..3], &[1, 2, 3]);
         let compressed = Bytes::from(compressed).slice(3..);
         prop_assert_eq!(&decompress(compression, &compressed, body.len()).unwrap()[..], &body[..]);

@@ -77,6 +77,7 @@ const FIXED: &[&str] = &[
     "controller.socket.timeout.ms",
     "cordoned.log.dirs",
     "create.topic.policy.class.name",
+    "daybook.compaction.delay.ms",
     "daybook.constraint.validation",
     "daybook.contract.acknowledge",
     "daybook.contract.outage.ms",

@@ -26,6 +26,8 @@ use crate::write::{KeyHash, Writes, in_background};
 
 /// A larger transaction is written in several entries.
 pub(crate) const TRANSACTION_ENTRY_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Compressing more than this would delay the other sessions of the thread.
+const INLINE_BYTES_MAX: usize = 64 * 1024;
 /// Bounds what repeated attempts add to the log.
 const ATTEMPTS_MAX: u32 = 32;
 /// Staging needs more entries, and leaves aborted records after a conflict, so it begins only after this many attempts.
@@ -73,11 +75,11 @@ impl Commit {
         if bytes > TRANSACTION_ENTRY_BYTES_MAX {
             staging = Some(self.stage(&writes, bytes, &mut command).await?);
             checked = self.check(&writes, checked).await?;
+        } else if bytes > INLINE_BYTES_MAX {
+            let writes = Arc::clone(&writes);
+            command.batches = in_background(move || writes.appends()).await?;
         } else {
-            writes.for_each_batch(|partition, batch| {
-                command.batches.push(AppendBatch { partition, batch });
-                Ok(())
-            })?;
+            command.batches = writes.appends()?;
         }
 
         let mut started = Instant::now();
@@ -190,13 +192,23 @@ impl Commit {
 }
 
 impl Writes {
-    /// Visits the batches in order. Small ones, such as those of single statements, are combined.
+    fn appends(&self) -> Result<Vec<AppendBatch>, SqlError> {
+        let mut appends = Vec::new();
+        self.for_each_batch(|partition, batch| {
+            appends.push(AppendBatch { partition, batch });
+            Ok(())
+        })?;
+        Ok(appends)
+    }
+
+    /// Visits the compressed batches in order. Small ones, such as those of single statements, are combined.
     pub(crate) fn for_each_batch(
         &self,
         mut visit: impl FnMut(PartitionId, Bytes) -> Result<(), SqlError>,
     ) -> Result<(), SqlError> {
         let built = |batch: BatchBuilder| batch.build().map_err(internal);
         for TopicWrites { topic, batches, .. } in &self.topics {
+let mut visit = |partition, batch| visit(partition, topic.settings.compress_own(batch).map_err(internal)?);
             let half_bytes = topic.settings.max_message_bytes.min(BATCH_BYTES) / 2;
             let mut open = BTreeMap::<PartitionId, BatchBuilder>::new();
             for (index, range) in batches {

@@ -50,7 +50,7 @@ impl From<ErrorCode> for Refusal {
 
 /// A batch that can be proposed.
 pub(super) struct CheckedBatch {
-    /// As it came, unless its largest timestamp had to be corrected.
+    /// As it came, unless its largest timestamp had to be corrected, or its topic has another compression.
     pub batch: Bytes,
     pub is_transactional: bool,
     pub stage: Stage,
@@ -76,13 +76,7 @@ pub(super) fn check(
         return Err(Refusal::new(error_code::of_append(&refusal), refusal.to_string()));
     }
     let (batch_bytes, batch) = only_batch(records)?;
-    if batch_bytes > settings.max_message_bytes {
-        let message = format!(
-            "the batch has {batch_bytes} bytes, max.message.bytes of topic {} is {}",
-            topic.name, settings.max_message_bytes
-        );
-        return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
-    }
+    check_size(topic, batch_bytes)?;
     let header =
         daybook_record::check(&batch).map_err(|fault| Refusal::new(error_code::of_batch(&fault), fault.to_string()))?;
     if header.is_transactional() && !header.has_producer_id() {
@@ -115,7 +109,22 @@ pub(super) fn check(
     if has_headers && header.compression() == Compression::None {
         stage = stage::of_records(&batch, stage)?;
     }
+
+    // As in Kafka, the limit applies both to the batch that was sent and to the one that is stored.
+    let batch = settings.compression.enforce(batch).map_err(|fault| unreadable(&fault.into()))?;
+    check_size(topic, batch.len())?;
     Ok(CheckedBatch { batch, is_transactional: header.is_transactional(), stage, index_work, expanded_bytes })
+}
+
+fn check_size(topic: &Topic, batch_bytes: usize) -> Result<(), Refusal> {
+    if batch_bytes > topic.settings.max_message_bytes {
+        let message = format!(
+            "the batch has {batch_bytes} bytes, max.message.bytes of topic {} is {}",
+            topic.name, topic.settings.max_message_bytes
+        );
+        return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
+    }
+Ok(())
 }
 
 fn only_batch(records: Bytes) -> Result<(usize, Bytes), Refusal> {
@@ -139,9 +148,11 @@ pub(super) fn needs_records(settings: &TopicSettings, header: &BatchHeader) -> b
 /// Uncompressed batches are always inspected: it costs about 20 ns per record and detects a wrong
 /// record count in the header. Decompression costs far more, so compressed batches are inspected only for a compacted
 /// topic, where each record needs a key, for a topic that limits the size or the schemas of records, or if the maximum
-/// timestamp is invalid: some clients leave it unset, and lookups by time depend on it.
+/// timestamp is invalid: some clients leave it unset, and lookups by time depend on it. A batch that gets another
+/// compression is inspected too, which limits its size after expansion.
 fn is_inspected(settings: &TopicSettings, header: &BatchHeader) -> bool {
     header.compression() == Compression::None
+        || settings.compression.converts(header)
         || settings.cleanup_compact
         || settings.validates_schemas()
         || settings.validates_constraints

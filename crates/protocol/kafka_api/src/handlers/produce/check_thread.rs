@@ -46,7 +46,9 @@ impl BatchChecker {
         let stored_bytes = records.len();
         let is_decompressed = BatchHeader::read(&records)
             .is_ok_and(|header| header.compression() != Compression::None && needs_records(&topic.settings, &header));
-        let can_block = super::stream_rights::can_block(&caller.identity, catalog, topic);
+        // Compressing costs many times more than decompressing, so it always gets another thread.
+        let is_converted = BatchHeader::read(&records).is_ok_and(|header| topic.settings.compression.converts(&header));
+        let can_block = is_converted || super::stream_rights::can_block(&caller.identity, catalog, topic);
         if !can_block && !is_decompressed && stored_bytes <= STORED_BYTES_MAX {
             self.inline_bytes += stored_bytes;
             return check(shard, catalog, topic, records, caller, now, EXPANDED_BYTES_MAX);
