@@ -7,7 +7,7 @@ use daybook_catalog::Catalog;
 use daybook_handle::{ShardClient, WatermarkId};
 use daybook_query::{Finality, WatermarkKey};
 use daybook_record::DecodedRecords;
-use daybook_types::{Lsn, Offset, PartitionId, TopicId};
+use daybook_types::{Lsn, Offset, PartitionId, ProducerId, TopicId};
 
 use crate::definition::{Column, Envelope, TableDefinition};
 use crate::relation::Relation;
@@ -18,7 +18,7 @@ pub(crate) struct Lateness {
     pub column: usize,
     id: WatermarkId,
     shard: ShardClient,
-    /// The base offset of each batch of the current chunk, and the time before which its rows are late.
+    /// Ascending offsets in the current chunk, each with the time before which the rows from there on are late.
     limits: Vec<(Offset, Option<i64>)>,
 }
 
@@ -30,8 +30,31 @@ impl Lateness {
 
     pub fn begin_chunk(&mut self, chunk: &DecodedRecords, partition: PartitionId) {
         let id = WatermarkId { topic: partition.topic, ..self.id };
-        let times = self.shard.late_before_us(id, partition.index, chunk.batches.clone());
-        self.limits = chunk.batches.iter().map(|(base, _)| *base).zip(times).collect();
+        let limits_at = |positions: Vec<(Offset, Option<ProducerId>)>| {
+            let times = self.shard.late_before_us(id, partition.index, positions.clone());
+            Vec::from_iter(positions.into_iter().map(|(offset, _)| offset).zip(times))
+        };
+        let records_of = |batch: usize| {
+            let first_of = |batch: usize| match chunk.batches.get(batch) {
+                Some((base, _)) => chunk.records.partition_point(|record| record.offset < *base),
+                None => chunk.records.len(),
+            };
+            &chunk.records[first_of(batch)..first_of(batch + 1)]
+        };
+
+        // The records of a merged batch became visible at different times. The watermark only advances, so if it is equal
+        // at both ends of a batch, it is equal for all records. Otherwise each record is looked up.
+        let ends = chunk.batches.iter().enumerate().flat_map(|(batch, &(base, transaction))| {
+            [(base, transaction), (records_of(batch).last().map_or(base, |last| last.offset), transaction)]
+        });
+        let mut limits = limits_at(ends.collect());
+        let merged = limits.chunks_exact(2).enumerate().filter(|(_, ends)| ends[0].1 != ends[1].1);
+        let inner = Vec::from_iter(merged.flat_map(|(batch, _)| records_of(batch)).map(|record| (record.offset, None)));
+        if !inner.is_empty() {
+            limits.extend(limits_at(inner));
+            limits.sort_by_key(|(offset, _)| *offset);
+        }
+        self.limits = limits;
     }
 
     pub fn is_late(&self, offset: Offset, time_us: i64) -> bool {

@@ -72,8 +72,9 @@ impl KeptRecords {
         self.open.values().copied().fold(self.end, Offset::min)
     }
 
-    pub fn lacks(&self, batch: &BatchHeader) -> bool {
+    /// Whether the record at `offset` of `batch` was lost. A merged batch can have both kept and lost records.
+    pub fn lacks(&self, batch: &BatchHeader, offset: Offset) -> bool {
         let was_open = self.open.get(&batch.producer_id).is_some_and(|first| batch.base_offset >= *first);
-        was_open || batch.base_offset >= self.end
+        was_open || offset >= self.end
     }
 }

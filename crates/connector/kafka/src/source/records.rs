@@ -13,7 +13,7 @@ use daybook_kafka_client::{
     ClientError, CommittedBatches, CommittedFetch, CommittedPosition, FetchLimits, FetchPosition, KafkaCode,
     TopicPartition, Wire,
 };
-use daybook_record::{BatchError, copy_without_producer};
+use daybook_record::{BatchError, BatchHeader, batch_from, copy_without_producer};
 use daybook_types::{LeaderEpoch, Offset};
 use futures::future::try_join_all;
 
@@ -151,12 +151,19 @@ impl Mirror<'_> {
         let mut copy = Vec::with_capacity(batches.bytes());
         let mut records = 0;
         for batch in batches {
-            let (header, committed) = batch.map_err(|error| cursor.unreadable(error))?;
+            let (mut header, mut committed) = batch.map_err(|error| cursor.unreadable(error))?;
             if header.next_offset() <= cursor.offset {
                 continue;
             }
             if header.base_offset < cursor.offset && cursor.epoch != NO_EPOCH {
-                return Err(cursor.truncated(header.base_offset));
+                // If the other cluster is Daybook, it can have merged the last copied batch with later ones of its epoch.
+                let is_merged = header.leader_epoch == cursor.epoch && !header.has_producer_id();
+                let Some(merged) = committed.filter(|_| is_merged) else {
+                    return Err(cursor.truncated(header.base_offset));
+                };
+                let rest = batch_from(&merged, cursor.offset).map_err(|error| cursor.unreadable(error))?;
+                header = BatchHeader::read(&rest).map_err(|error| cursor.unreadable(error))?;
+                committed = Some(rest);
             }
 
             if let Some(batch) = committed.filter(|_| header.record_count > 0) {
