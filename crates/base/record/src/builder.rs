@@ -126,7 +126,7 @@ impl BatchBuilder {
         if self.record_count == 0 {
             return Err(BatchError::Empty);
         }
-let mut bytes = self.bytes;
+        let mut bytes = self.bytes;
         if bytes.len() - LENGTH_FROM > i32::MAX as usize {
             return Err(BatchError::Oversized { bytes: bytes.len() });
         }

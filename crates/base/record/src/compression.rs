@@ -131,7 +131,7 @@ pub(crate) fn compress(compression: Compression, level: Option<i32>, body: &[u8]
         }
         Compression::Gzip => {
             let level = level.map(|level| flate2::Compression::new(level.clamp(1, 9).unsigned_abs()));
-let mut encoder = GzEncoder::new(out, level.unwrap_or_default());
+            let mut encoder = GzEncoder::new(out, level.unwrap_or_default());
             encoder.write_all(body)?;
             encoder.finish()
         }

@@ -158,7 +158,7 @@ impl FilteredBatch {
             // The time of every record.
             TimestampType::LogAppendTime => self.header.max_timestamp,
         };
-assemble(BatchHeader { record_count: self.kept_records, max_timestamp, ..self.header }, &parts.concat(), None)
+        assemble(BatchHeader { record_count: self.kept_records, max_timestamp, ..self.header }, &parts.concat(), None)
     }
 }
 

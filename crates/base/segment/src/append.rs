@@ -19,6 +19,9 @@ const BATCHES_PER_WRITE_MAX: usize = 512;
 const BYTES_PER_WRITE_MAX: u64 = 1024 * 1024;
 /// Maximum segments that one flush or checkpoint starts in a partition because of `segment_ms`. Each is another file to fsync.
 const AGED_SEGMENTS_MAX: usize = 64;
+/// A larger rewritten segment gets no more batches. The column cache recognizes such a segment by its size, and would
+/// decode all of it again after each append.
+const CONTINUED_BYTES_MAX: u64 = 256 * 1024;
 /// An index entry has 32 bits for a position.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 
@@ -174,7 +177,8 @@ impl PartitionFiles {
         let Some(ends) = self.visible.read().last().map(|segment| segment.ends) else {
             return Ok(UnpublishedAppends::default());
         };
-        if self.is_closed(ends.name()) || self.is_damaged(ends.name()) {
+        let is_final = ends.generation > 0 && ends.data_bytes > CONTINUED_BYTES_MAX;
+        if is_final || self.is_closed(ends.name()) || self.is_damaged(ends.name()) {
             // The next append starts a new segment.
             return Ok(UnpublishedAppends::default());
         }

@@ -15,7 +15,7 @@ mod writer;
 use std::ops::Range;
 
 use bytes::Bytes;
-use daybook_record::{BatchError, BatchHeader, Record, RecordChange, change_batch};
+use daybook_record::{BatchError, BatchHeader, BatchMerger, Record, RecordChange, change_batch};
 use daybook_types::Offset;
 use daybook_world::DiskError;
 use thiserror::Error;
@@ -61,6 +61,11 @@ pub trait RewriteFilter {
     /// Whether to rewrite even if the segment would shrink only slightly.
     fn is_thorough(&self) -> bool {
         false
+    }
+
+    /// Joins the small batches that remain. For a thorough filter, that alone is a reason to rewrite.
+    fn merger(&self) -> Option<BatchMerger> {
+        None
     }
 
     /// What may happen to the partition's last batch.
@@ -145,7 +150,8 @@ impl PartitionFiles {
         if let [segment] = run.as_slice() {
             let Some(view) = self.open_segment(segment)? else { return Ok(None) };
             let thorough = record_filter.is_thorough();
-            let mut expected = RewriteEstimate::default();
+            let mut expected =
+                RewriteEstimate { merges: record_filter.merger().is_some(), ..RewriteEstimate::default() };
             each_batch(&view, has_last, record_filter, |left| expected.add(&left, thorough))?;
             if !expected.is_worth(bytes_before, thorough) {
                 return Ok(Some(unchanged));
@@ -242,6 +248,7 @@ impl PartitionFiles {
     ) -> Result<Option<Rewritten>, RewriteError<S::Error>> {
         let old_ends: Vec<SegmentEnds> = old.iter().map(|segment| segment.ends).collect();
         let mut writer = GenerationWriter::new(self, &old_ends, index_interval_bytes);
+        writer.merger = record_filter.merger();
         let written = self.write_all(&mut writer, old, has_last, record_filter);
         let records_removed = match written {
             Ok(Some(removed)) => removed,
@@ -260,7 +267,8 @@ impl PartitionFiles {
         // The estimated savings may be wrong for compressed batches, so check the actual size.
         let is_worth = old.len() > 1
             || if record_filter.is_thorough() {
-                records_removed > 0 || writer.has_changed_values || new.is_none()
+                let has_merged = writer.merger.as_ref().is_some_and(BatchMerger::has_merged);
+                records_removed > 0 || writer.has_changed_values || has_merged || new.is_none()
             } else {
                 saves_enough(bytes_after, bytes_before)
             };
@@ -287,6 +295,9 @@ impl PartitionFiles {
         for (number, segment) in old.iter().enumerate() {
             let Some(view) = self.open_segment(segment)? else { return Ok(None) };
             removed += writer.run(&view, has_last && number + 1 == old.len(), record_filter)?;
+            if number + 1 == old.len() {
+                writer.finish_merging::<S::Error>(&view)?;
+            }
         }
         writer.flush()?;
         writer.finish()?;
@@ -341,13 +352,21 @@ enum BatchRemainder {
 #[derive(Default)]
 struct RewriteEstimate {
     bytes: u64,
+    /// Whether a record is removed, or a batch by merging it.
     has_removed: bool,
+    merges: bool,
+    is_previous_mergeable: bool,
 }
 
 impl RewriteEstimate {
     fn add<E>(&mut self, left: &BatchRemainder, until_removed: bool) -> Result<Step, RewriteError<E>> {
         let (bytes, removed) = match left {
-            BatchRemainder::All(header, _) => (header.batch_bytes, false),
+            BatchRemainder::All(header, _) => {
+                let is_mergeable = self.merges && header.is_mergeable();
+                let is_merged = is_mergeable && self.is_previous_mergeable;
+                self.is_previous_mergeable = is_mergeable;
+                (header.batch_bytes, is_merged)
+            }
             BatchRemainder::Some(filtered) => (filtered.estimated_bytes(), true),
             BatchRemainder::Nothing(_) | BatchRemainder::Filler(_) => (0, true),
         };

@@ -310,7 +310,7 @@ impl StepWriter {
             };
             for index in chosen {
                 let id = PartitionId { topic: topic.id, index: PartitionIndex(index) };
-let (_, batch) = open.entry(id).or_insert_with(|| (Arc::clone(topic), self.new_batch(id, producer)));
+                let (_, batch) = open.entry(id).or_insert_with(|| (Arc::clone(topic), self.new_batch(id, producer)));
                 let key = record.key.as_deref();
                 let value = value.as_deref();
                 batch.push(TimestampMs(record.time_ms), key, value, &headers);

@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 use crate::error::CleanerError;
 use crate::holds::{HeldRecords, Holds};
 use crate::rewrite::Stop;
+use crate::small_batches::SmallBatches;
 
 /// Check intervals and resource limits.
 #[derive(Clone, Debug)]
@@ -64,6 +65,7 @@ pub struct Worker {
     pub(crate) stop: Stop,
     /// Partitions that could not be compacted, and when.
     pub(crate) failed: HashMap<PartitionId, Instant>,
+    pub(crate) small_batches: HashMap<PartitionId, SmallBatches>,
 }
 
 impl Cleaner {
@@ -87,7 +89,7 @@ impl Worker {
     pub fn new(shard: ShardHandle, clock: Arc<dyn Clock>, options: Options) -> Self {
         let stop = Stop::default();
         let failed = HashMap::new();
-        Self { shard, clock, options, runtime: Handle::current(), stop, failed }
+        Self { shard, clock, options, runtime: Handle::current(), stop, failed, small_batches: HashMap::new() }
     }
 
     /// The signal that stops this worker.
@@ -121,7 +123,9 @@ impl Worker {
                 self.retain()?;
                 *retain_at = self.schedule_retention();
             }
-            if self.compact()?.is_none() {
+            let has_compacted = self.compact()?.is_some();
+            let has_merged = self.merge_small_batches()?;
+            if !has_compacted && !has_merged {
                 let until_retention = retain_at.saturating_duration_since(Instant::now());
                 self.stop.sleep(self.options.compaction_interval.min(until_retention))?;
             }

@@ -10,17 +10,18 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_catalog::Topic;
+use daybook_catalog::{Topic, TopicSettings};
 use daybook_command::{CompactedTo, CompactionBounds};
 use daybook_handle::{ReadError, ShardHandle};
 use daybook_record::{batches, decode};
-use daybook_segment::{PartitionFiles, RewriteError, Rewritten};
+use daybook_segment::{PartitionFiles, RewriteError, RewriteFilter, Rewritten};
 use daybook_state::partition::PartitionLog;
 use daybook_types::{Offset, PartitionId};
 
 use crate::cleaner::Worker;
 use crate::compaction_filter::{Bounds, CompactionFilter, is_aborted};
 use crate::compaction_plan::{Compactable, Dirty, Plan, groups, plan};
+use crate::early_compaction::fills_segment;
 use crate::error::CleanerError;
 use crate::holds::HeldRecords;
 use crate::key_map::KeyMap;
@@ -125,7 +126,7 @@ impl Worker {
     }
 
     /// The shard on this member that has all records of the partition.
-    fn only_holder(&self, partition: PartitionId) -> Option<ShardHandle> {
+    pub(crate) fn only_holder(&self, partition: PartitionId) -> Option<ShardHandle> {
         let holder = self.shard.holder(partition, self.shard.partition(partition)?.start_offset)?;
         holder.placement(partition).is_none().then_some(holder)
     }
@@ -151,11 +152,23 @@ impl Worker {
         // An unreadable segment is reported when it is compacted.
         let plan_for = |look| plan(&topic.settings, look, |base| files.first_timestamp(base).ok().flatten());
         // A follower only carries out what the leader has decided.
-        let due = plan_for(look).filter(|plan| plan.is_resumed || holder.leads().is_some())?;
+        if look.decided_to > look.dirty_from() {
+            return plan_for(look);
+        }
+        holder.leads()?;
+        if let Ok(Some(early)) = self.plan_early(topic, &files, look, held) {
+            return Some(early);
+        }
+
+        let due = plan_for(look)?;
+        if topic.settings.compaction_delay_ms.is_some() && !fills_segment(&topic.settings, &files, look).unwrap_or(true)
+        {
+            return None;
+        }
 
         // A tombstone expires only after a compaction has passed it, so a table that has not stored it stops that.
         match self.held_for_tables(held, topic, partition) {
-            Some(held) if !due.is_resumed && held < due.dirty.to => plan_for(Compactable { stable: held, ..look }),
+            Some(held) if held < due.dirty.to => plan_for(Compactable { stable: held, ..look }),
             _ => Some(due),
         }
     }
@@ -191,8 +204,8 @@ impl Worker {
 
         let mut done = Compacted { partition, to, keys: keys.len(), ..Compacted::default() };
         for bases in groups(&files.segments(), to, topic.settings.segment_bytes) {
-            let interval = topic.settings.index_interval_bytes.into();
-            let Some(rewritten) = self.rewrite(&files, bases, interval, bounds, &keys, &mut pace)? else { continue };
+            let mut filter = CompactionFilter { settings: &topic.settings, keys: &keys, bounds, pace: &mut pace };
+            let Some(rewritten) = self.rewrite(&files, bases, &topic.settings, &mut filter)? else { continue };
             done.bytes_before += rewritten.bytes_before;
             done.bytes_after += rewritten.bytes_after;
             done.records_removed += rewritten.records_removed;
@@ -240,7 +253,8 @@ impl Worker {
                     }
 
                     for record in decoded.records {
-                        let Some(key) = record.key.as_ref().filter(|_| record.offset >= dirty.from) else { continue };
+                        let is_dirty = (dirty.from..dirty.to).contains(&record.offset);
+                        let Some(key) = record.key.as_ref().filter(|_| is_dirty) else { continue };
                         let added = match omitted_values(&record) {
                             Some(omitted) => keys.put_partial(key, &omitted, record.offset),
                             None => keys.put(key, record.offset),
@@ -295,18 +309,16 @@ impl Worker {
         Ok(placed())
     }
 
-    fn rewrite(
+    /// Rewrites the segments that begin in `bases` as one. Returns `None` if they no longer exist.
+    pub(crate) fn rewrite(
         &self,
         files: &PartitionFiles,
         bases: Range<Offset>,
-        index_interval_bytes: u64,
-        bounds: Bounds<'_>,
-        keys: &KeyMap,
-        pace: &mut Pace,
+        settings: &TopicSettings,
+        filter: &mut impl RewriteFilter<Error = CleanerError>,
     ) -> Result<Option<Rewritten>, CleanerError> {
         for _ in 0..BUSY_TRIES_MAX {
-            let mut record_filter = CompactionFilter { keys, bounds, pace };
-            return match files.rewrite_run(bases.clone(), index_interval_bytes, &mut record_filter) {
+            return match files.rewrite_run(bases.clone(), settings.index_interval_bytes.into(), filter) {
                 Ok(rewritten) => Ok(rewritten),
                 Err(RewriteError::Busy) => {
                     self.stop.sleep(BUSY_INTERVAL)?;

@@ -2,8 +2,9 @@
 //! `delete.retention.ms`. Records of aborted transactions are removed; transaction markers are removed when they are no
 //! longer needed. A partial record does not supersede the records that have what it omits.
 
-use daybook_record::{BatchHeader, Record};
-use daybook_segment::{BatchDecision, RewriteFilter};
+use daybook_catalog::TopicSettings;
+use daybook_record::{BatchHeader, BatchMerger, Record};
+use daybook_segment::{BatchDecision, LastBatch, RewriteFilter};
 use daybook_state::partition::{PartitionLog, TransactionOutcome};
 use daybook_types::Offset;
 
@@ -14,6 +15,7 @@ use crate::rewrite::Pace;
 
 /// Filters the records of one partition.
 pub(crate) struct CompactionFilter<'a> {
+    pub settings: &'a TopicSettings,
     pub keys: &'a KeyMap,
     pub bounds: Bounds<'a>,
     pub pace: &'a mut Pace,
@@ -77,6 +79,15 @@ impl RewriteFilter for CompactionFilter<'_> {
     /// if that frees little space.
     fn is_thorough(&self) -> bool {
         true
+    }
+
+    /// An early compaction can include the last batch, whose superseded records must not remain either.
+    fn last_batch(&self) -> LastBatch {
+        LastBatch::Filter
+    }
+
+    fn merger(&self) -> Option<BatchMerger> {
+        self.settings.batch_merger()
     }
 
     fn worked(&mut self, bytes: u64) -> Result<(), CleanerError> {

@@ -2,7 +2,7 @@
 //!
 //! As in Kafka, the active segment is excluded, as are segments that extend past the last stable offset or are younger
 //! than `min.compaction.lag.ms`. Compaction is due if the dirty ratio is high enough or if records have waited longer
-//! than `max.compaction.lag.ms`.
+//! than `max.compaction.lag.ms`. `early_compaction.rs` has a second rule, for the topics of tables.
 
 use std::ops::Range;
 
@@ -24,6 +24,13 @@ pub struct Compactable<'a> {
     /// The target offset recorded in the log. An interrupted compaction is always completed.
     pub decided_to: Offset,
     pub now: TimestampMs,
+}
+
+impl Compactable<'_> {
+    /// The first offset that has never been compacted.
+    pub fn dirty_from(&self) -> Offset {
+        self.compacted_to.max(self.start)
+    }
 }
 
 /// A compaction that is due.
@@ -51,10 +58,13 @@ pub fn plan(
     look: Compactable<'_>,
     first_timestamp: impl Fn(Offset) -> Option<TimestampMs>,
 ) -> Option<Plan> {
-    let (_, closed) = look.segments.split_last()?;
-    let from = look.compacted_to.max(look.start);
+    let (active, closed) = look.segments.split_last()?;
+    let from = look.dirty_from();
     if look.decided_to > from {
-        let to = closed.iter().map(|segment| segment.next_offset.min(look.decided_to)).max()?;
+        // An early compaction can end inside the active segment.
+        let includes_active = settings.compaction_delay_ms.is_some() && active.next_offset >= look.decided_to;
+        let segments = if includes_active { look.segments } else { closed };
+        let to = segments.iter().map(|segment| segment.next_offset.min(look.decided_to)).max()?;
         return (to > from).then_some(Plan { dirty: Dirty { from, to }, dirty_ratio: 1.0, is_resumed: true });
     }
     let lag = settings.min_compaction_lag_ms;
@@ -81,9 +91,9 @@ pub fn plan(
 }
 
 /// Ranges of base offsets of segments to merge: adjacent segments that begin below `to` and together do not exceed
-/// `segment_bytes`. The active segment is excluded.
+/// `segment_bytes`. The active segment can still grow, so it is not merged with others.
 pub fn groups(segments: &[SegmentEnds], to: Offset, segment_bytes: u64) -> Vec<Range<Offset>> {
-    let Some((_, closed)) = segments.split_last() else { return Vec::new() };
+    let Some((active, closed)) = segments.split_last() else { return Vec::new() };
     let segment_bytes = segment_bytes.min(i32::MAX as u64);
     let mut groups: Vec<(Range<Offset>, u64)> = Vec::new();
     for segment in closed.iter().filter(|segment| segment.base_offset < to) {
@@ -96,7 +106,8 @@ pub fn groups(segments: &[SegmentEnds], to: Offset, segment_bytes: u64) -> Vec<R
             _ => groups.push((segment.base_offset..end, segment.data_bytes)),
         }
     }
-    groups.into_iter().map(|(bases, _)| bases).collect()
+    let active = (active.base_offset < to).then(|| active.base_offset..active.base_offset.next());
+    groups.into_iter().map(|(bases, _)| bases).chain(active).collect()
 }
 
 #[cfg(test)]

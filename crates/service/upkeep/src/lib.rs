@@ -13,6 +13,7 @@
 //! - The thread: `cleaner.rs`.
 //! - Retention: `retention.rs`, `propose_trims.rs`.
 //! - Compaction: `compaction_plan.rs`, `compaction_filter.rs`, `compact.rs`.
+//! - Keeping the topics of tables small: `early_compaction.rs`, `small_batches.rs`.
 //! - Records that tables and views still need: `holds.rs`, `needed_tombstones.rs`, `removal_guard.rs`.
 //! - Rewriting segments, also for scavenges and erasures: `rewrite/`.
 //! - Transaction timeouts: `transaction_timeout.rs`.
@@ -24,6 +25,7 @@ mod cleaner;
 mod compact;
 mod compaction_filter;
 mod compaction_plan;
+mod early_compaction;
 mod error;
 mod holds;
 mod key_map;
@@ -33,6 +35,7 @@ mod propose_trims;
 mod removal_guard;
 mod retention;
 pub mod rewrite;
+mod small_batches;
 mod transaction_timeout;
 
 pub use cleaner::{Cleaner, Options, Worker};

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use daybook_catalog::Catalog;
+use daybook_catalog::topic_config::EARLY_COMPACTION;
 use daybook_command::{CreateTopic, ProposeError, TopicRefusal};
 use daybook_connector_statements::sink::{SinkDefinition, SinkInput, SinkMode};
 use daybook_handle::{DefinitionKind, PartitionCut, ShardClient, VisibleError};
@@ -75,7 +76,8 @@ pub async fn create_output_topic(
     partitions: i32,
     is_compacted: bool,
 ) -> Result<Result<(), TopicRefusal>, ProposeError> {
-    let configs = Vec::from_iter(is_compacted.then(|| ("cleanup.policy".to_owned(), "compact".to_owned())));
+    let configs = is_compacted.then_some(("cleanup.policy", "compact")).into_iter().chain([EARLY_COMPACTION]);
+    let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let applied = shard.propose(CreateTopic { id: TopicId(Uuid::new_v4()), name, partitions, configs }).await?;
     shard.wait_applied(applied.lsn).await;
 

@@ -167,13 +167,18 @@ impl RecordSaver<'_> {
                     true => log.fate(header.producer_id, header.base_offset.max(first)),
                     false => TransactionOutcome::Committed,
                 };
-                if header.is_control() || !kept.lacks(&header, header.last_offset()) || outcome == TransactionOutcome::Aborted {
+                if header.is_control()
+                    || !kept.lacks(&header, header.last_offset())
+                    || outcome == TransactionOutcome::Aborted
+                {
                     continue;
                 }
 
                 let mut records = decode(&bytes)?.records;
                 erasures.apply_all(log.id, &mut records);
-                for record in records.into_iter().filter(|record| record.offset >= first && kept.lacks(&header, record.offset)) {
+                for record in
+                    records.into_iter().filter(|record| record.offset >= first && kept.lacks(&header, record.offset))
+                {
                     let is_committed = outcome == TransactionOutcome::Committed;
                     self.out.push(LostRecord {
                         topic: topic.name.to_string(),

@@ -3,7 +3,8 @@
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use daybook_record::{BatchHeader, HEADER_BYTES, filler};
+use bytes::Bytes;
+use daybook_record::{BatchError, BatchHeader, BatchMerger, HEADER_BYTES, filler};
 use daybook_world::{DiskError, DiskFile};
 
 use super::{BatchRemainder, RewriteError, RewriteFilter, Step, each_batch};
@@ -25,6 +26,7 @@ pub(super) struct GenerationWriter<'a> {
     /// With all batches so far; `None` before the first.
     pub ends: Option<SegmentEnds>,
     pub has_changed_values: bool,
+    pub merger: Option<BatchMerger>,
     data: Option<Arc<dyn DiskFile>>,
     /// Batches that aren't in the file yet.
     buffer: Vec<u8>,
@@ -42,6 +44,7 @@ impl<'a> GenerationWriter<'a> {
             index_interval_bytes,
             ends: None,
             has_changed_values: false,
+            merger: None,
             data: None,
             buffer: Vec::new(),
             unsynced: 0,
@@ -79,10 +82,36 @@ impl<'a> GenerationWriter<'a> {
                     (BatchHeader::read(&bytes).map_err(built)?, bytes)
                 }
             };
+            if let Some(merger) = &mut self.merger {
+                let complete = merger.push(bytes);
+                return self.push_merged(view, complete).map(Step::Wrote);
+            }
             self.push(&header, &bytes)?;
             Ok(Step::Wrote(bytes.len() as u64))
         })?;
         Ok(removed)
+    }
+
+    /// Writes the batch that the merger still has. `view` is the last segment that was read.
+    pub fn finish_merging<E>(&mut self, view: &View<'_>) -> Result<(), RewriteError<E>> {
+        let Some(merger) = &mut self.merger else { return Ok(()) };
+        let last = merger.finish().map(Vec::from_iter);
+        self.push_merged(view, last).map(drop)
+    }
+
+    /// Returns the number of written bytes.
+    fn push_merged<E>(
+        &mut self,
+        view: &View<'_>,
+        batches: Result<Vec<Bytes>, BatchError>,
+    ) -> Result<u64, RewriteError<E>> {
+        let undecodable = |fault| view.undecodable(0, view.ends.base_offset, fault);
+        let mut bytes = 0;
+        for batch in batches.map_err(undecodable)? {
+            self.push(&BatchHeader::read(&batch).map_err(undecodable)?, &batch)?;
+            bytes += batch.len() as u64;
+        }
+        Ok(bytes)
     }
 
     pub fn push(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<(), DiskError> {

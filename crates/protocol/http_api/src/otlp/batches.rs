@@ -67,7 +67,7 @@ impl<'a> RowBatcher<'a> {
             self.close(index, full);
         }
 
-let codec = settings.compression.codec.unwrap_or(Compression::Lz4);
+        let codec = settings.compression.codec.unwrap_or(Compression::Lz4);
         let batch = self.open.entry(index).or_insert_with(|| BatchBuilder::new(codec));
         batch.push(self.now, key, Some(json.as_bytes()), &[]);
     }

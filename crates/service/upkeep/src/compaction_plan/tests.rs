@@ -90,6 +90,16 @@ fn an_interrupted_compaction_is_always_completed() {
 }
 
 #[test]
+fn a_follower_completes_an_early_compaction_when_its_files_have_the_records() {
+    let all = segments(&[1_000]);
+    let early = [("daybook.compaction.delay.ms", "0")];
+    let decided = |to| Compactable { decided_to: Offset(to), ..look(&all, 0) };
+    assert_eq!(dirty(planned(&early, decided(5))), Some((0, 5)));
+    assert_eq!(dirty(planned(&early, decided(15))), None);
+    assert_eq!(dirty(planned(&[], decided(5))), None);
+}
+
+#[test]
 fn trimmed_segments_do_not_count() {
     let all = segments(&[1_000, 100, 100, 100, 1]);
     let look = Compactable { start: Offset(12), ..look(&all, 20) };
@@ -106,7 +116,7 @@ fn small_neighbours_become_one() {
     };
     assert_eq!(bases(70, 100), [(0, 11), (20, 21), (30, 31), (40, 61)]);
     assert_eq!(bases(25, 100), [(0, 11), (20, 21)]);
-    assert_eq!(bases(1_000, 10), [(0, 1), (10, 11), (20, 21), (30, 31), (40, 41), (50, 61)]);
+    assert_eq!(bases(1_000, 10), [(0, 1), (10, 11), (20, 21), (30, 31), (40, 41), (50, 61), (70, 71)]);
     assert_eq!(bases(0, 100), []);
     assert_eq!(groups(&[], Offset(5), 1), []);
 }

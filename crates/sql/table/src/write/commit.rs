@@ -208,7 +208,7 @@ impl Writes {
     ) -> Result<(), SqlError> {
         let built = |batch: BatchBuilder| batch.build().map_err(internal);
         for TopicWrites { topic, batches, .. } in &self.topics {
-let mut visit = |partition, batch| visit(partition, topic.settings.compress_own(batch).map_err(internal)?);
+            let mut visit = |partition, batch| visit(partition, topic.settings.compress_own(batch).map_err(internal)?);
             let half_bytes = topic.settings.max_message_bytes.min(BATCH_BYTES) / 2;
             let mut open = BTreeMap::<PartitionId, BatchBuilder>::new();
             for (index, range) in batches {

@@ -124,7 +124,7 @@ fn check_size(topic: &Topic, batch_bytes: usize) -> Result<(), Refusal> {
         );
         return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
     }
-Ok(())
+    Ok(())
 }
 
 fn only_batch(records: Bytes) -> Result<(usize, Bytes), Refusal> {

@@ -218,6 +218,7 @@ fn configs(table: &TableDefinition, options: &OwnTopic) -> Result<BTreeMap<Strin
         ("cleanup.policy", if table.replaces_by_key() { "compact" } else { "delete" }),
         ("retention.ms", "-1"),
         ("retention.bytes", "-1"),
+        topic_config::EARLY_COMPACTION,
         ("max.message.bytes", &ROW_BYTES_MAX.to_string()),
     ];
     let defaults = defaults.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));

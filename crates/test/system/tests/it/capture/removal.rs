@@ -14,8 +14,9 @@ async fn only_topics_with_a_key_are_compacted_and_a_source_keeps_retain() {
     let pair = Pair::start("CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE log (line text)", "").await;
     rows(&pair.here, "ALTER SOURCE shop CREATE TABLES").await;
     let policies = "SELECT configs FROM daybook.topics WHERE name LIKE 'shop.%' ORDER BY name";
-    let expected =
-        ["delete", "compact"].map(|policy| format!("cleanup.policy={policy},retention.bytes=-1,retention.ms=-1"));
+    let expected = ["delete", "compact"].map(|policy| {
+        format!("cleanup.policy={policy},daybook.compaction.delay.ms=60000,retention.bytes=-1,retention.ms=-1")
+    });
     assert_eq!(rows(&pair.here, policies).await, expected);
 
     rows(&pair.here, "ALTER TABLE t SET (retain = '1 day')").await;

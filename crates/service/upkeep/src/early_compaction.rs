@@ -1,0 +1,113 @@
+//! Compacts the topics of tables before their segments are full (decision 252).
+//!
+//! Kafka's rule waits for a full segment, which by default is 1 GiB or a week of records. A table of 30 MB whose rows
+//! change often would then have a topic of 1 GiB. Smaller segments would help, but a consumer that pauses for a minute
+//! would then miss changes.
+//!
+//! So a topic with `daybook.compaction.delay.ms` is compacted early, also inside its last segment, but only as far as
+//! all known readers have come. A reader that never returns must not fill the disk. Therefore Kafka's rule still applies
+//! when the records that wait would fill a segment, by their size or by their age.
+
+use std::ops::Range;
+
+use daybook_catalog::{Topic, TopicSettings};
+use daybook_segment::{PartitionFiles, ReadError};
+use daybook_types::{Offset, PartitionId, TimestampMs};
+
+use crate::cleaner::Worker;
+use crate::compaction_plan::{Compactable, Dirty, Plan};
+use crate::holds::HeldRecords;
+use crate::key_map::BYTES_PER_KEY_MAX;
+
+/// A rewrite needs a checkpoint, which fewer bytes do not justify. Small tables therefore cause no work.
+pub(crate) const EARLY_BYTES_MIN: u64 = 4 * 1024 * 1024;
+/// When the writes have ended, waiting saves no work. `min.cleanable.dirty.ratio` is then divided by this.
+const IDLE_RATIO_DIVISOR: f64 = 4.0;
+
+impl Worker {
+    /// Returns the early compaction that is due for a partition, if any.
+    pub(crate) fn plan_early(
+        &self,
+        topic: &Topic,
+        files: &PartitionFiles,
+        look: Compactable<'_>,
+        held: Option<&HeldRecords>,
+    ) -> Result<Option<Plan>, ReadError> {
+        let settings = &topic.settings;
+        let (Some(delay_ms), Some(last)) = (settings.compaction_delay_ms, look.segments.last()) else {
+            return Ok(None);
+        };
+        // Compaction joins old segments with new ones. If it did that all the time, none would ever expire.
+        if settings.retention_ms_limit().is_some() || files.bytes() < EARLY_BYTES_MIN {
+            return Ok(None);
+        }
+
+        // This check is repeated often, so it must not download anything.
+        let from = look.dirty_from();
+        let end = last.next_offset.min(look.stable);
+        if from < files.tiered_offsets().local_from || stored_bytes(files, from..end)? < EARLY_BYTES_MIN {
+            return Ok(None);
+        }
+
+        let age_ms = delay_ms.max(settings.min_compaction_lag_ms);
+        let young_since = TimestampMs(self.time_for_age(age_ms).0.saturating_sub(age_ms).saturating_add(1));
+        let first_young = files.offset_for_timestamp(young_since, from)?.map(|(offset, _)| offset);
+        let to = first_young.into_iter().chain(self.first_unread(topic, files.id(), held)).fold(end, Ord::min);
+
+        let dirty_bytes = stored_bytes(files, from..to)?;
+        let clean_bytes = files.bytes().saturating_sub(stored_bytes(files, from..Offset(i64::MAX))?);
+        let dirty_ratio = dirty_bytes as f64 / (clean_bytes + dirty_bytes).max(1) as f64;
+
+        // Each pass reads all earlier records, so the lower ratio applies only if one pass is enough.
+        let is_last_pass = to.0.abs_diff(from.0) <= self.options.key_map_bytes_max / BYTES_PER_KEY_MAX;
+        let divisor = if to == look.stable && is_last_pass { IDLE_RATIO_DIVISOR } else { 1.0 };
+        let is_due = dirty_bytes >= EARLY_BYTES_MIN && dirty_ratio > settings.min_cleanable_dirty_ratio / divisor;
+        Ok(is_due.then_some(Plan { dirty: Dirty { from, to }, dirty_ratio, is_resumed: false }))
+    }
+
+    /// The lowest position of all tables, views, sinks, consumer groups and share groups that read the partition.
+    fn first_unread(&self, topic: &Topic, id: PartitionId, held: Option<&HeldRecords>) -> Option<Offset> {
+        let shard = &self.shard;
+        let of_sql = [self.held_for_tables(held, topic, id), self.held_for_views(held, id), shard.needed_by_sinks(id)];
+        let of_consumers = shard.groups().into_iter().filter_map(|(group, _)| {
+            let offsets = shard.group_offsets(&group)?.offsets;
+            // A group that has begun with another partition will read this one too.
+            let reads_topic = offsets.keys().any(|other| other.topic == id.topic);
+            offsets.get(&id).map(|committed| committed.offset).or(reads_topic.then_some(Offset(0)))
+        });
+        let of_queues =
+            shard.share_groups().into_iter().filter_map(|group| Some(shard.share_partition(&group, id)?.start));
+
+        of_sql.into_iter().flatten().chain(of_consumers).chain(of_queues).min()
+    }
+}
+
+/// Whether the records that were never compacted would fill a segment. A rewrite closes the last segment, so in a topic
+/// that is compacted early, a closed segment does not prove that.
+pub(crate) fn fills_segment(
+    settings: &TopicSettings,
+    files: &PartitionFiles,
+    look: Compactable<'_>,
+) -> Result<bool, ReadError> {
+    let from = look.dirty_from();
+    let dirty = || look.segments.iter().filter(|segment| segment.next_offset > from);
+    let first_time = files.headers(from, 1)?.first().map_or(look.now, |first| first.max_timestamp);
+    let last_time = dirty().map(|segment| segment.max_timestamp).fold(look.now, Ord::max);
+
+    let is_old = last_time.0.saturating_sub(first_time.0) > settings.segment_ms_max();
+    Ok(is_old || stored_bytes(files, from..Offset(i64::MAX))? > settings.segment_bytes)
+}
+
+/// The size of the batches that have records in `offsets`. Reads only some headers at both ends.
+fn stored_bytes(files: &PartitionFiles, offsets: Range<Offset>) -> Result<u64, ReadError> {
+    let mut bytes = 0;
+    for segment in files.segments() {
+        let part = offsets.start.max(segment.base_offset)..offsets.end.min(segment.next_offset);
+        if part == (segment.base_offset..segment.next_offset) {
+            bytes += segment.data_bytes;
+        } else if !part.is_empty() {
+            bytes += files.read_below(part.start, part.end, usize::MAX)?.map_or(0, |slice| slice.bytes as u64);
+        }
+    }
+    Ok(bytes)
+}
