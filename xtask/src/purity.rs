@@ -13,7 +13,7 @@ struct Kept {
     paths: &'static [&'static str],
 }
 
-const KEPT: [Kept; 4] = [
+const KEPT: [Kept; 5] = [
     Kept {
         package: "openraft",
         crate_name: "openraft",
@@ -26,6 +26,7 @@ const KEPT: [Kept; 4] = [
         home: "crates/log/consensus",
         paths: &["crates/log/consensus/"],
     },
+    Kept { package: "lsm-tree", crate_name: "lsm_tree", home: "crates/base/kv", paths: &["crates/base/kv/"] },
     Kept { package: "fjall", crate_name: "fjall", home: "crates/base/kv", paths: &["crates/base/kv/"] },
     Kept {
         package: "kafka-protocol",

@@ -1,23 +1,34 @@
 //! The cache of blocks, which an index store and any number of tables can share.
 
 use std::fmt;
-use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use fjall::{Config, Database};
+use lsm_tree::Cache;
 
 /// Clones share the memory and its limit.
-// The engine does not export the type of its cache, so this holds a configuration that contains one.
 #[derive(Clone)]
-pub struct BlockCache(Config);
+pub struct BlockCache(Arc<Cache>);
 
 impl BlockCache {
     pub fn new(bytes_max: u64) -> Self {
-        Self(Database::builder(Path::new("/")).cache_size(bytes_max).into_config())
+        Self(Arc::new(Cache::with_capacity_bytes(bytes_max)))
+    }
+
+    /// A number under which a file can cache its blocks. The engine counts its own numbers from zero upwards.
+    pub(crate) fn unused_key() -> u64 {
+        static NEXT: AtomicU64 = AtomicU64::new(u64::MAX);
+        NEXT.fetch_sub(1, Ordering::Relaxed)
+    }
+
+    pub(crate) fn blocks(&self) -> Arc<Cache> {
+        Arc::clone(&self.0)
     }
 
     /// Opens a database that uses this cache. The keys of blocks include a number that is unique in the process.
     pub(crate) fn open(&self, mut config: Config) -> fjall::Result<Database> {
-        config.cache = self.0.cache.clone();
+        config.cache = self.blocks();
         Database::open(config)
     }
 }
@@ -30,6 +41,6 @@ impl Default for BlockCache {
 
 impl fmt::Debug for BlockCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BlockCache").field("bytes", &self.0.cache.size()).finish()
+        f.debug_struct("BlockCache").field("bytes", &self.0.size()).finish()
     }
 }

@@ -13,13 +13,14 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 use crate::error::is_damage;
 
-/// Followed by the number of a commit. No space has the tag 0, and no table has a name that is not UTF-8.
+/// Followed by the number of a commit. No space has the tag 0.
 pub(crate) const MARKER_PREFIX: &[u8] = &[0, 0, 0xff];
 const READ_BYTES: usize = 256 * 1024;
 
 /// The path of each table file, with the checksum of its whole content.
 pub(crate) type TableFiles = Vec<(PathBuf, u128)>;
 
+#[derive(Default)]
 pub(crate) struct Integrity {
     last_commit: Mutex<u64>,
     /// The first damage that was found after opening.
@@ -74,7 +75,11 @@ impl Integrity {
         if let Err(error) = verify_manifests(dir) {
             self.damage.get_or_init(|| error.to_string());
         }
+ self.scrub_files(list, worked);
+}
 
+/// Like [`Self::scrub`], without the engine's lists of tables.
+pub fn scrub_files(&self, list: impl Fn() -> TableFiles, worked: &mut dyn FnMut(u64) -> bool) {
         for table in list() {
             match verify_table(&table, worked) {
                 Ok(false) => return,
@@ -143,7 +148,7 @@ fn markers(keyspace: &Keyspace) -> fjall::Result<Vec<u64>> {
     keyspace.prefix(MARKER_PREFIX).map(|entry| entry.key().map(number)).collect()
 }
 
-fn damaged(cause: String) -> io::Error {
+pub(crate) fn damaged(cause: String) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, cause)
 }
 

@@ -17,9 +17,11 @@
 //! - `engine.rs`, `engine_key.rs`, `oversized.rs`, `block_cache.rs`: how entries are kept in fjall.
 //! - `generations.rs`: removing old values from the files.
 //! - `integrity.rs`: finding damage.
-//! - `tables.rs`: the store for the state of views; `tables/reclaim.rs` frees its disk space.
+//! - `tables.rs`: the store for the state of views; it lists the files of `tables/`.
+//! - `block_search.rs`: decoding the files of both stores for a search.
 
 mod block_cache;
+mod block_search;
 mod engine;
 mod engine_key;
 mod error;
@@ -31,6 +33,7 @@ mod store;
 mod tables;
 
 pub use block_cache::BlockCache;
+pub use block_search::{decompressed, find_blocks, visit_block};
 pub use engine_key::ORDERED_KEY_BYTES_MAX;
 pub use error::KvError;
 pub use keyspace::Space;

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use daybook_types::SendSync;
-use fjall::config::PartitioningPolicy;
-use fjall::{Database, KeyspaceCreateOptions};
+use fjall::config::{CompressionPolicy, PartitioningPolicy};
+use fjall::{CompressionType, Database, KeyspaceCreateOptions};
 
 use crate::block_cache::BlockCache;
 use crate::engine::{Engine, Files, Write};
@@ -243,6 +243,8 @@ pub(crate) fn open(dir: &Path, options: Options) -> fjall::Result<Files> {
 
     let config = Database::builder(dir)
         .worker_threads(WORKERS)
+        // The search after an erasure does not decode this journal.
+        .journal_compression(CompressionType::None)
         .max_journaling_size(JOURNAL_BYTES_MAX)
         .max_cached_files(Some(FILES_OPEN_MAX))
         .into_config();
@@ -263,9 +265,10 @@ fn memtable_shares(bytes: u64) -> [u64; 2] {
 
 /// Table filters and indexes are partitioned on all levels. Unpartitioned, they would exceed the cache with millions of
 /// keys, and every lookup would read them again.
-pub(crate) fn keyspace_options(memtable_bytes_max: u64) -> KeyspaceCreateOptions {
+fn keyspace_options(memtable_bytes_max: u64) -> KeyspaceCreateOptions {
     KeyspaceCreateOptions::default()
         .max_memtable_size(memtable_bytes_max)
+.data_block_compression_policy(CompressionPolicy::disabled())
         .filter_block_partitioning_policy(PartitioningPolicy::all(true))
         .index_block_partitioning_policy(PartitioningPolicy::all(true))
 }

@@ -1,46 +1,67 @@
-//! Named tables of small keys and values in one directory, changed by atomic batches. Used for state that can be
-//! rebuilt.
+//! Named tables of keys and values in one directory, changed by atomic batches. Views and stored tables use them.
 //!
 //! Unlike the fixed spaces of [`crate::Store`], tables are named by the caller. All tables share one keyspace and
 //! prefix their keys with a table number, so an empty table costs nothing. The mapping from names to numbers is stored
 //! under number 0.
+//!
+//! A server has thousands of such directories. Most are small and idle, and a few receive millions of rows at once
+//! (decision 249). A small commit is appended to a journal, and stays in a buffer in memory. A commit that does not fit
+//! there is written directly to sorted files, together with the buffers. A directory without sorted files needs no
+//! descriptor, and only a running merge needs a thread.
+//!
+//! Files:
+//! - `directory.rs`, `claim.rs`: opening and committing.
+//! - `version.rs`: reading.
+//! - `buffer.rs`, `journal.rs`: recent changes, in memory and on disk.
+//! - `run.rs`, `merge.rs`: the sorted files, and when they are written again.
 
-mod engine;
-mod reclaim;
+mod buffer;
+mod claim;
+mod directory;
+mod journal;
+mod merge;
+mod run;
+mod version;
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Bound;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use daybook_types::{FaultKind, SendSync};
 use fjall::util::prefix_to_range;
-use fjall::{KvPair, PersistMode, Readable as _};
+use parking_lot::Mutex;
 use thiserror::Error;
 
 use crate::block_cache::BlockCache;
 use crate::error::is_damage;
-use crate::integrity::{Integrity, MARKER_PREFIX, table_files};
-use engine::{Engine, Entries, KeyRange, Scans};
-use reclaim::Reclaim;
+use crate::integrity::Integrity;
+use buffer::Changes;
+use claim::Claim;
+use directory::Directory;
+use version::{KeyRange, Version, all_keys};
 
 /// Maximum key length: the engine stores key lengths in 16 bits, and two bytes are the table number.
 pub const TABLE_KEY_BYTES_MAX: usize = u16::MAX as usize - 2;
 
 /// Table number under which the names are stored.
 const NAMES: u16 = 0;
+/// No key has this table number.
+const NO_TABLE: u16 = u16::MAX;
 
 #[derive(Debug, Error)]
 pub enum TablesError {
-    #[error("another process has the tables in {} open", dir.display())]
+    #[error("the tables in {} are already open", dir.display())]
     Locked { dir: PathBuf },
     #[error("can't open the tables in {}: {source}", dir.display())]
     Open { dir: PathBuf, source: fjall::Error },
     /// The engine panicked while reading its files.
     #[error("the tables in {} are damaged; the storage engine gave no details", dir.display())]
     Unreadable { dir: PathBuf },
-    #[error("there can't be more than {} tables in {}", u16::MAX, dir.display())]
+    #[error("there can't be more than {} tables in {}", NO_TABLE - 1, dir.display())]
     TooMany { dir: PathBuf },
     #[error("can't read the tables: {source}")]
     Read { source: fjall::Error },
@@ -77,126 +98,142 @@ pub struct TablesOptions {
 
 impl Default for TablesOptions {
     fn default() -> Self {
-        Self { cache: BlockCache::default(), memtable_bytes_max: 16 * 1024 * 1024 }
+        Self { cache: BlockCache::default(), memtable_bytes_max: 4 * 1024 * 1024 }
     }
 }
 
-/// The tables of one directory. Only one process can open them at a time. Cheap to clone.
+/// The tables of one directory, or a snapshot of them. Cheap to clone.
+///
+/// A process can open a directory only once at a time. The caller must exclude other processes.
 #[derive(Clone, SendSync)]
 pub struct Tables {
-    shared: Arc<TablesInner>,
+    shared: Arc<Shared>,
+    contents: Contents,
 }
 
-struct TablesInner {
-    /// Dropped first, because it uses the database.
-    reclaim: Mutex<Reclaim>,
-    /// `None` after a failure to open it again. Its lock is taken last.
-    engine: RwLock<Option<Engine>>,
-    options: TablesOptions,
-    integrity: Arc<Integrity>,
+/// What the tables have in common with their snapshots.
+struct Shared {
     dir: PathBuf,
+    integrity: Arc<Integrity>,
     numbers: Mutex<HashMap<String, u16>>,
+}
+
+#[derive(Clone)]
+enum Contents {
+    Open(Arc<OpenDirectory>),
+    Snapshot(Arc<Version>),
+}
+
+/// Closes the directory when it is dropped.
+struct OpenDirectory {
+    directory: Arc<Directory>,
+    purge_turn: Mutex<()>,
+    _claim: Claim,
 }
 
 impl Tables {
     /// Opens or creates the tables in `dir`.
     pub fn open(dir: &Path, options: TablesOptions) -> Result<Self, TablesError> {
-        let (engine, integrity) = Engine::open(dir, &options, false)?;
-        let mut numbers = HashMap::new();
-        for entry in engine.database.snapshot().prefix(&engine.keyspace, NAMES.to_be_bytes()) {
-            let (key, value) = entry.into_inner().map_err(|source| TablesError::Read { source })?;
-            if let (Ok(name), Ok(number)) = (std::str::from_utf8(&key[2..]), <[u8; 2]>::try_from(&value[..])) {
-                numbers.insert(name.to_owned(), u16::from_be_bytes(number));
+        let dir = dir.to_owned();
+        // The library panics on some damage to its files. Report that as an error.
+        let (directory, claim) = match catch_unwind(AssertUnwindSafe(|| Directory::open(&dir, options))) {
+            Err(_) => return Err(TablesError::Unreadable { dir }),
+            Ok(Err(fjall::Error::Locked)) => return Err(TablesError::Locked { dir }),
+            Ok(Err(source)) => return Err(TablesError::Open { dir, source }),
+            Ok(Ok(opened)) => opened,
+        };
+
+        let shared = Shared { dir, integrity: Arc::clone(&directory.integrity), numbers: Mutex::default() };
+        let open = OpenDirectory { directory, purge_turn: Mutex::default(), _claim: claim };
+        let tables = Self { shared: Arc::new(shared), contents: Contents::Open(Arc::new(open)) };
+        for entry in tables.numbered(NAMES).scan(&[]) {
+            let (name, number) = entry?;
+            if let (Ok(name), Ok(number)) = (std::str::from_utf8(&name), <[u8; 2]>::try_from(&number[..])) {
+                tables.shared.numbers.lock().insert(name.to_owned(), u16::from_be_bytes(number));
             }
         }
-        let shared = TablesInner {
-            reclaim: Default::default(),
-            engine: RwLock::new(Some(engine)),
-            options,
-            integrity: Arc::new(integrity),
-            dir: dir.to_owned(),
-            numbers: Mutex::new(numbers),
-        };
-        Ok(Self { shared: Arc::new(shared) })
+        Ok(tables)
     }
 
-    /// Returns the named table, creating it if necessary.
+    /// Returns the named table, creating it if necessary. In a snapshot, a table that did not exist is empty.
     pub fn table(&self, name: &str) -> Result<Table, TablesError> {
-        let mut numbers = self.shared.numbers.lock().unwrap_or_else(PoisonError::into_inner);
-        let number = match numbers.get(name) {
-            Some(number) => *number,
-            None => {
-                let number = u16::try_from(numbers.len() + 1)
-                    .map_err(|_| TablesError::TooMany { dir: self.shared.dir.clone() })?;
-                // Goes to the journal before any batch that uses the number.
-                let mut key = NAMES.to_be_bytes().to_vec();
-                key.extend_from_slice(name.as_bytes());
-                self.shared.start_thread_if(|engine| engine.lacks_thread(0, &self.shared.options))?;
-                let put = self.shared.with_engine(|engine| engine.keyspace.insert(key, number.to_be_bytes()))?;
-                put.map_err(|source| TablesError::Commit { source })?;
-                numbers.insert(name.to_owned(), number);
-                number
-            }
-        };
-        Ok(Table { shared: Arc::clone(&self.shared), number })
+        let mut numbers = self.shared.numbers.lock();
+        if let Some(number) = numbers.get(name) {
+            return Ok(self.numbered(*number));
+        }
+        if matches!(self.contents, Contents::Snapshot(_)) {
+            return Ok(self.numbered(NO_TABLE));
+        }
+
+        let number = u16::try_from(numbers.len() + 1).ok().filter(|number| *number != NO_TABLE);
+        let number = number.ok_or_else(|| TablesError::TooMany { dir: self.shared.dir.clone() })?;
+        // This commit precedes every batch that uses the number.
+        let mut batch = TablesBatch::default();
+        batch.put(&self.numbered(NAMES), name.as_bytes(), number.to_be_bytes())?;
+        self.commit(batch, false)?;
+        numbers.insert(name.to_owned(), number);
+        Ok(self.numbered(number))
     }
 
-    /// Whether [`Self::table`] has ever been called with this name in this directory.
+    /// Whether [`Self::table`] has ever created a table with this name in this directory.
     pub fn has_table(&self, name: &str) -> bool {
-        self.shared.numbers.lock().unwrap_or_else(PoisonError::into_inner).contains_key(name)
+        self.shared.numbers.lock().contains_key(name)
     }
 
     /// Applies `batch` atomically; the last change of a key wins. If `durable`, the batch is on disk on return.
-    /// Otherwise a power failure may lose the whole batch until a later durable commit.
+    /// Otherwise a power failure may lose it and all later batches, until a later durable commit.
     pub fn commit(&self, batch: TablesBatch, durable: bool) -> Result<(), TablesError> {
-        let mode = if durable { PersistMode::SyncData } else { PersistMode::Buffer };
-        self.shared.start_thread_if(|engine| engine.lacks_thread(batch.bytes, &self.shared.options))?;
+        self.writable()?.directory.commit(batch.changes.sort(), durable).map_err(commit_failed)
+    }
 
-        let mut ops = batch.ops;
-        // Sorted keys make better use of the CPU cache. The sort is stable, so the last change of a key stays last.
-        ops.sort_by(|a, b| a.0.cmp(&b.0));
-        let removals = ops.iter().filter(|(_, value)| value.is_none()).count();
+    /// The tables as of the last commit, for reading only. This takes constant time.
+    ///
+    /// A snapshot does not keep the directory open, and stays readable after the directory is closed or removed. It keeps
+    /// the present buffers in memory, and the space of the present files in use.
+    pub fn snapshot(&self) -> Self {
+        Self { shared: Arc::clone(&self.shared), contents: Contents::Snapshot(self.version()) }
+    }
 
-        let committed = self.shared.with_engine(|Engine { database, keyspace, .. }| {
-            let mut writes = database.batch().durability(Some(mode));
-            for (key, value) in ops {
-                match value {
-                    Some(value) => writes.insert(keyspace, key, value),
-                    None => writes.remove(keyspace, key),
-                }
-            }
-            self.shared.integrity.commit(writes, &[keyspace])
-        })?;
-        committed.map_err(|source| TablesError::Commit { source })?;
+    /// Writes all files again. On return, no file in the directory has a key or a value that was removed or replaced
+    /// before the call. Reads and commits continue meanwhile. Earlier snapshots and scans still return the old values.
+    pub fn purge(&self) -> Result<(), TablesError> {
+        self.purge_while(&|| true)
+    }
 
-        let mut reclaim = self.shared.reclaim.lock().unwrap_or_else(PoisonError::into_inner);
-        self.shared.with_engine(|engine| reclaim.after_commit(engine, removals))
+    /// Like [`Self::purge`], but fails soon after `should_continue` returns false.
+    pub fn purge_while(&self, should_continue: &dyn Fn() -> bool) -> Result<(), TablesError> {
+        let open = self.writable()?;
+        let _turn = open.purge_turn.lock();
+        merge::purge(&open.directory, should_continue).map_err(commit_failed)
     }
 
     /// All entries as of this moment, for [`TablesBatch::put_exported`] in an empty directory. That directory must be
     /// reopened before its tables are used. The iterator does not keep these tables open, and fails once they are closed.
     pub fn export(&self) -> impl Iterator<Item = Result<(Bytes, Bytes), TablesError>> + Send + use<> {
-        let open = Arc::downgrade(&self.shared);
+        let open = self.writable().ok().map(Arc::downgrade);
         let dir = self.shared.dir.clone();
-        let entries = self.shared.scan(&(Bound::Unbounded, Bound::Unbounded)).map(move |entry| {
-            let (key, value) = entry?.map_err(|source| TablesError::Read { source })?;
-            if open.strong_count() == 0 {
-                return Err(TablesError::Closed { dir: dir.clone() });
-            }
-            Ok((Bytes::from(key), Bytes::from(value)))
-        });
-        entries.filter(|entry| !matches!(entry, Ok((key, _)) if key.starts_with(MARKER_PREFIX)))
+        self.entries(&all_keys(), 0).map(move |entry| match &open {
+            Some(open) if open.strong_count() == 0 => Err(TablesError::Closed { dir: dir.clone() }),
+            _ => entry,
+        })
     }
 
-    /// Like [`crate::Store::scrub`]. It does not keep the tables open.
+    /// Like [`crate::Store::scrub`]. It does not keep the tables open, and does nothing for a snapshot.
     pub fn scrub(self, worked: &mut dyn FnMut(u64) -> bool) {
-        let integrity = Arc::clone(&self.shared.integrity);
-        let dir = self.shared.dir.clone();
-        let open = Arc::downgrade(&self.shared);
+        let Ok(directory) = self.writable().map(|open| Arc::downgrade(&open.directory)) else { return };
+        let shared = Arc::clone(&self.shared);
         drop(self);
 
-        let files = || open.upgrade()?.with_engine(|engine| table_files(&engine.keyspace)).ok();
-        integrity.scrub(&dir, || files().unwrap_or_default(), worked);
+        if let Err(error) = journal::read(&shared.dir)
+            && directory.strong_count() > 0
+        {
+            shared.integrity.noted(error.into());
+        }
+        let files = || {
+            let version = directory.upgrade().map(|directory| directory.current()).unwrap_or_default();
+            version.files().map(|file| (file.path().to_owned(), file.summary.checksum)).collect()
+        };
+        shared.integrity.scrub_files(files, worked);
     }
 
     /// The first damage that a read or a scrub has found.
@@ -206,85 +243,66 @@ impl Tables {
 
     /// The size of the committed writes that are still in memory.
     pub fn buffered_bytes(&self) -> usize {
-        self.shared.with_engine(|engine| engine.database.write_buffer_size() as usize).unwrap_or(0)
+        self.version().buffered_bytes()
     }
 
-    /// Starts to move the buffered writes to a file, which frees their memory.
+    /// Moves the buffered writes to a sorted file, which frees their memory.
     pub fn flush_buffer(&self) -> Result<(), TablesError> {
-        self.shared.start_thread_if(|engine| !engine.has_thread)?;
-        let rotated = self.shared.with_engine(|engine| engine.keyspace.rotate_memtable())?;
-        rotated.map(drop).map_err(|source| TablesError::Commit { source })
+        self.writable()?.directory.flush().map_err(commit_failed)
     }
 
-    /// Whether the tables have a background thread. They start it when they have to write a file.
-    pub fn has_thread(&self) -> bool {
-        self.shared.with_engine(|engine| engine.has_thread).unwrap_or(false)
-    }
-
-    /// Ends the background thread, unless it or a scan is working. Reads wait meanwhile, so call it only when the tables
-    /// are idle.
-    pub fn end_thread(&self) -> Result<(), TablesError> {
-        let reclaim = self.shared.reclaim.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_merging = |engine: &Engine| reclaim.is_merging() || engine.database.active_compactions() > 0;
-        self.shared.switch_thread_if(|engine| engine.has_thread && engine.is_quiet() && !is_merging(engine))
-    }
-
-    /// Bytes on disk.
+    /// The size of the sorted files and of the journal.
     pub fn disk_bytes(&self) -> u64 {
-        self.shared.with_engine(|engine| engine.keyspace.disk_space()).unwrap_or(0)
-    }
-}
-
-impl TablesInner {
-    fn with_engine<T>(&self, work: impl FnOnce(&Engine) -> T) -> Result<T, TablesError> {
-        let engine = self.engine.read().unwrap_or_else(PoisonError::into_inner);
-        engine.as_ref().map(work).ok_or_else(|| TablesError::Closed { dir: self.dir.clone() })
+        let journal_bytes = self.writable().map_or(0, |open| open.directory.journal_bytes());
+        journal_bytes + self.version().runs.iter().map(|run| run.disk_bytes()).sum::<u64>()
     }
 
-    /// The entries with these keys, or one error if the tables are closed.
-    fn scan(&self, keys: &KeyRange) -> Scan {
-        match self.with_engine(|engine| (engine.entries(keys), Arc::clone(&engine.scans))) {
-            Ok(entries) => Scan { entries: Some(entries), error: None },
-            Err(error) => Scan { entries: None, error: Some(error) },
+    fn numbered(&self, number: u16) -> Table {
+        Table { tables: self.clone(), number }
+    }
+
+    fn writable(&self) -> Result<&Arc<OpenDirectory>, TablesError> {
+        match &self.contents {
+            Contents::Open(open) => Ok(open),
+            Contents::Snapshot(_) => Err(TablesError::Closed { dir: self.shared.dir.clone() }),
         }
     }
 
-    /// `is_needed` must be false for an engine that has the thread.
-    fn start_thread_if(&self, is_needed: impl Fn(&Engine) -> bool) -> Result<(), TablesError> {
-        if self.with_engine(&is_needed)? { self.switch_thread_if(is_needed) } else { Ok(()) }
-    }
-
-    fn switch_thread_if(&self, is_due: impl FnOnce(&Engine) -> bool) -> Result<(), TablesError> {
-        let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(old) = engine.take_if(|engine| is_due(engine)) {
-            *engine = Some(old.switch_thread(&self.dir, &self.options)?);
+    fn version(&self) -> Arc<Version> {
+        match &self.contents {
+            Contents::Open(open) => open.directory.current(),
+            Contents::Snapshot(version) => Arc::clone(version),
         }
-        Ok(())
+    }
+
+    /// The entries with these keys, without the first `prefix_bytes` of each key.
+    fn entries(
+        &self,
+        keys: &KeyRange,
+        prefix_bytes: usize,
+    ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), TablesError>> + Send + use<> {
+        let shared = Arc::clone(&self.shared);
+        self.version().range(keys).filter_map(move |change| match change {
+            Ok(change) if change.is_tombstone() => None,
+            Ok(change) => {
+                let mut key = Bytes::from(change.key.user_key);
+                key.advance(prefix_bytes);
+                Some(Ok((key, change.value.into())))
+            }
+            Err(error) => Some(Err(shared.read_failed(error))),
+        })
     }
 }
 
-/// Entries of the engine, whose files stay for as long as this exists.
-struct Scan {
-    entries: Option<(Entries, Arc<Scans>)>,
-    error: Option<TablesError>,
-}
-
-/// The outer error means that the tables are closed.
-type Scanned = Result<fjall::Result<KvPair>, TablesError>;
-
-impl Iterator for Scan {
-    type Item = Scanned;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let Some((entries, _)) = &mut self.entries else { return self.error.take().map(Err) };
-        Some(Ok(entries.next()?.map_err(fjall::Error::from)))
+impl Shared {
+    fn read_failed(&self, error: lsm_tree::Error) -> TablesError {
+        TablesError::Read { source: self.integrity.noted(error.into()) }
     }
 }
 
-impl DoubleEndedIterator for Scan {
-    fn next_back(&mut self) -> Option<Self::Item> {
-        let Some((entries, _)) = &mut self.entries else { return self.error.take().map(Err) };
-        Some(Ok(entries.next_back()?.map_err(fjall::Error::from)))
+impl Drop for OpenDirectory {
+    fn drop(&mut self) {
+        merge::stop_all(&self.directory, &mut self.directory.writer.lock());
     }
 }
 
@@ -297,21 +315,24 @@ impl std::fmt::Debug for Tables {
 /// One table. Cheap to clone.
 #[derive(Clone)]
 pub struct Table {
-    shared: Arc<TablesInner>,
+    tables: Tables,
     number: u16,
 }
 
 impl Table {
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, TablesError> {
-        let value =
-            self.shared.with_engine(|engine| engine.keyspace.get(self.stored_key(key)))?.map_err(self.read_failed())?;
-        Ok(value.map(Bytes::from))
+        self.tables.version().get(&self.stored_key(key)).map_err(|error| self.tables.shared.read_failed(error))
     }
 
     /// All keys that begin with `prefix`, with their values, ascending (descending from the back), as of this moment. An empty
     /// prefix is the whole table.
     pub fn scan(&self, prefix: &[u8]) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), TablesError>> + use<> {
-        self.shared.scan(&prefix_to_range(&self.stored_key(prefix))).map(self.to_pair())
+        let keys = match prefix_to_range(&self.stored_key(prefix)) {
+            (Bound::Included(start), Bound::Excluded(end)) => start..end,
+            // Only a prefix in `NO_TABLE` has no key after it.
+            _ => KeyRange::default(),
+        };
+        self.tables.entries(&keys, size_of::<u16>())
     }
 
     /// The keys from `from` up to and not including `to`, as of this moment.
@@ -320,25 +341,12 @@ impl Table {
         from: &[u8],
         to: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), TablesError>> + use<> {
-        // The engine does not accept a range that ends before it begins.
-        let found = (from < to).then(|| {
-            let keys: KeyRange =
-                (Bound::Included(self.stored_key(from).into()), Bound::Excluded(self.stored_key(to).into()));
-            self.shared.scan(&keys).map(self.to_pair())
-        });
-        found.into_iter().flatten()
+        self.tables.entries(&(self.stored_key(from).into()..self.stored_key(to).into()), size_of::<u16>())
     }
 
-    fn to_pair(&self) -> impl Fn(Scanned) -> Result<(Bytes, Bytes), TablesError> + use<> {
-        let integrity = Arc::clone(&self.shared.integrity);
-        move |entry| match entry? {
-            Ok((key, value)) => Ok((Bytes::from(key).slice(2..), value.into())),
-            Err(error) => Err(TablesError::Read { source: integrity.noted(error) }),
-        }
-    }
-
-    fn read_failed(&self) -> impl Fn(fjall::Error) -> TablesError {
-        |error| TablesError::Read { source: self.shared.integrity.noted(error) }
+    /// This table in a new [`Tables::snapshot`].
+    pub fn snapshot(&self) -> Self {
+        Self { tables: self.tables.snapshot(), number: self.number }
     }
 
     /// The key as stored in the engine: the table number, then the key.
@@ -359,13 +367,13 @@ impl std::fmt::Debug for Table {
 /// Changes that are made together or not at all, over any tables of one directory.
 #[derive(Debug, Default)]
 pub struct TablesBatch {
-    ops: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    changes: Changes,
     bytes: usize,
 }
 
 impl TablesBatch {
     pub fn put(&mut self, table: &Table, key: &[u8], value: impl Into<Vec<u8>>) -> Result<(), TablesError> {
-        self.add(table, key, Some(value.into()))
+        self.add(table, key, Some(&value.into()))
     }
 
     /// Adds an entry of [`Tables::export`].
@@ -374,7 +382,7 @@ impl TablesBatch {
             return Err(TablesError::Key { bytes: key.len() });
         }
         self.bytes += key.len() + value.len();
-        self.ops.push((key.to_vec(), Some(value.to_vec())));
+        self.changes.push(&[], (key, Some(value)));
         Ok(())
     }
 
@@ -383,11 +391,11 @@ impl TablesBatch {
     }
 
     pub fn len(&self) -> usize {
-        self.ops.len()
+        self.changes.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.ops.is_empty()
+        self.len() == 0
     }
 
     /// Bytes of keys and values in it.
@@ -395,14 +403,24 @@ impl TablesBatch {
         self.bytes
     }
 
-    fn add(&mut self, table: &Table, key: &[u8], value: Option<Vec<u8>>) -> Result<(), TablesError> {
+    fn add(&mut self, table: &Table, key: &[u8], value: Option<&[u8]>) -> Result<(), TablesError> {
+assert_ne!(table.number, NO_TABLE, "a table that exists only in a snapshot is changed");
         if key.len() > TABLE_KEY_BYTES_MAX {
             return Err(TablesError::Key { bytes: key.len() });
         }
-        self.bytes += key.len() + value.as_ref().map_or(0, Vec::len);
-        self.ops.push((table.stored_key(key), value));
+        self.bytes += key.len() + value.map_or(0, <[u8]>::len);
+        self.changes.push(&table.number.to_be_bytes(), (key, value));
         Ok(())
     }
+}
+
+fn commit_failed(error: lsm_tree::Error) -> TablesError {
+    TablesError::Commit { source: error.into() }
+}
+
+/// A random number. Files are named by one, so tables whose directory was replaced cannot remove a file of the new one.
+fn unique_number() -> u64 {
+    RandomState::new().hash_one(())
 }
 
 #[cfg(test)]

@@ -224,7 +224,6 @@ impl BlockingTarget for Iceberg {
 
     fn check_idle(&mut self) -> Result<()> {
         self.refresh()?;
-        self.index.as_ref().map_or(Ok(()), KeyIndex::end_thread)?;
         expire_snapshots::expire_snapshots(&mut self.table, self.snapshot_retention)
     }
 }

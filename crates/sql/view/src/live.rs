@@ -60,7 +60,6 @@ impl Live<'_> {
             self.checkpoint_if_input_compacted()?;
             self.fit_memory_share()?;
             self.input.prefer_better_state()?;
-            self.state.end_idle_thread()?;
         }
         Ok(has_moved)
     }

@@ -5,7 +5,7 @@ use std::{fs, io};
 
 /// The directory of temporary views and of incomplete copies, emptied at startup.
 pub(crate) const TEMPORARY: &str = "temporary";
-/// An empty file beside the store. The store takes a damaged journal for a torn one, and can then look new.
+/// An empty file beside the store. A small store has only one file, and looks new if that is lost.
 const MARKER_FILE: &str = "checkpointed";
 /// An empty file beside the store. It exists from the creation of a view until its result is first readable.
 pub(crate) const FIRST_BUILD_FILE: &str = "first-build";

@@ -1,4 +1,8 @@
+use std::collections::BTreeMap;
+use std::fs;
+
 use bytes::Bytes;
+use proptest::prelude::*;
 
 use super::*;
 
@@ -10,47 +14,106 @@ fn all(table: &Table, prefix: &[u8]) -> Vec<(Bytes, Bytes)> {
     table.scan(prefix).collect::<Result<_, _>>().expect("reads")
 }
 
-fn write_file(tables: &Tables) {
-    tables.shared.start_thread_if(|engine| !engine.has_thread).unwrap();
-    tables.shared.with_engine(|engine| engine.keyspace.rotate_memtable_and_wait()).unwrap().unwrap();
+fn wait_for_merges(tables: &Tables) {
+    let directory = &tables.writable().unwrap().directory;
+    directory.merge_ended.wait_while(&mut directory.writer.lock(), |writer| writer.merges.is_running());
 }
 
-#[test]
-fn the_thread_exists_only_while_files_are_written_and_scans_outlive_its_start() {
-    let dir = tempfile::tempdir().unwrap();
-    let options = TablesOptions { memtable_bytes_max: 64 * 1024, ..TablesOptions::default() };
-    let write = |tables: &Tables, rows: u32, value: u8| {
-        let table = tables.table("t").unwrap();
-        let mut batch = TablesBatch::default();
-        (0..rows).for_each(|number| batch.put(&table, &number.to_be_bytes(), [value; 100]).unwrap());
-        tables.commit(batch, false).unwrap();
-    };
+fn write_file(tables: &Tables) {
+    tables.flush_buffer().unwrap();
+    wait_for_merges(tables);
+}
 
-    let tables = Tables::open(dir.path(), options.clone()).unwrap();
-    write(&tables, 10, 1);
-    assert!(!tables.has_thread());
-    write(&tables, 1000, 1);
-    assert!(tables.has_thread());
-    write_file(&tables);
-    drop(tables);
+/// Sets or removes `keys` in the table `t`.
+fn write(tables: &Tables, keys: impl IntoIterator<Item = u32>, value: Option<&[u8]>, durable: bool) {
+    let table = tables.table("t").unwrap();
+    let mut batch = TablesBatch::default();
+    keys.into_iter().for_each(|key| batch.add(&table, &key.to_be_bytes(), value).unwrap());
+    tables.commit(batch, durable).unwrap();
+}
 
-    // The scan begins without the thread, and the merges replace all files that it reads.
-    let tables = Tables::open(dir.path(), options).unwrap();
-    let scan = tables.table("t").unwrap().scan(&[]);
-    for _ in 0..3 {
-        write(&tables, 1000, 2);
-        write_file(&tables);
-        tables.shared.with_engine(|engine| engine.keyspace.major_compact()).unwrap().unwrap();
+fn count(tables: &Tables) -> usize {
+    all(&tables.table("t").unwrap(), &[]).len()
+}
+
+fn files(dir: &Path) -> Vec<PathBuf> {
+    fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+fn is_stored(dir: &Path, text: &[u8]) -> bool {
+    let mut contents = files(dir).into_iter().map(|path| crate::decompressed(&fs::read(path).unwrap()));
+    contents.any(|content| memchr::memmem::find(&content, text).is_some())
+}
+
+type Model = BTreeMap<(usize, Bytes), Bytes>;
+const MODEL_TABLES: [&str; 3] = ["a", "b", "c"];
+
+fn assert_equal(tables: &Tables, model: &Model, from: &[u8], to: &[u8]) {
+    for (number, name) in MODEL_TABLES.into_iter().enumerate() {
+        let table = tables.table(name).unwrap();
+        let expected = |is_selected: &dyn Fn(&[u8]) -> bool| {
+            let selected = model.iter().filter(|((table, key), _)| *table == number && is_selected(key));
+            Vec::from_iter(selected.map(|((_, key), value)| (key.clone(), value.clone())))
+        };
+
+        assert_eq!(all(&table, &[]), expected(&|_| true));
+        assert_eq!(all(&table, from), expected(&|key| key.starts_with(from)));
+        let backwards = expected(&|key| from <= key && key < to).into_iter().rev();
+        assert!(table.range(from, to).rev().map(Result::unwrap).eq(backwards));
+        assert_eq!(table.get(from).unwrap().as_ref(), model.get(&(number, Bytes::copy_from_slice(from))));
+        for (key, value) in expected(&|_| true) {
+            assert_eq!(table.get(&key).unwrap(), Some(value));
+        }
     }
-    tables.end_thread().unwrap();
-    assert!(tables.has_thread());
-    assert_eq!(scan.filter(|entry| entry.as_ref().unwrap().1[0] == 1).count(), 1000);
+}
 
-    // The thread can still be looking for files to merge.
-    while tables.has_thread() {
-        tables.end_thread().unwrap();
+fn any_key() -> impl Strategy<Value = Vec<u8>> {
+    prop::collection::vec(prop::sample::select(&[0, 1, 7, 254, 255][..]), 0..4)
+}
+
+fn any_batch() -> impl Strategy<Value = Vec<(usize, Vec<u8>, Option<usize>)>> {
+    prop::collection::vec((0..MODEL_TABLES.len(), any_key(), prop::option::weighted(0.7, 0..400_usize)), 0..40)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(12))]
+
+    #[test]
+    fn tables_and_their_snapshots_equal_a_map(
+        steps in prop::collection::vec((any_batch(), 0..25, any_key(), any_key()), 1..80),
+    ) {
+        let dir = tempfile::tempdir().unwrap();
+        let options = TablesOptions { memtable_bytes_max: 6000, ..TablesOptions::default() };
+        let mut tables = Tables::open(dir.path(), options.clone()).unwrap();
+        let mut model = Model::new();
+        let mut earlier = (tables.snapshot(), model.clone());
+
+        for ((changes, action, from, to), step) in steps.into_iter().zip(0_u8..) {
+            let mut batch = TablesBatch::default();
+            for (table, key, length) in changes {
+                let value = length.map(|length| Bytes::from(vec![step; length]));
+                batch.add(&tables.table(MODEL_TABLES[table]).unwrap(), &key, value.as_deref()).unwrap();
+                match value {
+                    Some(value) => model.insert((table, key.into()), value),
+                    None => model.remove(&(table, key.into())),
+                };
+            }
+            tables.commit(batch, false).unwrap();
+
+            match action {
+                0 => tables.purge().unwrap(),
+                1 => tables.flush_buffer().unwrap(),
+                2 => earlier = (tables.snapshot(), model.clone()),
+                3 | 4 => {
+                    drop(tables);
+                    tables = Tables::open(dir.path(), options.clone()).unwrap();
+                }
+                _ => {}
+            }
+            assert_equal(&earlier.0, &earlier.1, &from, &to);
+            assert_equal(&tables, &model, &from, &to);
+        }
     }
-    assert_eq!(all(&tables.table("t").unwrap(), &[]).iter().filter(|(_, value)| value[0] == 2).count(), 1000);
 }
 
 #[test]
@@ -108,7 +171,7 @@ fn directories_that_share_a_cache_never_read_each_others_blocks() {
         write_file(&tables);
         (tables, value, dir)
     });
-    let cached_bytes = || written[0].0.shared.with_engine(|engine| engine.database.cache_size()).unwrap();
+    let cached_bytes = || options.cache.blocks().size();
     for (tables, value, _) in &written {
         let cached_before = cached_bytes();
         assert_eq!(tables.table("a").expect("a").get(b"k").expect("reads").as_deref(), Some(&value[..]));
@@ -117,55 +180,154 @@ fn directories_that_share_a_cache_never_read_each_others_blocks() {
 }
 
 #[test]
-fn the_files_of_a_queue_do_not_grow() {
+fn a_large_commit_is_compressed_and_is_not_written_to_the_journal() {
     let dir = tempfile::tempdir().unwrap();
-    let tables = Tables::open(dir.path(), TablesOptions::default()).unwrap();
-    let queue = tables.table("queue").unwrap();
+    let tables = open(dir.path());
+    write(&tables, 0..5000, Some(&[b' '; 1000]), true);
 
-    let mut sizes = Vec::new();
-    for round in 1..=15_u32 {
-        let mut batch = TablesBatch::default();
-        for number in round * 1000..(round + 1) * 1000 {
-            batch.put(&queue, &number.to_be_bytes(), number.wrapping_mul(2_654_435_761).to_be_bytes()).unwrap();
-            batch.remove(&queue, &(number - 1000).to_be_bytes()).unwrap();
-        }
-        tables.commit(batch, false).unwrap();
-        tables.shared.reclaim.lock().unwrap().wait();
-
-        sizes.push(tables.disk_bytes());
-        write_file(&tables);
-    }
-
-    assert!(sizes.iter().all(|size| *size <= sizes[1] * 6 / 5), "{sizes:?}");
-    assert_eq!(queue.scan(&[]).count(), 1000);
+    assert_eq!(tables.buffered_bytes(), 0);
+    assert!(dir.path().join("journal").metadata().unwrap().len() < 1000);
+    assert!(tables.disk_bytes() < 500_000);
+    assert_eq!(count(&tables), 5000);
 }
 
 #[test]
-fn a_long_scan_does_not_keep_later_writes_in_memory() {
-    const VALUE_BYTES: usize = 100_000;
+fn replaced_and_removed_values_leave_the_disk() {
     let dir = tempfile::tempdir().unwrap();
     let tables = open(dir.path());
-    let table = tables.table("t").unwrap();
-    let write = |round: u8| {
-        let mut batch = TablesBatch::default();
-        batch.put(&table, b"k", vec![round; VALUE_BYTES]).unwrap();
-        tables.commit(batch, false).unwrap();
-    };
-
-    // The first scan begins before the thread starts, and the second reads a file that is merged later.
-    write(0);
-    let first = table.scan(&[]);
+    let disk_bytes = || files(dir.path()).iter().map(|path| path.metadata().unwrap().len()).sum::<u64>();
+    write(&tables, 0..1000, Some(&[0; 1000]), false);
     write_file(&tables);
-    let second = table.scan(&[]);
-    for round in 1..=20 {
-        write(round);
+    let first_bytes = disk_bytes();
+
+    for round in 0..20 {
+        write(&tables, (round % 4..1000).step_by(4), Some(&[1; 1000]), false);
         write_file(&tables);
+        assert!(disk_bytes() < first_bytes * 9 / 4);
     }
 
-    let kept_bytes =
-        |engine: &Engine| fjall::AbstractTree::get_version_history_lock(&engine.keyspace.tree).memtable_size_sum();
-    assert!(tables.shared.with_engine(kept_bytes).unwrap() < 10 * VALUE_BYTES as u64);
-    for scan in [first, second] {
-        assert_eq!(scan.map(|entry| entry.unwrap().1[0]).collect::<Vec<_>>(), [0]);
+    write(&tables, 1..1000, None, false);
+    wait_for_merges(&tables);
+    assert!(disk_bytes() < first_bytes / 10);
+    assert_eq!(count(&tables), 1);
+}
+
+#[test]
+fn a_small_table_that_changes_often_has_only_a_short_journal() {
+    let dir = tempfile::tempdir().unwrap();
+    let tables = open(dir.path());
+    for _ in 0..500 {
+        write(&tables, [1], Some(&[1; 10_000]), false);
     }
+    assert_eq!(files(dir.path()).len(), 1);
+    assert!(journal::read(dir.path()).unwrap().commits.len() < 40);
+}
+
+#[test]
+fn a_purge_removes_old_keys_and_values_from_all_files() {
+    const VALUE: &[u8] = b"secret secret secret secret secret";
+    let key = u32::from_be_bytes(*b"name");
+    for has_run in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let tables = open(dir.path());
+        write(&tables, 0..100, Some(b"public"), false);
+        write(&tables, [1, key], Some(VALUE), false);
+        if has_run {
+            write_file(&tables);
+        }
+        let snapshot = tables.table("t").unwrap().snapshot();
+        write(&tables, [1], Some(b"public"), false);
+        write(&tables, [key], None, false);
+        assert!(is_stored(dir.path(), VALUE) && is_stored(dir.path(), b"name"));
+
+        tables.purge().unwrap();
+        assert!(!is_stored(dir.path(), VALUE) && !is_stored(dir.path(), b"name"));
+        assert_eq!(count(&tables), 100);
+        assert_eq!(snapshot.get(b"name").unwrap().unwrap(), VALUE);
+    }
+}
+
+#[test]
+fn commits_continue_during_a_purge_and_a_stopped_purge_loses_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let tables = open(dir.path());
+    write(&tables, 0..2000, Some(b"row"), false);
+    write_file(&tables);
+    tables.purge_while(&|| false).unwrap_err();
+
+    let removed = std::cell::Cell::new(0);
+    let remove_one = || {
+        write(&tables, [removed.replace(removed.get() + 1)], None, false);
+        tables.flush_buffer().is_ok()
+    };
+    tables.purge_while(&remove_one).unwrap();
+    drop(tables);
+
+    assert!(removed.get() > 4);
+    assert_eq!(count(&open(dir.path())), 2000 - removed.get() as usize);
+}
+
+#[test]
+fn an_incomplete_commit_is_ignored_and_damage_to_a_durable_one_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("journal");
+    write(&open(dir.path()), 0..3, Some(b"durable"), true);
+    let durable_bytes = fs::read(&path).unwrap().len();
+    write(&open(dir.path()), 3..6, Some(b"not durable"), false);
+    let whole = fs::read(&path).unwrap();
+
+    for at in (24..whole.len()).step_by(3) {
+        let mut flipped = whole.clone();
+        flipped[at] ^= 1;
+        for content in [&whole[..at], &flipped] {
+            fs::write(&path, content).unwrap();
+            let found = Tables::open(dir.path(), TablesOptions::default()).ok().map(|tables| count(&tables));
+            assert_eq!(found, (at >= durable_bytes).then_some(3), "byte {at}");
+        }
+    }
+
+    write(&open(dir.path()), [9], Some(b"later"), true);
+    assert_eq!(count(&open(dir.path())), 4);
+}
+
+#[test]
+fn a_missing_or_changed_file_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let tables = open(dir.path());
+    write(&tables, 0..10, Some(b"row"), false);
+    write_file(&tables);
+    drop(tables);
+
+    for path in files(dir.path()) {
+        let whole = fs::read(&path).unwrap();
+        let tables = open(dir.path());
+        tables.clone().scrub(&mut |_| true);
+        assert_eq!(tables.damage(), None);
+        fs::write(&path, &whole[..whole.len() - 1]).unwrap();
+        tables.clone().scrub(&mut |_| true);
+        assert!(tables.damage().is_some());
+        drop(tables);
+
+        fs::remove_file(&path).unwrap();
+        assert!(matches!(Tables::open(dir.path(), TablesOptions::default()), Err(TablesError::Open { .. })));
+        fs::write(&path, whole).unwrap();
+    }
+}
+
+#[test]
+fn tables_whose_directory_was_replaced_cannot_change_the_new_one() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("state");
+    let old = open(&dir);
+    write(&old, 0..10, Some(b"old"), false);
+    write_file(&old);
+    assert!(matches!(Tables::open(&dir, TablesOptions::default()), Err(TablesError::Locked { .. })));
+
+    fs::remove_dir_all(&dir).unwrap();
+    write(&open(&dir), 0..3, Some(b"new"), true);
+    old.commit(TablesBatch::default(), true).unwrap_err();
+    old.purge().unwrap_err();
+
+    assert_eq!(count(&old), 10);
+    assert_eq!(count(&open(&dir)), 3);
 }

@@ -86,11 +86,6 @@ impl KeyIndex {
         open().map_err(|error| discard(&directory, &error))
     }
 
-    /// The store starts a thread when its buffer is full. This ends it, so that only busy tables have one.
-    pub(super) fn end_thread(&self) -> Result<()> {
-        self.store.end_thread().map_err(|error| discard(&self.directory, &error))
-    }
-
     /// Adapts the index to the current snapshot. The keys of the files `written` are already in it.
     pub(super) fn follow(&mut self, table: &Table, written: &HashSet<FileId>) -> Result<()> {
         let removed: Vec<_> = self.indexed.extract_if(|id| !table.files.data.contains_key(id)).collect();

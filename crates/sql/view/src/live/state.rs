@@ -1,7 +1,7 @@
 //! The operators of an open relation, its store, and whether the store is up to date.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use daybook_dataflow::{CompileError, Dataflow, Failure, Input, KeyedChange, SourceId, StateTables, ZBatch};
 use daybook_kv::{Tables, TablesBatch};
@@ -16,8 +16,6 @@ use crate::run_context::RunContext;
 use crate::run_error::{RunError, relation_failed, state_failed, step_failed};
 use crate::state_dir::mark_checkpointed;
 
-/// The store keeps its thread this long after a checkpoint, because reads wait while it starts or ends one.
-const THREAD_KEPT: Duration = Duration::from_secs(30);
 /// A checkpoint of the log has about twice as many exact steps (decision 78).
 const UNSTORED_LSNS_MAX: u64 = 8192;
 
@@ -242,14 +240,9 @@ impl<'a> LiveState<'a> {
         Ok(())
     }
 
-    pub fn end_idle_thread(&self) -> Result<(), RunError> {
-        let is_idle = self.is_stored() && self.checkpointed.elapsed() >= THREAD_KEPT && self.tables.has_thread();
-        if is_idle { self.tables.end_thread().map_err(state_failed) } else { Ok(()) }
-    }
-
-    /// Includes the committed writes that are so far only in the journal. A small relation has no others.
+    /// The size of the relation's files.
     pub fn stored_bytes(&self) -> u64 {
-        self.tables.disk_bytes() + self.tables.buffered_bytes() as u64
+        self.tables.disk_bytes()
     }
 
     /// Updates the status of the relation.

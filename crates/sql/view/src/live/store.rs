@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use daybook_kv::TablesBatch;
 
@@ -25,11 +25,6 @@ use crate::table::StoredTable;
 const EVICTIONS_MAX: usize = 10;
 /// Less than this is not worth a checkpoint or a file.
 const WRITE_BYTES_MIN: usize = 64 * 1024;
-/// If memory is short, a large step waits while the write buffers of its store have more than this.
-const BUFFERED_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// A store that cannot write reports its error only at the next commit, so the wait must end.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
-const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The memory of a relation that it can free without a checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -148,27 +143,6 @@ impl<'a> Live<'a> {
 
         self.fit_memory_share()?;
         shared.status.note_checkpoint();
-        self.wait_for_write_buffers()
-    }
-
-    /// A view can produce rows faster than its store writes them to files. The store then keeps several full buffers,
-    /// which no eviction frees. A few such views would exhaust the memory of the process.
-    fn wait_for_write_buffers(&self) -> Result<(), RunError> {
-        let tables = self.state.tables();
-        let must_wait = || {
-            !daybook_account::has_spare_memory()
-                && tables.buffered_bytes() > BUFFERED_BYTES_MAX
-                && !self.context.is_stopping()
-        };
-        if self.phase.is_exact() || self.context.shared.is_table || !must_wait() {
-            return Ok(());
-        }
-
-        tables.flush_buffer().map_err(state_failed)?;
-        let began = Instant::now();
-        while must_wait() && began.elapsed() < FLUSH_TIMEOUT {
-            std::thread::sleep(FLUSH_POLL_INTERVAL);
-        }
         Ok(())
     }
 

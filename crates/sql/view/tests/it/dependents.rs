@@ -120,7 +120,7 @@ async fn a_dependent_stalls_with_its_input_and_follows_a_corrected_state() {
     assert_eq!(node.rows("customers").await, ["3"]);
 
     let dir = node.state_dir("spend");
-    let node = node.without_views(options(), async |_| std::fs::write(dir.join("version"), "damaged").unwrap()).await;
+    let node = node.without_views(options(), async |_| std::fs::write(dir.join("journal"), "damaged").unwrap()).await;
     assert!(node.stalled("customers").await.contains("\"spend\""));
 
     let node = node.without_views(options(), async |_| crate::harness::reset_to_first_build(&dir)).await;

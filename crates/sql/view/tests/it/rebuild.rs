@@ -91,7 +91,7 @@ async fn damaged_state_is_not_replaced_by_a_partial_result() {
     let node = counting(0).await;
     trim(&node, 9).await;
 
-    let damage = async |node: &Node| std::fs::write(state_dir(node).join("version"), "damaged").unwrap();
+    let damage = async |node: &Node| std::fs::write(state_dir(node).join("journal"), "damaged").unwrap();
     let node = node.without_views(options(), damage).await;
     assert!(node.stalled("seen").await.contains("its state is kept"));
 }
@@ -99,7 +99,7 @@ async fn damaged_state_is_not_replaced_by_a_partial_result() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_that_lost_its_journal_is_not_taken_for_a_new_one() {
     let damage = async |node: &Node| {
-        std::fs::File::options().write(true).open(state_dir(node).join("0.jnl")).unwrap().set_len(20).unwrap();
+        std::fs::remove_file(state_dir(node).join("journal")).unwrap();
     };
     let node = counting(0).await.without_views(options(), damage).await;
     assert_eq!(node.rows("seen").await, ["10"]);

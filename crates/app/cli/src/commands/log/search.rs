@@ -4,7 +4,6 @@
 //! and never prints the content of a file.
 
 mod scanner;
-mod store_blocks;
 #[cfg(test)]
 mod tests;
 

@@ -197,13 +197,13 @@ impl Pair {
         self
     }
 
-    /// Each with the time at which its store was created.
-    pub fn view_directories(&self) -> Vec<(std::path::PathBuf, std::time::SystemTime)> {
+    /// Each with the random id that its store got when it was created.
+    pub fn view_directories(&self) -> Vec<(std::path::PathBuf, Vec<u8>)> {
         let entries = std::fs::read_dir(self.data.path().join("shard-0/views")).unwrap();
         let is_view = |name: &str| !name.starts_with("table-") && name != "temporary";
         let views = entries.map(Result::unwrap).filter(|entry| is_view(&entry.file_name().to_string_lossy()));
         let paths = views.map(|entry| entry.path());
-        paths.map(|path| (path.clone(), path.join("version").metadata().unwrap().modified().unwrap())).collect()
+        paths.map(|path| (path.clone(), std::fs::read(path.join("journal")).unwrap()[..8].to_vec())).collect()
     }
 
     /// Runs statements upstream and waits for their changes.

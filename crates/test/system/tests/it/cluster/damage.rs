@@ -14,7 +14,7 @@ use crate::cluster::client::{Ledger, WAIT_MAX, daybook, launch, operate, produce
 
 /// Each kind of file: its name, a directory that contains it, and the part of its path that identifies it there. Of several
 /// matches, the last in the order of names is used, or the first if the name says "oldest".
-const FILES: [(&str, &str, &str); 19] = [
+const FILES: [(&str, &str, &str); 17] = [
     ("oldest segment", "shard-0/partitions", ".seg"),
     ("newest segment", "shard-0/partitions", ".seg"),
     ("segment index", "shard-0/partitions", ".idx"),
@@ -23,9 +23,7 @@ const FILES: [(&str, &str, &str); 19] = [
     ("index manifest", "shard-0/index", "/2/v"),
     ("index pointer", "shard-0/index", "/2/current"),
     ("index version", "shard-0/index", "/version"),
-    ("view journal", "shard-0/views", ".jnl"),
-    ("view table", "shard-0/views", "/tables/"),
-    ("view pointer", "shard-0/views", "/current"),
+    ("view journal", "shard-0/views", "/journal"),
     ("oldest WAL file", "shard-0/wal", ".wal"),
     ("newest WAL file", "shard-0/wal", ".wal"),
     ("vote", "shard-0/wal/hard_state", ""),
@@ -114,7 +112,7 @@ fn a_damaged_leader_hands_over_and_damaged_members_repair_each_other() {
     *site.cluster.launch(3) = site.cluster.launch(3).clone().set("scrub.interval_ms", "200");
     site.cluster.restart(&[3]);
     site.check_at(site.cluster.member(3));
-    flip(&find(site.cluster.launch(3).data(), ("", "shard-0/views", "/1/v")), 0);
+    flip(&find(site.cluster.launch(3).data(), ("", "shard-0/views", "/journal")), 30);
     wait_for_log(site.cluster.member(3), "the stored state is damaged");
     let manifest = find(site.cluster.launch(3).data(), ("", "shard-0/index", "/2/v"));
     flip(&manifest, 0);

@@ -1,7 +1,6 @@
 //! Each stored form is written by the library that writes it in the server.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use arrow::array::StringArray;
 use arrow::compute::SortOptions;
@@ -60,6 +59,12 @@ fn a_deleted_key_is_found_although_a_table_omits_its_beginning() {
     let dir = tempfile::tempdir().unwrap();
     let tables = Tables::open(dir.path(), TablesOptions::default()).unwrap();
     let table = tables.table("rows").unwrap();
+    // The store writes a removal only if it has an older file. This one is large, so that the two are not merged.
+    let mut older = TablesBatch::default();
+    older.put(&table, b"older", vec![0; 10_000]).unwrap();
+    tables.commit(older, false).unwrap();
+    tables.flush_buffer().unwrap();
+
     let mut batch = TablesBatch::default();
     for number in 100..145 {
         batch.put(&table, format!("customer-{number}").as_bytes(), *b"row").unwrap();
@@ -67,7 +72,6 @@ fn a_deleted_key_is_found_although_a_table_omits_its_beginning() {
     batch.remove(&table, b"customer-141-deleted").unwrap();
     tables.commit(batch, true).unwrap();
     tables.flush_buffer().unwrap();
-    daybook_test_harness::wait_until(Duration::from_secs(60), || (tables.disk_bytes() > 0).then_some(())).unwrap();
     drop((table, tables));
 
     let texts = &["customer-141-deleted", "customer-143", "customer-145"].map(str::to_owned);
@@ -77,6 +81,6 @@ fn a_deleted_key_is_found_although_a_table_omits_its_beginning() {
     let mut search = Search { texts, scanner, progress: &mut |_| {}, visited, report };
     search.tree(dir.path()).unwrap();
 
-    let in_tables = search.report.matches.iter().filter(|found| found.form == "key of a store");
+    let in_tables = search.report.matches.iter().filter(|found| found.form == "block of a store");
     assert_eq!(Vec::from_iter(in_tables.map(|found| found.text.clone())), texts[..2]);
 }
