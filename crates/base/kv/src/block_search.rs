@@ -42,7 +42,8 @@ pub fn visit_block(block: &[u8], visit: &mut dyn FnMut(&[u8])) {
 
     // The header does not say whether the block is compressed. An incomplete block still yields its beginning.
     let mut content = vec![0; content_bytes.min(stored.len() * COMPRESSION_RATIO_MAX)];
-    let is_compressed = lz4_flex::block::decompress_into(stored, &mut content).is_ok_and(|bytes| bytes == content_bytes);
+    let is_compressed =
+        lz4_flex::block::decompress_into(stored, &mut content).is_ok_and(|bytes| bytes == content_bytes);
     visit(&content);
     if block[SIGNATURE.len()] == DATA_BLOCK {
         visit_keys(if is_compressed { &content } else { stored }, visit);

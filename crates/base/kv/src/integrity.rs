@@ -75,11 +75,11 @@ impl Integrity {
         if let Err(error) = verify_manifests(dir) {
             self.damage.get_or_init(|| error.to_string());
         }
- self.scrub_files(list, worked);
-}
+        self.scrub_files(list, worked);
+    }
 
-/// Like [`Self::scrub`], without the engine's lists of tables.
-pub fn scrub_files(&self, list: impl Fn() -> TableFiles, worked: &mut dyn FnMut(u64) -> bool) {
+    /// Like [`Self::scrub`], without the engine's lists of tables.
+    pub fn scrub_files(&self, list: impl Fn() -> TableFiles, worked: &mut dyn FnMut(u64) -> bool) {
         for table in list() {
             match verify_table(&table, worked) {
                 Ok(false) => return,

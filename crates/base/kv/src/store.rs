@@ -268,7 +268,7 @@ fn memtable_shares(bytes: u64) -> [u64; 2] {
 fn keyspace_options(memtable_bytes_max: u64) -> KeyspaceCreateOptions {
     KeyspaceCreateOptions::default()
         .max_memtable_size(memtable_bytes_max)
-.data_block_compression_policy(CompressionPolicy::disabled())
+        .data_block_compression_policy(CompressionPolicy::disabled())
         .filter_block_partitioning_policy(PartitioningPolicy::all(true))
         .index_block_partitioning_policy(PartitioningPolicy::all(true))
 }

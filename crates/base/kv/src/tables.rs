@@ -404,7 +404,7 @@ impl TablesBatch {
     }
 
     fn add(&mut self, table: &Table, key: &[u8], value: Option<&[u8]>) -> Result<(), TablesError> {
-assert_ne!(table.number, NO_TABLE, "a table that exists only in a snapshot is changed");
+        assert_ne!(table.number, NO_TABLE, "a table that exists only in a snapshot is changed");
         if key.len() > TABLE_KEY_BYTES_MAX {
             return Err(TablesError::Key { bytes: key.len() });
         }

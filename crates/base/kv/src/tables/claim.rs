@@ -26,15 +26,15 @@ impl Claim {
     pub fn take(dir: &Path, journal_id: Option<u64>) -> fjall::Result<Self> {
         let metadata = dir.metadata()?;
         let identity = (metadata.dev(), metadata.ino(), journal_id);
-let mut claimed = CLAIMED.lock();
-RELEASED.wait_while_for(&mut claimed, |claimed| claimed.contains(&identity), WAIT_MAX);
-if claimed.insert(identity) { Ok(Self(identity)) } else { Err(fjall::Error::Locked) }
+        let mut claimed = CLAIMED.lock();
+        RELEASED.wait_while_for(&mut claimed, |claimed| claimed.contains(&identity), WAIT_MAX);
+        if claimed.insert(identity) { Ok(Self(identity)) } else { Err(fjall::Error::Locked) }
     }
 }
 
 impl Drop for Claim {
     fn drop(&mut self) {
         CLAIMED.lock().remove(&self.0);
-RELEASED.notify_all();
+        RELEASED.notify_all();
     }
 }

@@ -210,7 +210,10 @@ impl Merge {
         let first = next.runs.iter().position(|run| Arc::ptr_eq(run, &self.inputs[0])).expect("the inputs are listed");
         let output = (!output.files.is_empty()).then(|| Arc::new(output));
         let replaced = Vec::from_iter(next.runs.splice(first..first + self.inputs.len(), output));
-        assert!(replaced.iter().map(Arc::as_ptr).eq(self.inputs.iter().map(Arc::as_ptr)), "the inputs are not adjacent");
+        assert!(
+            replaced.iter().map(Arc::as_ptr).eq(self.inputs.iter().map(Arc::as_ptr)),
+            "the inputs are not adjacent"
+        );
 
         directory.replace_journal(&mut writer, next)?;
         drop(writer);

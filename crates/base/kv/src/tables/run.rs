@@ -2,8 +2,8 @@
 //!
 //! `lsm-tree` writes and reads the files, with their indexes, Bloom filters and checksums.
 
-use std::{fs, io};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use bytes::Bytes;
 use daybook_types::codec::Codec;
@@ -71,7 +71,7 @@ impl Run {
                 Err(error) => {
                     // A file that remains is removed by the next purge, or when the directory is opened.
                     let _ = fs::remove_file(file_path(dir, number));
-                 let _ = run.remove_files();
+                    let _ = run.remove_files();
                     return Err(error);
                 }
             }
@@ -132,8 +132,8 @@ impl Run {
 
     /// Readers of the run can continue, because its files are open.
     pub fn remove_files(&self) -> io::Result<()> {
- self.files.iter().try_for_each(|file| fs::remove_file(file.path()))
-}
+        self.files.iter().try_for_each(|file| fs::remove_file(file.path()))
+    }
 
     fn part_around(&self, key: &[u8]) -> Option<(&SortedFile, &TablePart)> {
         let next = self.files.iter().find_map(|file| Some((file, file.part_from(key)?)));

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use daybook_record::{BatchHeader, Compression, EXPANDED_BYTES_MAX};
 use memchr::{memchr_iter, memmem};
 
-
 pub(super) const TEXT_BYTES_MAX: usize = 1024;
 pub(super) const WINDOW_BYTES: usize = 1024 * 1024;
 /// Longer than a header, and than any form of a text.
@@ -73,8 +72,8 @@ impl Scanner {
             }
             for (at, length) in daybook_kv::find_blocks(&window) {
                 // A crash can leave a block without its end.
-let length = length.min((bytes - start) as usize - at);
-daybook_kv::visit_block(&whole(at, length)?, &mut |part| {
+                let length = length.min((bytes - start) as usize - at);
+                daybook_kv::visit_block(&whole(at, length)?, &mut |part| {
                     self.search(part, &mut found, |_, _| (start + at as u64, "block of a store"));
                 });
             }
