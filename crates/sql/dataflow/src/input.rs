@@ -43,6 +43,8 @@ pub struct KeyedChange {
     /// Orders the changes in a partition: one with a lower offset than the key's last change arrived late and is ignored.
     pub offset: i64,
     /// Orders the last changes of a key in different partitions.
+    pub lsn: u64,
+    /// Orders them if their LSNs are equal.
     pub time_ms: i64,
     /// Table columns that keep their values from the key's previous row.
     pub kept: Vec<usize>,

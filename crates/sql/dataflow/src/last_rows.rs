@@ -1,5 +1,5 @@
 //! The last row of each key. This is the only implementation of the order of changes: by offset within a partition, and
-//! by timestamp between partitions (decision 23).
+//! by LSN between partitions (decision 253).
 //!
 //! A row is any sequence of bytes. A table stores the records of the row there, and a view its encoded columns.
 
@@ -54,12 +54,12 @@ impl LastRows {
 
         // Equal rows are interchangeable, so only their number matters, and neither their offsets nor their partitions.
         let Some(key) = self.key_of_copy(change)? else { return Ok(false) };
-        let KeyedChange { partition, offset, time_ms, .. } = *change;
+        let KeyedChange { partition, offset, lsn, time_ms, .. } = *change;
         let row = change.row.map(|index| rows.row(change, index, None)).transpose()?;
         self.last.update(&key, |last| {
             let before = std::mem::take(last).row().map(Box::from);
             if row.is_some() {
-                last.set(RowVersion { partition, offset, time_ms, row });
+                last.set(RowVersion { partition, offset, lsn, time_ms, row });
             }
             rows.replaced(change, &key, before, last.row());
         })?;
@@ -68,21 +68,23 @@ impl LastRows {
 
     /// Applies a truncation to one of [`Self::keys`].
     pub fn clear(&mut self, change: &KeyedChange, key: &[u8], rows: &mut dyn RowChanges) -> Result<(), DataflowError> {
-        let is_in_partition = |last: &LastRow| last.in_partition(change.partition).is_some();
-        if key.starts_with(&change.key) && self.last.get(key)?.is_some_and(is_in_partition) {
-            self.set(change, key, rows)?;
+        let version = self.last.get(key)?.and_then(|last| last.in_partition(change.partition));
+        if let Some(lsn) = version.map(|version| version.lsn).filter(|_| key.starts_with(&change.key)) {
+            // A truncation concerns only its own partition, so it must not outrank a later row in another one.
+            self.set(&KeyedChange { lsn, ..change.clone() }, key, rows)?;
         }
         Ok(())
     }
 
     /// Gives `key` a version that [`Self::versions`] has returned, unless its partition has a later one.
     pub fn restore(&mut self, key: &[u8], version: RowVersion) -> Result<(), DataflowError> {
-        let RowVersion { partition, offset, time_ms, row } = version;
+        let RowVersion { partition, offset, lsn, time_ms, row } = version;
         let change = KeyedChange {
             key: key.to_vec().into(),
             row: row.as_ref().map(|_| 0),
             partition,
             offset,
+            lsn,
             time_ms,
             kept: Vec::new(),
             clears: false,
@@ -155,7 +157,7 @@ impl LastRows {
     }
 
     fn set(&mut self, change: &KeyedChange, key: &[u8], rows: &mut dyn RowChanges) -> Result<bool, DataflowError> {
-        let KeyedChange { partition, offset, time_ms, .. } = *change;
+        let KeyedChange { partition, offset, lsn, time_ms, .. } = *change;
         let Self { last, deletions, superseded } = self;
 
         last.update(key, |last| -> Result<bool, DataflowError> {
@@ -171,7 +173,7 @@ impl LastRows {
             }
 
             *superseded -= last.superseded_rows();
-            let before = last.set(RowVersion { partition, offset, time_ms, row });
+            let before = last.set(RowVersion { partition, offset, lsn, time_ms, row });
             *superseded += last.superseded_rows();
 
             if before.as_deref() != last.row() {

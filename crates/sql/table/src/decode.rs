@@ -8,12 +8,12 @@ use daybook_handle::ShardClient;
 use daybook_record::{DecodedRecords, InvalidRecords, Record};
 use daybook_text::SqlError;
 use daybook_types::codec::DecodeError;
-use daybook_types::{ColumnId, Offset, PartitionId, TimestampMs};
+use daybook_types::{ColumnId, Lsn, Offset, PartitionId, TimestampMs};
 
 use crate::definition::TableDefinition;
 use crate::error::RelationError;
 use crate::events::EventsDecoder;
-use crate::table::{Identity, TableDecoder};
+use crate::table::TableDecoder;
 use crate::uncommitted::UNCOMMITTED_OFFSET;
 use crate::watermark::Lateness;
 
@@ -55,7 +55,9 @@ pub struct Change {
     pub row: Option<usize>,
     /// Orders the changes within a partition. One that arrives later with a lower offset must be ignored.
     pub offset: Offset,
-    /// The record's timestamp, which orders the last changes of a key in different partitions.
+    /// Orders the last changes of a key in different partitions. Only [`Decoder::decode_chunk`] sets it.
+    pub lsn: Lsn,
+    /// The record's timestamp.
     pub time: TimestampMs,
     /// Columns omitted from the change, which keep their values from the key's previous row.
     pub kept: Vec<usize>,
@@ -98,11 +100,12 @@ impl Decoder {
         Self(Kind::Events(Box::new(EventsDecoder::new(shard))))
     }
 
-    /// Identifies each row by the bytes of its record's key, for a view that keeps its own copy of a table.
+    /// Identifies a captured row by the bytes of its key, which stay the same when its columns get other types. This is
+    /// for a view that keeps its own copy of a table.
     #[must_use]
     pub fn with_key_bytes(mut self) -> Self {
         if let Kind::Table(table) = &mut self.0 {
-            table.identity = Identity::Bytes;
+            table.key_decoder.take_if(|keys| keys.is_captured());
         }
         self
     }
@@ -119,20 +122,9 @@ impl Decoder {
 
     /// The [`Change::key`] of new records with these keys.
     pub(crate) fn identities(&mut self, keys: &[Bytes], partition: PartitionId) -> Result<Vec<Bytes>, RelationError> {
-        let table = match &mut self.0 {
-            Kind::Table(table) if !matches!(table.identity, Identity::Bytes) => table,
-            _ => return Ok(keys.to_vec()),
-        };
-
-        let record = |key: &Bytes| Record {
-            offset: UNCOMMITTED_OFFSET,
-            timestamp: TimestampMs::NONE,
-            key: Some(key.clone()),
-            value: None,
-            headers: Vec::new(),
-        };
-        let records = Vec::from_iter(keys.iter().map(record));
-        Ok(table.identities(records.iter(), partition).map_err(|error| SqlError::internal(error.to_string()))?)
+        let Kind::Table(table) = &mut self.0 else { return Ok(keys.to_vec()) };
+        let Some(decoder) = &mut table.key_decoder else { return Ok(keys.to_vec()) };
+        Ok(decoder.identities_of_keys(keys, partition).map_err(|error| SqlError::internal(error.to_string()))?)
     }
 
     /// Like [`Self::decode`], and rejects the invalid and the late records of the chunk.
@@ -144,6 +136,14 @@ impl Decoder {
         }
 
         let mut decoded = self.decode(&chunk.records, partition)?;
+        if let (Kind::Table(table), Some(changes)) = (&self.0, &mut decoded.changes) {
+            let offsets = Vec::from_iter(changes.iter().map(|change| change.offset));
+            let lsns = table.shard.lsns_of(partition, &offsets)?;
+            for (change, lsn) in changes.iter_mut().zip(lsns) {
+                // The records of an open SQL transaction follow all others.
+                change.lsn = if change.offset < UNCOMMITTED_OFFSET { lsn } else { Lsn(u64::MAX) };
+            }
+        }
         decoded.rejected.extend(chunk.invalid.iter().map(|invalid| Rejected::of_invalid(invalid, partition)));
         Ok(decoded)
     }

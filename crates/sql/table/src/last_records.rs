@@ -147,7 +147,7 @@ impl LastRecords {
     /// Applies the next changes of `batch`, and returns how the rows change. `None` when all are applied.
     pub fn apply_part(&mut self, batch: &mut RecordBatchChanges) -> Result<Option<ZBatch>, RelationError> {
         let Some(first) = batch.changes.front() else { return Ok(None) };
-        let mut effects = Effects { records: &batch.records, replaced: Vec::new(), bytes: 0, is_respelled: false };
+        let mut effects = Effects { records: &batch.records, replaced: Vec::new(), bytes: 0 };
 
         batch.is_in_truncation = first.clears;
         if first.clears {
@@ -174,7 +174,6 @@ impl LastRecords {
         }
 
         self.omitted.superseded += self.rows.take_superseded();
-        self.omitted.has_respelled_keys |= effects.is_respelled;
         let replaced = effects.replaced.into_iter().map(|(records, weight)| Ok((records?, weight)));
         let replaced = replaced.collect::<Result<Vec<_>, DataflowError>>()?;
         self.changed_rows(&replaced, Some((batch.partition, &batch.decoded))).map(Some)
@@ -278,6 +277,7 @@ impl LastRecords {
         erasures: Option<&Erasures>,
     ) -> Result<Option<Copied>, RelationError> {
         let mut by_partition = BTreeMap::<PartitionIndex, BTreeMap<Offset, Record>>::new();
+        let mut lsns = BTreeMap::new();
         let mut deletions = Vec::new();
         let mut count = 0;
         let mut bytes = 0;
@@ -289,10 +289,11 @@ impl LastRecords {
             let (with_rows, deleted): (Vec<_>, Vec<_>) =
                 old.rows.versions(&key)?.into_iter().partition(|version| version.row.is_some());
 
-            for row in with_rows.into_iter().filter_map(|version| version.row) {
+            for (lsn, row) in with_rows.into_iter().filter_map(|version| Some((version.lsn, version.row?))) {
                 bytes += row.len();
                 let KeyRecords { partition, records } = KeyRecords::decode(row)?;
                 let mut records = Vec::from_iter(records.into_iter().map(|(record, _)| record));
+                lsns.extend(records.iter().map(|record| ((partition.0, record.offset.0), lsn)));
                 erasures.inspect(|erasures| erasures.apply_all(self.partition(partition), &mut records));
                 by_partition.entry(partition).or_default().extend(records.into_iter().map(|each| (each.offset, each)));
             }
@@ -311,6 +312,7 @@ impl LastRecords {
 
             // An update of a row without a key has removed the previous row already.
             batch.changes.retain(|change| change.row.is_some());
+            batch.changes.iter_mut().for_each(|change| change.lsn = lsns[&(change.partition, change.offset)]);
             while let Some(change) = self.apply_part(&mut batch)? {
                 changes.push(change);
             }
@@ -353,11 +355,6 @@ impl LastRecords {
     /// The number of rows that a record in another partition has replaced or deleted.
     pub fn superseded(&self) -> u64 {
         self.omitted.superseded.max(0).unsigned_abs()
-    }
-
-    /// Whether the topic has had two encodings of one key. Compaction takes them for different keys.
-    pub fn has_respelled_keys(&self) -> bool {
-        self.omitted.has_respelled_keys
     }
 
     /// Forgets the oldest deleted keys, like [`LastRows::forget_deletions`], and the rejected records without a key
@@ -407,14 +404,15 @@ impl LastRecords {
     ) -> RecordBatchChanges {
         let mut without_change: HashSet<_> = decoded.rejected.iter().map(|rejected| rejected.offset).collect();
         let mut changes = VecDeque::new();
-        for Change { key, row, offset, time, kept, clears, is_copy } in decoded.changes.take().unwrap_or_default() {
+        for Change { key, row, offset, lsn, time, kept, clears, is_copy } in decoded.changes.take().unwrap_or_default()
+        {
             // An update of a row without a key removes the previous row first. Its rejection is about the new row.
             let is_rejected = (row.is_some() || !is_copy) && without_change.remove(&offset);
             let row = (row.is_some() || is_rejected).then(|| records.partition_point(|record| record.offset < offset));
             let partition = partition.0;
             let offset = offset.0;
             let time_ms = time.0;
-            changes.push_back(KeyedChange { key, row, partition, offset, time_ms, kept, clears, is_copy });
+            changes.push_back(KeyedChange { key, row, partition, offset, lsn: lsn.0, time_ms, kept, clears, is_copy });
         }
 
         let cleared_to = changes.iter().rfind(|change| change.clears).map_or(-1, |change| change.offset);
@@ -480,7 +478,7 @@ impl FoundKeys {
 }
 
 fn versions_of(versions: Vec<RowVersion>) -> Result<Vec<KeyVersion>, RelationError> {
-    let convert = |RowVersion { partition, offset, time_ms, row }| -> Result<KeyVersion, RelationError> {
+    let convert = |RowVersion { partition, offset, time_ms, row, .. }| -> Result<KeyVersion, RelationError> {
         let record = row.map(KeyRecords::decode).transpose()?.map(|mut found| found.records.swap_remove(0).0);
         Ok(KeyVersion {
             partition: PartitionIndex(partition),
@@ -497,16 +495,6 @@ struct Effects<'r> {
     records: &'r [Record],
     replaced: Vec<(Result<KeyRecords, DataflowError>, i64)>,
     bytes: usize,
-    is_respelled: bool,
-}
-
-impl Effects<'_> {
-    /// Whether the record of `change` has other bytes for its key than the `replaced` one.
-    fn respells(&self, change: &KeyedChange, replaced: &KeyRecords) -> bool {
-        let index = self.records.partition_point(|record| record.offset.0 < change.offset);
-        let key = self.records.get(index).and_then(|record| record.key.as_ref()).filter(|_| !change.clears);
-        key.zip(replaced.records[0].0.key.as_ref()).is_some_and(|(new, old)| new != old)
-    }
 }
 
 impl RowChanges for Effects<'_> {
@@ -519,7 +507,6 @@ impl RowChanges for Effects<'_> {
     fn replaced(&mut self, change: &KeyedChange, _key: &[u8], before: Option<Box<[u8]>>, after: Option<&[u8]>) {
         self.bytes += before.as_ref().map_or(0, |row| row.len());
         if let Some(before) = before.map(KeyRecords::decode) {
-            self.is_respelled |= before.as_ref().is_ok_and(|before| self.respells(change, before));
             self.replaced.push((before, -1));
         }
 

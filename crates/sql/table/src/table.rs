@@ -2,6 +2,7 @@
 //!
 //! An invalid record never leaves the previous row of its key in the table.
 
+mod canonical_key;
 mod change_events;
 mod identity;
 mod removals;
@@ -11,7 +12,6 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use datafusion::arrow::array::{AsArray, LargeBinaryArray};
 use datafusion::arrow::array::{BooleanArray, RecordBatch, RecordBatchOptions};
 use datafusion::arrow::compute::filter_record_batch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -22,14 +22,13 @@ use daybook_format::json::{self, Slot, WantedPaths};
 use daybook_handle::ShardClient;
 use daybook_record::Record;
 use daybook_text::SqlError;
-use daybook_types::{Offset, PartitionId};
-use daybook_value::Numeric;
+use daybook_types::{Lsn, Offset, PartitionId};
 
-pub(crate) use self::identity::Identity;
-pub use self::identity::comparable;
+pub use self::identity::{KeyDecoder, comparable};
 pub use self::removals::{REMOVAL_HEADER, is_removal};
 pub(crate) use self::schema_versions::MissingValue;
 use self::schema_versions::SchemaVersions;
+use crate::PrimaryKeyFormat;
 use crate::columns::{Builder, Cell, Mismatch};
 use crate::debezium::Debezium;
 use crate::decode::{Change, Decoded, Rejected};
@@ -49,13 +48,15 @@ const SHOWN_KEY_BYTES_MAX: usize = 100;
 
 #[derive(Debug)]
 pub(crate) struct TableDecoder {
+    pub shard: ShardClient,
     schema: SchemaRef,
     columns: Vec<ColumnBuilder>,
     pub value_reader: Reader,
     key_reader: Option<Reader>,
     envelope: Enveloped,
     schema_versions: Option<Box<SchemaVersions>>,
-    pub identity: Identity,
+    /// `None` if the keys of records identify no rows, or if their bytes do.
+    pub key_decoder: Option<KeyDecoder>,
     /// The paths to extract from values and keys, and the slots that they fill.
     value: WantedPaths,
     value_slots: Vec<Slot>,
@@ -107,8 +108,8 @@ enum Enveloped {
 /// The columns that identify a row whose record has no key.
 #[derive(Debug)]
 struct Keys {
-    /// Whether they are the primary key. Otherwise they are all columns of the value, and rows can be equal.
-    are_unique: bool,
+    /// Set if they are the primary key. Otherwise they are all columns of the value, and rows can be equal.
+    primary: Option<PrimaryKeyFormat>,
     indexes: Vec<usize>,
     converter: RowConverter,
 }
@@ -212,8 +213,12 @@ impl TableDecoder {
                 }
             }
         }
+        // The versions of a captured row keep their key when its columns get other types.
+        let uses_bytes = definition.versions.is_some() && definition.has_captured_key();
+        let decodes_keys = matches!(definition.envelope, Envelope::Upsert | Envelope::Debezium) && !uses_bytes;
         Ok(Self {
-            identity: Identity::of(definition, &columns)?,
+            shard: shard.clone(),
+            key_decoder: decodes_keys.then(|| KeyDecoder::new(definition, shard)).transpose()?,
             schema,
             columns,
             value_reader: reader(&definition.format, Part::Value)?,
@@ -257,7 +262,9 @@ impl TableDecoder {
             VersionRows::refuse_truncation(decoded, partition)?;
         }
         let decoded = decoded.and_then(|mut decoded| {
-            self.identify(decoded.changes.as_deref_mut().unwrap_or_default(), records, partition)?;
+            if let (Some(keys), Some(changes)) = (&mut self.key_decoder, &mut decoded.changes) {
+                keys.identify(changes, records, partition)?;
+            }
             match &self.versions {
                 Some(versions) => versions.convert(decoded, partition, self.lateness.as_ref()),
                 None => Ok(decoded),
@@ -490,7 +497,9 @@ impl Keys {
         let indexes = definition.key_columns().unwrap_or(of_value);
         let fields = indexes.iter().map(|index| SortField::new(schema.field(*index).data_type().clone())).collect();
         let converter = RowConverter::new(fields).map_err(|error| SqlError::syntax(error.to_string()))?;
-        Ok(Self { are_unique: definition.key_columns().is_some(), indexes: indexes.to_vec(), converter })
+        let primary = definition.key_columns().map(|_| PrimaryKeyFormat::of_table(definition)).transpose();
+        let primary = primary.map_err(|error| SqlError::syntax(error.to_string()))?;
+        Ok(Self { primary, indexes: indexes.to_vec(), converter })
     }
 
     fn of_rows(
@@ -501,16 +510,11 @@ impl Keys {
         if changes.iter().all(|change| matches!(change.key, KeyFrom::Record(_))) {
             return Ok(None);
         }
-        let columns =
-            self.indexes.iter().map(|index| built.column(*index)).map(|column| match column.as_binary_opt::<i64>() {
-                // 1.0 and 1.00 are the same key.
-                Some(numbers) if self.are_unique => {
-                    Arc::new(numbers.iter().map(|bytes| bytes.map(Numeric::key)).collect::<LargeBinaryArray>()) as _
-                }
-                _ => Arc::clone(column),
-            });
-        let columns: Vec<_> = columns.collect();
-        Ok(Some(self.converter.convert_columns(&columns)?))
+        let columns = Vec::from_iter(self.indexes.iter().map(|index| Arc::clone(built.column(*index))));
+        match &self.primary {
+            Some(primary) => primary.encode(&columns).map(Some),
+            None => self.converter.convert_columns(&columns).map(Some),
+        }
     }
 }
 
@@ -528,7 +532,7 @@ fn resolve(changes: Vec<PendingChange>, records: &[Record], of_row: impl Fn(usiz
                 of_row(built).map(|row| [&row[..], &[is_valid.into()]].concat().into())
             }
         };
-        key.map(|key| Change { key, row, offset, time, kept, clears, is_copy })
+        key.map(|key| Change { key, row, offset, lsn: Lsn(0), time, kept, clears, is_copy })
     };
     changes.into_iter().filter_map(resolved).collect()
 }

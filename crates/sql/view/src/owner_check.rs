@@ -13,9 +13,6 @@ pub trait OwnerCheck: Send + Sync {
     /// Decides whether the owner of a definition may still run it. The answer holds for all rows that were read before
     /// the call. It is cheap while rights and definitions are unchanged.
     fn verdict(&self, definition: DefinitionId) -> OwnerVerdict;
-
-    /// Whether the configs of the topic of `table` may be changed on behalf of its owner.
-    fn may_configure_topic(&self, table: DefinitionId) -> bool;
 }
 
 /// Whether the rows of a definition may leave it.
@@ -35,12 +32,6 @@ pub(crate) struct OwnerCheckSlot(RwLock<Option<Weak<dyn OwnerCheck>>>);
 impl OwnerCheckSlot {
     pub fn set(&self, check: Weak<dyn OwnerCheck>) {
         *self.0.write() = Some(check);
-    }
-
-    /// `None` until the engine has started.
-    pub fn may_configure_topic(&self, table: DefinitionId) -> Option<bool> {
-        let check = self.0.read().as_ref().and_then(Weak::upgrade)?;
-        Some(check.may_configure_topic(table))
     }
 
     pub fn verdict(&self, definition: DefinitionId, shard: &ShardClient) -> OwnerVerdict {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use daybook_handle::{Cut, PartitionCut};
+use daybook_handle::{Cut, PartitionCut, ShardClient};
 use daybook_types::codec::DecodeError;
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 
@@ -43,6 +43,31 @@ impl Position {
     pub fn first_unread(&self) -> BTreeMap<PartitionId, Offset> {
         let first = |cut: &PartitionCut| cut.open.iter().map(|(_, first)| *first).fold(cut.end, Ord::min);
         self.partitions.iter().map(|(id, cut)| (*id, first(cut))).collect()
+    }
+
+    /// For each partition of the wanted topics, the offset below which all records precede the unread ones of their topic.
+    ///
+    /// A transaction that is still open in one partition can have a record that is older than a deletion in another one.
+    /// That deletion must be remembered until the record was read. A topic is omitted if its order is not known now.
+    pub fn settled_ends(&self, shard: &ShardClient, is_wanted: impl Fn(TopicId) -> bool) -> Vec<(PartitionId, Offset)> {
+        let mut ends = Vec::from_iter(self.first_unread().into_iter().filter(|(id, _)| is_wanted(id.topic)));
+        let mut settled = Vec::new();
+        for of_topic in ends.chunk_by_mut(|a, b| a.0.topic == b.0.topic) {
+            if of_topic.len() > 1 {
+                let open = of_topic.iter().filter(|(id, first)| *first < self.partitions[id].end);
+                let lsns: Result<Vec<_>, _> = open.map(|(id, first)| shard.lsns_of(*id, &[*first])).collect();
+                let Ok(lsns) = lsns else { continue };
+
+                // During a step, some partitions are read beyond the LSN of the position.
+                let lsn = lsns.iter().flatten().map(|lsn| Lsn(lsn.0.saturating_sub(1))).fold(self.lsn, Lsn::min);
+                let Some(cut) = shard.cut_at(lsn) else { continue };
+                for (id, end) in of_topic.iter_mut() {
+                    *end = cut.partition(*id).map_or(Offset(0), |cut| cut.end).min(*end);
+                }
+            }
+            settled.extend_from_slice(of_topic);
+        }
+        settled
     }
 
     pub fn topics(&self) -> impl Iterator<Item = TopicId> + '_ {

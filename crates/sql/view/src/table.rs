@@ -37,7 +37,6 @@ pub(crate) struct StoredTable {
     /// As of the last step.
     pub counts: RecordCounts,
     pub superseded: u64,
-    pub has_respelled_keys: bool,
     /// See [`LastRecords::unfit_rows`].
     pub unfit_rows: u64,
     /// The last LSN at which such a row was removed.
@@ -82,7 +81,6 @@ impl StoredTable {
         records.forgotten_at = shard.applied();
         let counts = records.counts();
         let superseded = records.superseded();
-        let has_respelled_keys = records.has_respelled_keys();
         let unfit_rows = records.unfit_rows();
         let records = Arc::new(Mutex::new(records));
         Ok(Self {
@@ -91,7 +89,6 @@ impl StoredTable {
             records,
             counts,
             superseded,
-            has_respelled_keys,
             unfit_rows,
             corrected_at: Lsn(0),
         })
@@ -110,7 +107,6 @@ impl StoredTable {
         records.position = position.to_cut();
         self.counts = records.counts();
         self.superseded = records.superseded();
-        self.has_respelled_keys = records.has_respelled_keys();
         self.unfit_rows = records.unfit_rows();
         self.corrected_at = records.publish_corrections(position.lsn);
     }

@@ -13,7 +13,6 @@ mod moves;
 mod presence;
 mod replace;
 mod replay_table;
-mod respelled_keys;
 mod temporary;
 #[cfg(test)]
 mod tests;

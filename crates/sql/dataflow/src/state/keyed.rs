@@ -1,4 +1,4 @@
-//! The last change of a key in each partition, and the one among them that determines the row (decision 23).
+//! The last change of a key in each partition, and the one among them that determines the row (decision 253).
 
 use daybook_kv::{Table, TablesBatch};
 
@@ -9,7 +9,7 @@ use crate::varint;
 pub(crate) struct LastRow {
     /// The version with the highest rank.
     current: Option<RowVersion>,
-    /// The versions of other partitions. One becomes current if the current one is replaced with an earlier timestamp.
+    /// The versions of other partitions.
     superseded: Box<[RowVersion]>,
 }
 
@@ -18,6 +18,7 @@ pub(crate) struct LastRow {
 pub struct RowVersion {
     pub partition: i32,
     pub offset: i64,
+    pub lsn: u64,
     pub time_ms: i64,
     pub row: Option<Box<[u8]>>,
 }
@@ -36,9 +37,10 @@ impl LastRow {
         self.superseded.iter().any(|version| version.partition == partition && version.row.as_deref() != self.row())
     }
 
-    /// The number of partitions whose row loses against the current version.
+    /// The number of partitions whose row loses by its timestamp, because the log has not ordered the records.
     pub fn superseded_rows(&self) -> i64 {
-        self.superseded.iter().filter(|version| version.row.is_some()).count() as i64
+        let is_mirrored = self.current.as_ref().is_some_and(|current| current.lsn == 0);
+        self.superseded.iter().filter(|version| is_mirrored && version.row.is_some()).count() as i64
     }
 
     /// Replaces the version of a partition. Returns what [`Self::row`] was before.
@@ -51,7 +53,7 @@ impl LastRow {
         versions.extend(self.current.take());
         versions.retain(|known| known.partition != version.partition);
         versions.push(version);
-        versions.sort_by_key(|version| (version.time_ms, version.row.is_some(), version.partition));
+        versions.sort_by_key(|version| (version.lsn, version.time_ms, version.row.is_some(), version.partition));
         *self = Self { current: versions.pop(), superseded: versions.into() };
         before
     }
@@ -81,6 +83,7 @@ impl RowVersion {
         Some(Self {
             partition: varint::take_signed(bytes)?.try_into().ok()?,
             offset: varint::take_i64(bytes)?,
+            lsn: varint::take_signed(bytes)?.try_into().ok()?,
             time_ms: varint::take_i64(bytes)?,
             row: if varint::take_unsigned(bytes)? == 1 { Some(varint::take_bytes(bytes)?.into()) } else { None },
         })
@@ -89,6 +92,7 @@ impl RowVersion {
     fn put(&self, out: &mut Vec<u8>) {
         varint::put_signed(out, self.partition.into());
         varint::put_signed(out, self.offset.into());
+        varint::put_signed(out, self.lsn.into());
         varint::put_signed(out, self.time_ms.into());
         out.push(u8::from(self.row.is_some()));
         if let Some(row) = &self.row {

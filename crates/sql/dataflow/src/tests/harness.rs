@@ -324,6 +324,7 @@ impl Harness {
                     row,
                     partition: 0,
                     offset,
+                    lsn: 0,
                     time_ms: 0,
                     kept: Vec::new(),
                     clears: false,

@@ -94,7 +94,8 @@ fn an_update_of_a_last_row_counts_the_whole_row_as_not_stored() {
     let mut rows = LastRows::open(Some(&tables), true).expect("opens");
 
     for offset in 0..2 {
-        let version = RowVersion { partition: 0, offset, time_ms: 0, row: Some(vec![offset as u8; 1000].into()) };
+        let version =
+            RowVersion { partition: 0, offset, lsn: 0, time_ms: 0, row: Some(vec![offset as u8; 1000].into()) };
         rows.restore(b"key", version).expect("applies");
         assert!(rows.dirty_bytes() >= 1000, "{} bytes at offset {offset}", rows.dirty_bytes());
 

@@ -12,7 +12,7 @@ mod missing;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use daybook_auth::{Access, Identity, Operation, Resource};
+use daybook_auth::{Access, Identity};
 use daybook_handle::{Definition, DefinitionId, DefinitionKind, Definitions};
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
@@ -63,18 +63,6 @@ impl OwnerCheck for OwnerRights {
             Some(loss) => OwnerVerdict::Stopped(format!("{}; {REMEDY}", loss.reason(definition, false))),
             None => OwnerVerdict::Allowed,
         }
-    }
-
-    fn may_configure_topic(&self, id: DefinitionId) -> bool {
-        let Some(shared) = self.shared.upgrade() else { return false };
-        let answers = self.answers(&shared);
-        let Some(item) = answers.by_id(id) else { return false };
-        let Ok(table) = item.table() else { return false };
-
-        // A source chooses the configs of its topics, as CREATE TABLE does for the topic that it creates.
-        item.captured().is_some()
-            || shared.has_own_topic(item)
-            || shared.access.owner_of(item).allows(Operation::AlterConfigs, Resource::topic(&table.topic))
     }
 }
 

@@ -99,8 +99,7 @@ impl Drop for ReportOnDrop {
                     "{relation} has keys in several partitions; the latest timestamps superseded {}",
                     counted(rows, "row")
                 );
-                let hint =
-                    "if the producers' clocks can differ, set the topic config message.timestamp.type=LogAppendTime";
+                let hint = "these records were mirrored, so their order is unknown; keep each key in one partition at their origin";
                 self.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, message).with_hint(hint));
             }
         }

@@ -36,8 +36,6 @@ pub(super) struct Omitted {
     pub incomplete: IncompleteRows,
     /// The last records whose keys are not those that SQL gives to their rows.
     pub misplaced: MarkedRecords,
-    /// Whether a record has ever replaced one whose key has other bytes.
-    pub has_respelled_keys: bool,
     /// Whether some deletions were stored under the hashes of their keys.
     pub has_hashed_deletions: bool,
     without_key: BTreeMap<PartitionIndex, WithoutKey>,
@@ -63,7 +61,6 @@ struct StoredCounts {
     rejected: u64,
     misplaced: u64,
     without_key: BTreeMap<PartitionIndex, WithoutKey>,
-    has_respelled_keys: bool,
     has_hashed_deletions: bool,
 }
 
@@ -76,15 +73,8 @@ impl Omitted {
         let is_empty = stored.is_none();
         let stored =
             stored.map(|bytes| daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<StoredCounts>));
-        let StoredCounts {
-            read,
-            superseded,
-            rejected,
-            misplaced,
-            without_key,
-            has_respelled_keys,
-            has_hashed_deletions,
-        } = stored.transpose()?.unwrap_or_default();
+        let StoredCounts { read, superseded, rejected, misplaced, without_key, has_hashed_deletions } =
+            stored.transpose()?.unwrap_or_default();
 
         let rejected = MarkedRecords::open(open(REJECTED)?, rejected).map_err(DataflowError::State)?;
         let misplaced = MarkedRecords::open(open(MISPLACED)?, misplaced).map_err(DataflowError::State)?;
@@ -93,7 +83,6 @@ impl Omitted {
             superseded,
             rejected,
             misplaced,
-            has_respelled_keys,
             has_hashed_deletions,
             without_key,
             incomplete: IncompleteRows::open(table.clone()),
@@ -123,7 +112,6 @@ impl Omitted {
 
     pub fn copy_from(&mut self, old: &Self, is_erased: bool) {
         self.read = old.read;
-        self.has_respelled_keys |= old.has_respelled_keys;
         self.without_key.clone_from(&old.without_key);
         for known in self.without_key.values_mut().filter(|known| is_erased && !known.has_lost) {
             ERASED_REASON.clone_into(&mut known.reason);
@@ -164,7 +152,6 @@ impl Omitted {
             rejected: self.rejected.count(),
             misplaced: self.misplaced.count(),
             without_key: self.without_key.clone(),
-            has_respelled_keys: self.has_respelled_keys,
             has_hashed_deletions: self.has_hashed_deletions,
         };
         batch.put(table, KEY, daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(&counts)))?;

@@ -36,7 +36,7 @@ impl TableDecoder {
         }
         let before = debezium.before(&self.value_slots);
         let matches_no_column = debezium.matches_no_column(&self.value_slots);
-        let is_copy = of_record.is_none() && !keys.are_unique;
+        let is_copy = of_record.is_none() && keys.primary.is_none();
         if is_copy && operation != Operation::Nothing && (partition.index.0 != 0 || keys.indexes.is_empty()) {
             return Err(
                 "the record has no key; the table needs a PRIMARY KEY, or all such records in partition 0".to_owned()

@@ -1,58 +1,166 @@
-//! Identifies a row by the decoded key of its record, so that another spelling or another schema id is the same key.
+//! Decides which row a record changes (decision 254).
 //!
-//! A tombstone has only a key. If the primary key is in the value, the key of the record therefore identifies the row.
+//! One key can have many spellings: `7`, `{"id":7}`, `{ "id": 7 }`, or Avro with any version of its schema. All of them
+//! must change the same row. A tombstone has no value, so only the key can say which row that is, even if the table reads
+//! its primary key from the value. The *identity* of a record is therefore computed from its key:
+//!
+//! 1. If the key has a value for each column of the primary key, the identity is the encoded primary key.
+//! 2. Otherwise it is the canonical form of the key: its sorted fields, or its bytes if it has none.
+//!
+//! Invariant: an identity depends only on the table's definition and on the log, so all readers compute the same one.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use datafusion::arrow::array::{ArrayRef, AsArray, LargeBinaryArray};
 use datafusion::arrow::error::ArrowError;
-use datafusion::arrow::row::{RowConverter, SortField};
 use daybook_dataflow::with_one_zero;
+use daybook_format::json::{self, Kind, Slot, WantedPaths};
+use daybook_format::{Format, JsonPath, Payload, RegistryFormat, Step, split_prefix, value};
+use daybook_handle::ShardClient;
 use daybook_record::Record;
 use daybook_text::SqlError;
-use daybook_types::PartitionId;
+use daybook_types::{Lsn, PartitionId, SchemaId, SchemaKey, TimestampMs};
 use daybook_value::Numeric;
 
-use super::{ColumnBuilder, Enveloped, Source, TableDecoder};
-use crate::columns::Cell;
+use super::canonical_key::{canonical, has_values_of, without_schema};
+use crate::columns::{Builder, Cell};
 use crate::decode::Change;
-use crate::definition::TableDefinition;
+use crate::definition::{Column, ColumnOrigin, Envelope, TableDefinition};
+use crate::reader::Reader;
+use crate::subject::Part;
+use crate::{PrimaryKeyFormat, UNCOMMITTED_OFFSET};
 
-/// Precedes a key that cannot be decoded. Neither an encoded row nor JSON begins with it.
-const UNDECODED: u8 = 0xfe;
+/// Precedes a canonical form in a table with a primary key. No encoded primary key begins with it.
+const NOT_PRIMARY: u8 = 0xfe;
+/// The schema ids that one decoder remembers.
+const SCHEMAS_MAX: usize = 256;
 
+/// Computes the identities of the records of one table.
 #[derive(Debug)]
-pub(crate) enum Identity {
-    /// The bytes of the key.
-    Bytes,
-    /// The columns of the primary key, which are all read from the key.
-    Columns(Vec<ColumnBuilder>, RowConverter),
-    /// The fields of a key that has a format.
-    Fields,
+pub struct KeyDecoder {
+    formats: KeyFormats,
+    /// `None` if the table has no primary key that a record's key could contain.
+    primary: Option<PrimaryKeyReader>,
+    has_primary_key: bool,
 }
 
-impl Identity {
-    pub(super) fn of(definition: &TableDefinition, columns: &[ColumnBuilder]) -> Result<Self, SqlError> {
-        let in_key = |at: &usize| match columns[*at].source {
-            Source::Key(slot) => Some((&definition.columns[*at], Source::Key(slot))),
-            Source::WholeKey => Some((&definition.columns[*at], Source::WholeKey)),
-            _ => None,
-        };
-        let Some(key) = definition.key_columns().and_then(|key| key.iter().map(in_key).collect::<Option<Vec<_>>>())
-        else {
-            let has_fields = definition.key_format.as_ref().is_some_and(|format| !format.is_whole());
-            return Ok(if has_fields { Self::Fields } else { Self::Bytes });
-        };
+/// Finds the format of each key.
+#[derive(Debug)]
+enum KeyFormats {
+    /// A column has the bytes of the key, so they are not interpreted.
+    Whole,
+    Declared(Reader),
+    /// A key that begins with a schema id of the topic's subject for keys has that schema. An object is JSON.
+    Detected {
+        shard: ShardClient,
+        subject: String,
+        created: Lsn,
+        readers: BTreeMap<SchemaId, Option<Reader>>,
+    },
+}
 
-        let fields = key.iter().map(|(column, _)| SortField::new(column.data_type.clone())).collect();
-        let converter = RowConverter::new(fields).map_err(|error| SqlError::syntax(error.to_string()))?;
-        let builders = key.into_iter().map(|(column, source)| ColumnBuilder::new(column, source));
-        Ok(Self::Columns(builders.collect::<Result<_, _>>()?, converter))
+#[derive(Debug)]
+struct PrimaryKeyReader {
+    builders: Vec<Builder>,
+    format: PrimaryKeyFormat,
+    /// The places where a key can have the columns, in the order in which they are tried.
+    layouts: Vec<WantedPaths>,
+    slots: Vec<Slot>,
+    /// Whether a key without fields is the value of the only column.
+    takes_whole_key: bool,
+    has_change_events: bool,
+    is_captured: bool,
+}
+
+impl TableDefinition {
+    /// Whether records whose keys have different bytes can change the same row. A source has one spelling for each key.
+    pub fn has_key_spellings(&self) -> bool {
+        self.replaces_by_key() && !self.has_captured_key()
+    }
+
+    pub(crate) fn has_captured_key(&self) -> bool {
+        self.primary_key.iter().any(|at| matches!(self.columns[*at].origin, ColumnOrigin::Captured(_)))
     }
 }
 
-impl TableDecoder {
+impl KeyDecoder {
+    /// Fails if the format of the keys has an invalid schema.
+    pub fn new(table: &TableDefinition, shard: &ShardClient) -> Result<Self, SqlError> {
+        let is_whole_key = |column: &Column| column.origin == ColumnOrigin::Key(None);
+        let is_whole = match table.primary_key[..] {
+            [] => table.columns.iter().any(is_whole_key),
+            // SQL writes any text as it is, also one that looks like an object.
+            [only] if table.own_topic.is_some() => !matches!(table.columns[only].origin, ColumnOrigin::Key(Some(_))),
+            _ => table.primary_key.iter().any(|at| is_whole_key(&table.columns[*at])),
+        };
+
+        let subject = table.subject_of(Part::Key);
+        let created = table.created;
+        let formats = match &table.key_format {
+            Some(format) => KeyFormats::Declared(Reader::new(format, subject, created, shard)?),
+            None if is_whole => KeyFormats::Whole,
+            None if table.columns.iter().any(|column| matches!(column.origin, ColumnOrigin::Key(Some(_)))) => {
+                KeyFormats::Declared(Reader::new(&Format::Json, subject, created, shard)?)
+            }
+            None => KeyFormats::Detected { shard: shard.clone(), subject, created, readers: BTreeMap::new() },
+        };
+        Ok(Self { formats, primary: PrimaryKeyReader::of(table), has_primary_key: !table.primary_key.is_empty() })
+    }
+
+    /// Compares the fields of keys, as a table without a primary key would. `None` unless the keys of `topic` have
+    /// several schemas.
+    pub fn of_topic(topic: &str, shard: &ShardClient) -> Option<Self> {
+        let subject = Part::Key.settings(shard, topic).subject_of(topic);
+        (shard.subject(subject.clone()).versions.len() > 1).then(|| Self {
+            formats: KeyFormats::Detected { shard: shard.clone(), subject, created: Lsn(0), readers: BTreeMap::new() },
+            primary: None,
+            has_primary_key: false,
+        })
+    }
+
+    /// The identity of each of `records`. A record without a key is treated like one with an empty key.
+    pub fn identities<'r>(
+        &mut self,
+        records: impl Iterator<Item = &'r Record> + Clone,
+        partition: PartitionId,
+    ) -> Result<Vec<Bytes>, ArrowError> {
+        if let KeyFormats::Detected { readers, .. } = &mut self.formats {
+            // These ids can have been registered since the last call.
+            readers.retain(|_, reader| reader.is_some());
+        }
+        let Some(primary) = &mut self.primary else {
+            return Ok(records.map(|record| self.other_identity(record, partition)).collect());
+        };
+
+        let are_primary = Vec::from_iter(records.clone().map(|record| {
+            let (payload, key) = self.formats.open(record, partition);
+            primary.push(payload, key)
+        }));
+        let arrays = primary.builders.iter_mut().map(Builder::finish).collect::<Result<Vec<_>, _>>()?;
+        let keys = primary.format.encode(&arrays)?;
+
+        let identity = |(at, record): (usize, &Record)| match are_primary[at] {
+            true => Bytes::copy_from_slice(keys.row(at).data()),
+            false => self.other_identity(record, partition),
+        };
+        Ok(records.enumerate().map(identity).collect())
+    }
+
+    /// The identities that new records with these keys would have.
+    pub fn identities_of_keys(&mut self, keys: &[Bytes], partition: PartitionId) -> Result<Vec<Bytes>, ArrowError> {
+        self.identities(Vec::from_iter(keys.iter().map(new_record)).iter(), partition)
+    }
+
+    /// Whether `other` has all values of `key`. Two keys with one identity need not, because the primary key can be only
+    /// a part of them.
+    pub fn is_spelling_of(&mut self, key: &Bytes, other: &Bytes, partition: PartitionId) -> bool {
+        let [key, other] = [key, other].map(|key| self.canonical_form(&new_record(key), partition));
+        has_values_of(&key, &other)
+    }
+
     /// Replaces the bytes of record keys in `changes`, which are in the order of their `records`.
     pub(super) fn identify(
         &mut self,
@@ -60,10 +168,6 @@ impl TableDecoder {
         records: &[Record],
         partition: PartitionId,
     ) -> Result<(), ArrowError> {
-        if matches!(self.identity, Identity::Bytes) {
-            return Ok(());
-        }
-
         let mut records = records.iter().peekable();
         let mut keyed = Vec::new();
         for change in changes.iter_mut().filter(|change| !change.clears) {
@@ -78,57 +182,177 @@ impl TableDecoder {
         Ok(())
     }
 
-    /// The keys under which the changes of `records` are stored. Each record must have a key.
-    pub(crate) fn identities<'r>(
-        &mut self,
-        records: impl Iterator<Item = &'r Record> + Clone,
-        partition: PartitionId,
-    ) -> Result<Vec<Bytes>, ArrowError> {
-        let bytes = |record: &Record| record.key.clone().unwrap_or_default();
-        let decoded = match self.identity {
-            Identity::Bytes => return Ok(records.map(bytes).collect()),
-            Identity::Fields => records.clone().map(|record| self.key_fields(record, partition)).collect(),
-            Identity::Columns(..) => self.key_columns(records.clone(), partition)?,
+    pub(crate) fn is_captured(&self) -> bool {
+        self.primary.as_ref().is_some_and(|primary| primary.is_captured)
+    }
+
+    fn other_identity(&mut self, record: &Record, partition: PartitionId) -> Bytes {
+        // A source distinguishes all keys that have different bytes.
+        let form = match self.is_captured() {
+            true => record.key.clone().unwrap_or_default(),
+            false => self.canonical_form(record, partition),
+        };
+        if self.has_primary_key { [&[NOT_PRIMARY], &form[..]].concat().into() } else { form }
+    }
+
+    fn canonical_form(&mut self, record: &Record, partition: PartitionId) -> Bytes {
+        let (payload, key) = self.formats.open(record, partition);
+        let form = payload.to_json(key).ok().flatten().and_then(|json| canonical(&json));
+        form.map_or_else(|| record.key.clone().unwrap_or_default(), Bytes::from)
+    }
+}
+
+impl KeyFormats {
+    /// The decoder for the key of `record`, and the bytes after its schema id.
+    fn open<'r>(&mut self, record: &'r Record, partition: PartitionId) -> (&Payload, &'r [u8]) {
+        let key = record.key.as_deref().unwrap_or_default();
+        let reader = match self {
+            Self::Whole => return (&Payload::Whole, key),
+            Self::Declared(reader) => Some(reader),
+            Self::Detected { shard, subject, created, readers } => match split_prefix(key) {
+                Some((id, _)) => {
+                    if readers.len() > SCHEMAS_MAX {
+                        readers.clear();
+                    }
+                    readers.entry(id).or_insert_with(|| reader_for(id, subject, *created, shard)).as_mut()
+                }
+                None => None,
+            },
         };
 
-        let undecoded = |record: &Record| Bytes::from([&[UNDECODED], &bytes(record)[..]].concat());
-        Ok(decoded.into_iter().zip(records).map(|(key, record)| key.unwrap_or_else(|| undecoded(record))).collect())
+        match reader.and_then(|reader| reader.open(key, partition, record.offset).ok()) {
+            Some(opened) => opened,
+            None if key.trim_ascii_start().starts_with(b"{") => (&Payload::Json, key),
+            None => (&Payload::Whole, key),
+        }
     }
+}
 
-    fn key_fields(&mut self, record: &Record, partition: PartitionId) -> Option<Bytes> {
-        let (payload, key) = self.key_reader.as_mut()?.open(record.key.as_deref()?, partition, record.offset).ok()?;
-        Some(payload.to_json(key).ok()??.into_owned().into())
-    }
+impl PrimaryKeyReader {
+    fn of(table: &TableDefinition) -> Option<Self> {
+        let columns = Vec::from_iter(table.key_columns()?.iter().map(|at| &table.columns[*at]));
+        let is_captured = table.has_captured_key();
+        let takes_whole_key = matches!(columns[..], [only] if !matches!(only.origin, ColumnOrigin::Key(Some(_))));
 
-    fn key_columns<'r>(
-        &mut self,
-        records: impl Iterator<Item = &'r Record>,
-        partition: PartitionId,
-    ) -> Result<Vec<Option<Bytes>>, ArrowError> {
-        let is_captured = matches!(self.envelope, Enveloped::Debezium { .. });
-        let mut are_valid = Vec::new();
-        for record in records {
-            let is_read = self.read_key(record, partition).is_ok();
-            let Identity::Columns(columns, _) = &mut self.identity else { break };
-
-            let mut is_valid = true;
-            for ColumnBuilder { source, builder, .. } in columns {
-                let cell = match source {
-                    Source::Key(slot) if is_read => Cell::of(&self.key_text, self.key_slots[*slot]),
-                    Source::WholeKey => record.key.as_deref().map_or(Cell::Null, Cell::Bytes),
-                    _ => Cell::Null,
-                };
-                let pushed = if is_captured { builder.push_captured(&cell) } else { builder.push(&cell) };
-                is_valid &= pushed.is_ok() && !matches!(cell, Cell::Null);
+        let mut layouts = Vec::new();
+        if !is_captured {
+            let paths = columns.iter().copied().map(path_in_key).collect::<Option<Vec<_>>>()?;
+            let whole = takes_whole_key.then(|| vec![JsonPath::default()]);
+            for paths in [paths].into_iter().chain(whole) {
+                // Kafka Connect can wrap a key in an object that also has its schema.
+                let wrapped = Vec::from_iter(paths.iter().map(|path| path.below("payload")));
+                layouts.extend([&paths, &wrapped].map(|paths| {
+                    let mut layout = WantedPaths::default();
+                    paths.iter().enumerate().for_each(|(slot, path)| layout.add(path, slot));
+                    layout
+                }));
             }
-            are_valid.push(is_valid);
         }
 
-        let Identity::Columns(columns, converter) = &mut self.identity else { return Ok(Vec::new()) };
-        let arrays = columns.iter_mut().map(|column| column.builder.finish().map(|values| comparable(&values)));
-        let rows = converter.convert_columns(&arrays.collect::<Result<Vec<_>, _>>()?)?;
-        let key = |(row, is_valid): (usize, bool)| is_valid.then(|| Bytes::copy_from_slice(rows.row(row).as_ref()));
-        Ok(are_valid.into_iter().enumerate().map(key).collect())
+        let builder = |column: &&Column| Builder::new(&column.data_type, column.pg_type, column.unit);
+        Some(Self {
+            builders: columns.iter().map(builder).collect::<Option<_>>()?,
+            format: PrimaryKeyFormat::of_table(table).ok()?,
+            layouts,
+            slots: vec![Slot::default(); columns.len()],
+            takes_whole_key,
+            has_change_events: table.envelope == Envelope::Debezium,
+            is_captured,
+        })
+    }
+
+    /// Appends one value to each builder. Returns whether these values are the primary key that `key` contains.
+    fn push(&mut self, payload: &Payload, key: &[u8]) -> bool {
+        let text = if self.is_captured { self.find_by_position(key) } else { self.find_by_name(payload, key) };
+        let is_whole = self.takes_whole_key && matches!(payload, Payload::Whole);
+
+        let mut is_valid = true;
+        for (builder, slot) in self.builders.iter_mut().zip(&self.slots) {
+            let cell = match &text {
+                Some(text) => Cell::of(text, *slot),
+                None if is_whole => Cell::Bytes(key),
+                None => Cell::Null,
+            };
+            let pushed = if self.has_change_events { builder.push_captured(&cell) } else { builder.push(&cell) };
+            is_valid &= pushed.is_ok() && !cell.is_null() && (!self.is_captured || is_exact(&cell, builder));
+        }
+        is_valid
+    }
+
+    /// Fills the slots, and returns the text that they refer to.
+    fn find_by_name<'k>(&mut self, payload: &Payload, key: &'k [u8]) -> Option<Cow<'k, str>> {
+        if matches!(payload, Payload::Whole) {
+            return None;
+        }
+
+        let is_found = |(slot, builder): (&Slot, &Builder)| match slot.kind {
+            Kind::Missing => false,
+            Kind::Object => matches!(builder, Builder::Json(_) | Builder::Jsonb(_)),
+            _ => true,
+        };
+        self.layouts.iter().find_map(|layout| {
+            self.slots.fill(Slot::default());
+            let text = payload.extract(key, layout, &mut self.slots).ok()??;
+            self.slots.iter().zip(&self.builders).all(is_found).then_some(text)
+        })
+    }
+
+    /// A source writes the columns of the key in their order, under the names that they had when it was created.
+    fn find_by_position<'k>(&mut self, key: &'k [u8]) -> Option<Cow<'k, str>> {
+        let text = std::str::from_utf8(key).ok().filter(|text| text.starts_with('{'))?;
+        let object = without_schema(text, Slot { kind: Kind::Object, start: 0, end: text.len() });
+
+        let mut fields = json::fields(text, object);
+        for slot in &mut self.slots {
+            *slot = fields.next()?.1;
+        }
+        fields.next().is_none().then_some(text.into())
+    }
+}
+
+/// Where a key has the value of a column. `None` if the column comes from neither the key nor the value.
+fn path_in_key(column: &Column) -> Option<JsonPath> {
+    if let ColumnOrigin::Key(path) = &column.origin {
+        return Some(path.clone().unwrap_or_default());
+    }
+
+    let path = column.value_paths().first()?;
+    Some(match path.steps.last() {
+        Some(Step::Field(name)) => JsonPath::field(name),
+        _ => path.clone(),
+    })
+}
+
+/// Whether no other key of a source gives the same value. A database can change the type of a key before the table
+/// follows, and the texts `"1"` and `"01"` must not become one row of a table that still has an integer.
+fn is_exact(cell: &Cell<'_>, builder: &Builder) -> bool {
+    match (builder, cell) {
+        (Builder::Bool(_) | Builder::Int16(_) | Builder::Int32(_) | Builder::Int64(_), Cell::Text(_)) => false,
+        (Builder::Float32(_), _) => false,
+        (Builder::Decimal128(_, _, scale) | Builder::Decimal256(_, _, scale), Cell::Number(digits)) => {
+            !value::needs_rounding(digits, *scale)
+        }
+        (Builder::Date(..), Cell::Text(text)) => !text.contains(':'),
+        (Builder::Uuid(_), Cell::Text(text)) => text.len() == 36 && !text.bytes().any(|byte| byte.is_ascii_uppercase()),
+        _ => true,
+    }
+}
+
+/// `None` unless `id` is a schema of `subject`. Many binary keys only look as if they began with an id.
+fn reader_for(id: SchemaId, subject: &str, created: Lsn, shard: &ShardClient) -> Option<Reader> {
+    shard.first_registration(id, subject.to_owned())?;
+    let schema_type = shard.schema(SchemaKey::Id(id))?.source.schema.schema_type;
+    let format = Format::Registry(RegistryFormat { schema_type, reader: None, subject: None, message: None });
+    Reader::new(&format, subject.to_owned(), created, shard).ok()
+}
+
+fn new_record(key: &Bytes) -> Record {
+    Record {
+        offset: UNCOMMITTED_OFFSET,
+        timestamp: TimestampMs::NONE,
+        key: Some(key.clone()),
+        value: None,
+        headers: Vec::new(),
     }
 }
 

@@ -1,7 +1,7 @@
-//! Chooses the partitions and the timestamp of a record that replaces stored ones (decision 23).
+//! Chooses the partitions and the timestamp of a record that replaces stored ones (decision 253).
 //!
-//! Only offsets order records reliably, because producers and the log can both set timestamps. A record therefore
-//! follows the records of its key in each partition that could otherwise determine the row.
+//! Kafka consumers and compaction know only the order within a partition. A record therefore follows the records of its
+//! key in each partition that has a value for it.
 
 use daybook_record::partition_of_key;
 use daybook_types::{PartitionIndex, TimestampMs};

@@ -288,6 +288,7 @@ impl<'a> LiveInput<'a> {
                         row: change.row,
                         partition: partition.index.0,
                         offset: change.offset.0,
+                        lsn: change.lsn.0,
                         time_ms: change.time.0,
                         kept: change.kept,
                         clears: change.clears,
@@ -338,8 +339,7 @@ impl<'a> LiveInput<'a> {
                 partition: PartitionId { topic: *topic, index: PartitionIndex(change.partition) },
                 offset: Offset(change.offset),
                 time: TimestampMs(change.time_ms),
-                reason: "its key has the same or a later timestamp in another partition; write it again with a later \
-                         timestamp, or set the topic config message.timestamp.type=LogAppendTime"
+                reason: "a record of its key in another partition counts as later, and remains the row; write it again"
                     .to_owned(),
                 value: None,
             });
@@ -372,7 +372,7 @@ impl<'a> LiveInput<'a> {
         // A write can read a table's store before this checkpoint is in it, so the store must have the deletion already.
         let position = if self.context.shared.is_table { &self.stored_position } else { &self.position };
         let mut partitions = Vec::new();
-        for (id, first_unread) in position.first_unread() {
+        for (id, first_unread) in position.settled_ends(&self.context.shard, |topic| self.has_keys(topic)) {
             let Some(topic) = self.catalog.topic_by_id(id.topic) else { continue };
             // Between two cuts, the other partitions can have unread records of any age.
             if topic.partitions > 1 && !phase.is_exact() {
@@ -392,6 +392,10 @@ impl<'a> LiveInput<'a> {
             }));
         }
         partitions
+    }
+
+    fn has_keys(&self, topic: TopicId) -> bool {
+        self.topics.get(&topic).into_iter().flatten().any(|input| self.inputs[*input].relation.is_keyed())
     }
 
     /// Whether records that were read since the last checkpoint have been removed from the log since the last call.

@@ -10,7 +10,7 @@ use futures::future::{Either, select};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::{Inner, erasure, moves, respelled_keys};
+use super::{Inner, erasure, moves};
 use crate::Views;
 use crate::error::ViewsError;
 use crate::links::REPLACED_KEPT;
@@ -60,10 +60,9 @@ impl Views {
         let views = move || weak.upgrade().map(|inner| Self { inner });
         let watermarks = Box::pin(crate::watermarks::advance_under_leases(views, inner.options.clone()));
         let erasures = Box::pin(erasure::follow_erasures(Arc::downgrade(&inner), inner.shard.clone()));
-        let tombstones = Box::pin(respelled_keys::keep_tombstones(Arc::downgrade(&inner)));
         let chunks = Box::pin(inner.log_chunks.clone().maintain(inner.options.clone()));
         let moves = Box::pin(moves::follow_placement(Arc::downgrade(&inner)));
-        let periodic = select(watermarks, select(tombstones, select(chunks, moves)));
+        let periodic = select(watermarks, select(chunks, moves));
         let follower = tokio::spawn(async { drop(select(definitions, select(periodic, erasures)).await) });
         *inner.follower.lock() = Some(follower);
         Ok(Self { inner })
