@@ -64,10 +64,36 @@ impl Envelope {
         after: Option<&[Value<'_>]>,
         origin: impl ChangeOrigin,
     ) -> Record {
+        let ending = |out: &mut Vec<u8>| self.ending(table, operation, &origin, out);
+        Self::record_with(table, operation, before, after, origin.committed_us(), ending)
+    }
+
+    /// Returns a function that makes the record of a copied row. All rows of one read have the same position, so most of
+    /// their envelope is formatted only once.
+    pub fn copied_rows<'t, O: ChangeOrigin>(&self, table: &'t Table, origin: O) -> impl Fn(&[Value<'_>]) -> Record + use<'t, O> {
+        let mut ending = Vec::new();
+        self.ending(table, Operation::Read, &origin, &mut ending);
+
+        move |row| {
+            let ending = |out: &mut Vec<u8>| out.extend_from_slice(&ending);
+            Self::record_with(table, Operation::Read, None, Some(row), origin.committed_us(), ending)
+        }
+    }
+
+    fn record_with(
+        table: &Table,
+        operation: Operation,
+        before: Option<&[Value<'_>]>,
+        after: Option<&[Value<'_>]>,
+        committed_us: i64,
+        ending: impl FnOnce(&mut Vec<u8>),
+    ) -> Record {
         let mut out = Vec::with_capacity(1024);
         let has_key = after.or(before).is_some_and(|row| table.key(row, &mut out));
         let key_end = out.len();
-        self.value(table, operation, before, after, &origin, &mut out);
+        Self::rows(table, before, after, &mut out);
+ending(&mut out);
+
         let mut value = Bytes::from(out);
         let key = value.split_to(key_end);
         Record {
@@ -78,7 +104,7 @@ impl Envelope {
             version: TableVersion::default(),
             omitted: after.and_then(|row| table.omitted(row)),
             fields: Some(Arc::clone(&table.event_fields)),
-            time_ms: origin.committed_us().div_euclid(1000),
+            time_ms: committed_us.div_euclid(1000),
             is_for_all: operation == Operation::Truncate,
             is_beginning: false,
             is_keyed: table.has_key,
@@ -86,16 +112,9 @@ impl Envelope {
         }
     }
 
-    fn value(
-        &self,
-        table: &Table,
-        operation: Operation,
-        before: Option<&[Value<'_>]>,
-        after: Option<&[Value<'_>]>,
-        origin: &impl ChangeOrigin,
-        out: &mut Vec<u8>,
-    ) {
-        out.extend(table.value_schema.iter().flatten());
+/// The value up to the end of the field `after`.
+fn rows(table: &Table, before: Option<&[Value<'_>]>, after: Option<&[Value<'_>]>, out: &mut Vec<u8>) {
+out.extend_from_slice(table.value_schema.as_deref().unwrap_or_default());
         for (label, row, is_after) in [(&b"{\"before\":"[..], before, false), (b",\"after\":", after, true)] {
             out.extend_from_slice(label);
             match row {
@@ -103,7 +122,6 @@ impl Envelope {
                 None => out.extend_from_slice(b"null"),
             }
         }
-        self.ending(table, operation, origin, out);
     }
 
     /// What follows the field `after`.
@@ -114,22 +132,27 @@ impl Envelope {
         let ms = us.div_euclid(1000);
         let ns = us.saturating_mul(1000);
         match origin.transaction() {
-            Some((id, order, table_order)) => put(
-                out,
-                format_args!(
-                    ",\"transaction\":{{\"id\":\"{id}\",\"total_order\":{order},\"data_collection_order\":{table_order}}}"
-                ),
-            ),
+Some((id, order, table_order)) => {
+put(out, format_args!(",\"transaction\":{{\"id\":\"{id}\""));
+put_number(out, ",\"total_order\":", order);
+put_number(out, ",\"data_collection_order\":", table_order);
+out.push(b'}');
+}
             None => out.extend_from_slice(b",\"transaction\":null"),
         }
         let op = match operation {
-            Operation::Read => 'r',
-            Operation::Create => 'c',
-            Operation::Update => 'u',
-            Operation::Delete => 'd',
-            Operation::Truncate => 't',
+            Operation::Read => b'r',
+            Operation::Create => b'c',
+            Operation::Update => b'u',
+            Operation::Delete => b'd',
+            Operation::Truncate => b't',
         };
-        put(out, format_args!(",\"op\":\"{op}\",\"ts_ms\":{ms},\"ts_us\":{us},\"ts_ns\":{ns}}}"));
+out.extend_from_slice(b",\"op\":");
+out.extend_from_slice(&[b'"', op, b'"']);
+put_number(out, ",\"ts_ms\":", ms);
+put_number(out, ",\"ts_us\":", us);
+put_number(out, ",\"ts_ns\":", ns);
+out.push(b'}');
         if table.value_schema.is_some() {
             out.push(b'}');
         }
@@ -139,7 +162,9 @@ impl Envelope {
     fn source(&self, table: &Table, is_copy: bool, origin: &impl ChangeOrigin, out: &mut Vec<u8>) {
         let ms = origin.committed_us().div_euclid(1000);
         out.extend_from_slice(&self.head);
-        put(out, format_args!(",\"ts_ms\":{ms},\"snapshot\":\"{is_copy}\",\"db\":"));
+put_number(out, ",\"ts_ms\":", ms);
+let snapshot = if is_copy { r#","snapshot":"true","db":"# } else { r#","snapshot":"false","db":"# };
+out.extend_from_slice(snapshot.as_bytes());
         out.extend_from_slice(&self.database);
         origin.write_source(table, out);
         out.push(b'}');
@@ -149,6 +174,12 @@ impl Envelope {
 /// Appends formatted text.
 pub fn put(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
     out.write_fmt(text).expect("writing to a Vec cannot fail");
+}
+
+/// Appends `label` and a number. An envelope has a dozen numbers, for which this is faster than [`put`].
+pub fn put_number(out: &mut Vec<u8>, label: &str, number: impl itoa::Integer) {
+    out.extend_from_slice(label.as_bytes());
+    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
 /// Returns the record without a value that follows a delete, so that compaction can remove the key.

@@ -42,7 +42,7 @@ mod write_changes;
 mod writer;
 
 pub use comparisons::{ComparedTable, ComparisonInputs};
-pub use debezium_envelope::{ChangeOrigin, Envelope, Operation, put, tombstone};
+pub use debezium_envelope::{ChangeOrigin, Envelope, Operation, put, put_number, tombstone};
 pub use dialect::{Dialect, Shape, json_string, json_text};
 pub use lost_position::{Loss, LostPosition, Recovery};
 pub use outbox::{json_problem, outbox_event, outbox_message};

@@ -39,11 +39,12 @@ impl SchemaVersions {
         for record in &mut step.records {
             let Some(columns) = &record.columns else { continue };
             // An `Arc` compares its address first.
-            if self.last.get(&record.topic).is_none_or(|last| last.columns != *columns) {
-                let Some(registered) = self.register(writer, &record.topic, columns, false).await? else { continue };
+            if let Some(last) = self.last.get_mut(&record.topic).filter(|last| last.columns == *columns) {
+                last.stamp(record);
+            } else if let Some(mut registered) = self.register(writer, &record.topic, columns, false).await? {
+                registered.stamp(record);
                 self.last.insert(Arc::clone(&record.topic), registered);
             }
-            self.last.get_mut(&record.topic).into_iter().for_each(|last| last.stamp(record));
         }
 
         for template in step.comparisons.iter_mut().filter_map(|table| table.template.as_mut()) {

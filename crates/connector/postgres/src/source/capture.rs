@@ -11,7 +11,6 @@ use daybook_connector_statements::source::{
     ComparisonReason, CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceStatus, quote_identifier,
 };
 use daybook_database::{Changes, ComparisonInputs, Envelope, Keeper, Mark, Phase, Step};
-use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
@@ -155,10 +154,9 @@ impl Changes for Capture {
             if self.assembly.is_between() && self.answer_clients()? {
                 continue;
             }
-            let message = self.feed.as_mut().map(|feed| feed.messages.try_recv());
-            let message = match message {
-                Some(Ok(message)) => message?,
-                Some(Err(TryRecvError::Empty)) => {
+let message = match self.feed.as_mut().map_or(Ok(None), Feed::try_receive)? {
+Some(message) => message,
+None => {
                     // No more messages are available now, so emit the complete transactions.
                     let gathers = self.assembly.has_whole() && Instant::now() < self.gathers_until;
                     if !gathers && self.assembly.has_whole() && self.flush()? {
@@ -173,11 +171,9 @@ impl Changes for Capture {
                         None => continue,
                     }
                 }
-                _ => return Err(CaptureError::new("the stream of changes has ended")),
             };
             self.ready.extend(self.assembly.take(message)?);
-            if Instant::now() >= self.turn_ends
-                && self.assembly.is_between()
+            if self.assembly.is_between() && Instant::now() >= self.turn_ends
                 && self.copier.due(&self.assembly).is_some()
             {
                 self.flush()?;
@@ -212,15 +208,11 @@ impl Capture {
         let due = if gathers { Some(self.gathers_until) } else { self.copier.due(&self.assembly) };
         let until = due.map_or(self.upkeep_due, |due| due.min(self.upkeep_due));
         let received = tokio::select! {
-            received = timeout_at(until, feed.messages.recv()) => received,
+            received = timeout_at(until, feed.receive()) => received,
             () = self.clients.due(), if self.assembly.is_between() => return Ok(None),
             () = self.assembly.comparison_inputs.new_request(), if self.assembly.is_between() => return Ok(None),
         };
-        match received {
-            Ok(Some(message)) => message.map(Some),
-            Ok(None) => Err(CaptureError::new("the stream of changes has ended")),
-            Err(_) => Ok(None),
-        }
+received.ok().transpose()
     }
 
     /// Copies some rows. `false`: there were none to copy now.

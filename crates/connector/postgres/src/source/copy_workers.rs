@@ -227,9 +227,12 @@ impl Copier {
         let count = rows.result.ntuples();
         let mut bytes = 0;
         let mut first = 0;
+        let record_of = assembly.envelope.copied_rows(&table, position);
+let mut values = Vec::new();
         for row in 0..count {
             let value = |column: i32| rows.result.get_bytes(row, column).map_or(Value::Null, Value::Text);
-            let values: Vec<_> = (0..rows.result.nfields()).map(value).collect();
+            values.clear();
+values.extend((0..rows.result.nfields()).map(value));
             match outbox.map(|outbox| outbox_event(outbox, &table, &values)) {
                 Some(Ok(event)) => {
                     bytes += event.data.len();
@@ -238,7 +241,7 @@ impl Copier {
                 // An outbox row that is not a valid event is stored as a plain record.
                 _ => {
                     assembly.measure(&table, &values);
-                    let record = assembly.envelope.record(&table, Operation::Read, None, Some(&values), position);
+                    let record = record_of(&values);
                     bytes += record.value.as_ref().map_or(0, bytes::Bytes::len);
                     records.push(Record { destination, ..record });
                 }

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use daybook_database::{ChangeOrigin, Dialect, Table, json_string, put};
+use daybook_database::{ChangeOrigin, Dialect, Table, json_string, put_number};
 
 use crate::source::value_to_json::{decoded_hex, write_value};
 
@@ -61,23 +61,21 @@ impl ChangeOrigin for ChangePosition {
     }
 
     fn write_source(&self, table: &Table, out: &mut Vec<u8>) {
-        let us = self.committed_us;
-        let ns = self.committed_us.saturating_mul(1000);
-        let ChangePosition { commit_lsn, lsn, .. } = self;
-        put(
-            out,
-            format_args!(
-                ",\"sequence\":\"[\\\"{commit_lsn}\\\",\\\"{lsn}\\\"]\",\"ts_us\":{us},\"ts_ns\":{ns},\"schema\":"
-            ),
-        );
+put_number(out, r#","sequence":"[\""#, self.commit_lsn);
+put_number(out, r#"\",\""#, self.lsn);
+put_number(out, r#"\"]","ts_us":"#, self.committed_us);
+put_number(out, ",\"ts_ns\":", self.committed_us.saturating_mul(1000));
+
+out.extend_from_slice(b",\"schema\":");
         json_string(table.name.schema.as_bytes(), out);
         out.extend_from_slice(b",\"table\":");
         json_string(table.name.table.as_bytes(), out);
         match self.transaction {
-            Some(transaction) => put(out, format_args!(",\"txId\":{}", transaction.xid)),
+            Some(transaction) => put_number(out, ",\"txId\":", transaction.xid),
             None => out.extend_from_slice(b",\"txId\":null"),
         }
-        put(out, format_args!(",\"lsn\":{lsn},\"xmin\":null"));
+        put_number(out, ",\"lsn\":", self.lsn);
+out.extend_from_slice(b",\"xmin\":null");
     }
 }
 

@@ -1,10 +1,14 @@
 //! The change stream. A separate task reads it and reports progress to the database, however long a step takes.
+//!
+//! Waking the thread of the capture costs more than converting a row. The database sends a transaction only after its
+//! commit, and without pauses. So the task passes the messages on in groups, which end with a transaction or at a size.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_database::Mark;
 use pg_walstream::{CancellationToken, LogicalReplicationMessage, LogicalReplicationParser, parse_keepalive_message};
+use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
@@ -13,8 +17,11 @@ use crate::source::CaptureError;
 use crate::source::connection::Connection;
 use crate::source::error::from_server;
 
-/// Messages that wait to be made into records.
-const MESSAGES_WAITING_MAX: usize = 8192;
+/// Groups of messages that wait to be made into records.
+const GROUPS_WAITING_MAX: usize = 128;
+/// A group ends with the message that reaches one of these limits.
+const GROUP_MESSAGES_MAX: usize = 128;
+const GROUP_BYTES: usize = 128 * 1024;
 /// How often progress is reported to the database without being requested.
 const FEEDBACK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -33,21 +40,58 @@ pub(crate) enum Message {
 
 #[derive(Debug)]
 pub(crate) struct Feed {
-    pub messages: mpsc::Receiver<Result<Message, CaptureError>>,
+    /// No group is empty.
+    groups: mpsc::Receiver<Result<Vec<Message>, CaptureError>>,
+    current: std::vec::IntoIter<Message>,
     task: JoinHandle<()>,
 }
 
 impl Feed {
     /// Reads from a connection that is streaming.
     pub fn start(connection: Connection, kept: watch::Receiver<Mark>) -> Self {
-        let (sender, messages) = mpsc::channel(MESSAGES_WAITING_MAX);
+        let (sender, groups) = mpsc::channel(GROUPS_WAITING_MAX);
         let pump = Pump { connection, kept, received: 0, parser: LogicalReplicationParser::with_protocol_version(1) };
         let task = tokio::spawn(async move {
             let Err(error) = pump.run(&sender).await else { return };
             // An error means that the receiver was dropped.
             let _ = sender.send(Err(error)).await;
         });
-        Self { messages, task }
+        Self { groups, current: Vec::new().into_iter(), task }
+    }
+
+    /// The next message, or `None` if it has not arrived yet.
+    pub fn try_receive(&mut self) -> Result<Option<Message>, CaptureError> {
+        if self.current.as_slice().is_empty() {
+            match self.groups.try_recv() {
+                Ok(group) => self.current = group?.into_iter(),
+                Err(TryRecvError::Empty) => {}
+                Err(TryRecvError::Disconnected) => return Err(ended()),
+            }
+        }
+        Ok(self.current.next())
+    }
+
+    /// Waits for the next message. Cancel-safe.
+    pub async fn receive(&mut self) -> Result<Message, CaptureError> {
+        loop {
+            if let Some(message) = self.current.next() {
+                return Ok(message);
+            }
+            self.current = self.groups.recv().await.ok_or_else(ended)??.into_iter();
+        }
+    }
+}
+
+fn ended() -> CaptureError {
+    CaptureError::new("the stream of changes has ended")
+}
+
+impl Message {
+    /// Whether it is inside a transaction, so that another message follows at once.
+    fn is_continued(&self) -> bool {
+        use LogicalReplicationMessage as M;
+        let Self::Change { change, .. } = self else { return false };
+        matches!(**change, M::Begin { .. } | M::Insert { .. } | M::Update { .. } | M::Delete { .. })
     }
 }
 
@@ -66,25 +110,27 @@ struct Pump {
 
 impl Pump {
     /// Returns `Ok` when the receiver is dropped.
-    async fn run(mut self, out: &mpsc::Sender<Result<Message, CaptureError>>) -> Result<(), CaptureError> {
+    async fn run(mut self, out: &mpsc::Sender<Result<Vec<Message>, CaptureError>>) -> Result<(), CaptureError> {
         let never = CancellationToken::new();
         let mut feedback = interval_at(Instant::now() + FEEDBACK_INTERVAL, FEEDBACK_INTERVAL);
         feedback.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            // Reading is cancel-safe: data already read stays in the connection's buffer.
-            let data = tokio::select! {
-                data = self.connection.inner.get_copy_data_async(&never) => data.map_err(from_server)?,
-                _ = feedback.tick() => {
+            let mut group = Vec::new();
+            tokio::select! {
+                filled = self.fill(&mut group, &never) => if filled? {
                     self.report().await?;
-                    continue;
-                }
-            };
-            let Some(message) = self.read(data).await? else { continue };
+                },
+                _ = feedback.tick() => self.report().await?,
+            }
+            if group.is_empty() {
+                continue;
+            }
+
             loop {
                 tokio::select! {
                     permit = out.reserve() => {
                         let Ok(permit) = permit else { return Ok(()) };
-                        permit.send(Ok(message));
+                        permit.send(Ok(group));
                         break;
                     }
                     _ = feedback.tick() => self.report().await?,
@@ -93,22 +139,37 @@ impl Pump {
         }
     }
 
-    async fn read(&mut self, data: Bytes) -> Result<Option<Message>, CaptureError> {
+    /// Reads up to the end of a group. Returns whether the database has asked for a report. Cancel-safe: data that was
+    /// already read stays in `group` or in the connection's buffer.
+    async fn fill(&mut self, group: &mut Vec<Message>, never: &CancellationToken) -> Result<bool, CaptureError> {
+        let mut bytes = 0;
+        loop {
+            let data = self.connection.inner.get_copy_data_async(never).await.map_err(from_server)?;
+            bytes += data.len();
+            let (message, wants_report) = self.parse(data)?;
+            let is_continued = message.is_continued();
+            group.push(message);
+
+            if !is_continued || bytes >= GROUP_BYTES || group.len() >= GROUP_MESSAGES_MAX {
+                return Ok(wants_report);
+            }
+        }
+    }
+
+    /// Also returns whether the message asks for a report.
+    fn parse(&mut self, data: Bytes) -> Result<(Message, bool), CaptureError> {
         const HEAD_BYTES: usize = 1 + 8 + 8 + 8;
         match data.first() {
             Some(b'w') if data.len() > HEAD_BYTES => {
                 let lsn = data[1..9].try_into().map_or(0, u64::from_be_bytes);
                 self.received = self.received.max(lsn);
                 let parsed = self.parser.parse_wal_message_bytes(data.slice(HEAD_BYTES..)).map_err(from_server)?;
-                Ok(Some(Message::Change { lsn, change: Box::new(parsed.message) }))
+                Ok((Message::Change { lsn, change: Box::new(parsed.message) }, false))
             }
             Some(b'k') => {
                 let alive = parse_keepalive_message(&data).map_err(from_server)?;
                 self.received = self.received.max(alive.wal_end);
-                if alive.reply_requested {
-                    self.report().await?;
-                }
-                Ok(Some(Message::Alive { lsn: alive.wal_end }))
+Ok((Message::Alive { lsn: alive.wal_end }, alive.reply_requested))
             }
             _ => Err(CaptureError::new("the database sent an unknown message")),
         }
