@@ -226,6 +226,7 @@ def run(directory, seed, count, members):
     daybook(member, "backup", directory / "backup")
     before = scan(files_of(member.data), markers)
     assert {hit.label for hit in before if "/partitions/" in hit.file} == set(markers), "the search does not find all people"
+    assert any(hit.form == "block" and "/views/" in hit.file for hit in before), "the search does not decompress the stores"
 
     for chain in chains:
         chain.erase()

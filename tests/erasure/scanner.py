@@ -5,10 +5,12 @@ cannot omit its beginning as a shared prefix.
 """
 
 import collections
+import contextlib
 import gzip
 import re
 import string
 import struct
+import zlib
 
 import cramjam
 
@@ -16,6 +18,9 @@ Hit = collections.namedtuple("Hit", "label file form")
 
 # From the magic byte of a batch to its codec.
 BATCH = re.compile(rb"\x02(?=....\x00([\x01-\x04\x09-\x0c\x11-\x14\x19-\x1c]))", re.DOTALL)
+# The header of a block in a store, with its size before and after decompression.
+BLOCK = re.compile(rb"LSM\x03.{17}(.{8}).{4}", re.DOTALL)
+LZ4_RATIO_MAX = 255
 SHARED = "q7Zx"
 JAVA_SNAPPY = b"\x82SNAPPY\x00"
 
@@ -42,6 +47,13 @@ CODECS = {1: ("gzip", gzip.decompress), 2: ("snappy", snappy), 3: ("lz4", cramja
 
 def forms(content):
     yield "none", content
+    for match in BLOCK.finditer(content):
+        stored_bytes, content_bytes = struct.unpack("<II", match[1])
+        block = content[match.end():match.end() + stored_bytes]
+        if content_bytes <= LZ4_RATIO_MAX * len(block):
+            with contextlib.suppress(cramjam.DecompressionError):
+                yield "block", bytes(cramjam.lz4.decompress_block(struct.pack("<I", content_bytes) + block))
+
     for match in BATCH.finditer(content, 16):
         start = match.start() - 16
         end = start + 12 + struct.unpack_from(">i", content, start + 8)[0]
@@ -49,7 +61,7 @@ def forms(content):
         if start + 61 < end <= len(content):
             try:
                 yield name, bytes(decompress(content[start + 61:end]))
-            except (OSError, EOFError, cramjam.DecompressionError):
+            except (OSError, EOFError, zlib.error, cramjam.DecompressionError):
                 continue
 
 

@@ -2,7 +2,18 @@
 
 import contextlib
 import errno
+import json
 import os
+import subprocess
+
+from .daybook import PROGRAM
+
+
+def files_with(text, directory):
+    """The relative paths of the files that contain `text`, also in compressed form."""
+    search = subprocess.run([PROGRAM, "log", "search", text, "--data", directory, "--json"], capture_output=True, text=True, check=False)
+    assert search.stdout, search.stderr
+    return [os.path.relpath(match["file"], directory) for match in json.loads(search.stdout)["matches"]]
 
 
 def files_of(directory):

@@ -1,8 +1,8 @@
 """A view stores the group of each failing row. That group can name a person, so an erasure must remove it too."""
 
 from application import Application, refusal
+from harness.files import files_with
 
-# Stored keys divide a text into blocks of eight bytes, so a search would not find a longer name.
 PERSON = "Zq7xVw3K"
 
 
@@ -26,5 +26,4 @@ def test_an_erasure_removes_the_group_of_a_failing_row():
 
 
 def files_with_person(app):
-    data = app.directory / "data"
-    return [str(path.relative_to(data)) for path in data.rglob("*") if path.is_file() and PERSON.encode() in path.read_bytes()]
+    return files_with(PERSON, app.directory / "data")

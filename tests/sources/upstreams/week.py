@@ -8,7 +8,7 @@ import json
 import time
 
 from harness import WAIT_SECONDS_MAX, Postgres, install, wait_until
-from harness.files import files_of
+from harness.files import files_with
 from mysql_server import MariaDbServer, MySqlServer
 from node import Daybook
 from upstream import Upstream
@@ -240,9 +240,9 @@ class Week:
     def search_files(self):
         for member in self.daybook.cluster.members:
             member.check()
-            files = [*files_of(member.data), (member.log, member.log.read_bytes())]
-            assert any(SHOWN.encode() in content for _, content in files), f"the search does not find captured values in {member.data}"
-            leaks = [name for name, content in files if HIDDEN.encode() in content]
+            assert HIDDEN.encode() not in member.log.read_bytes(), f"masked values are in {member.log}"
+            assert files_with(SHOWN, member.data), f"the search does not find captured values in {member.data}"
+            leaks = files_with(HIDDEN, member.data)
             assert not leaks, f"masked values are in {member.data}: {leaks}"
 
 

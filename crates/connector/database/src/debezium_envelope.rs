@@ -70,7 +70,11 @@ impl Envelope {
 
     /// Returns a function that makes the record of a copied row. All rows of one read have the same position, so most of
     /// their envelope is formatted only once.
-    pub fn copied_rows<'t, O: ChangeOrigin>(&self, table: &'t Table, origin: O) -> impl Fn(&[Value<'_>]) -> Record + use<'t, O> {
+    pub fn copied_rows<'t, O: ChangeOrigin>(
+        &self,
+        table: &'t Table,
+        origin: O,
+    ) -> impl Fn(&[Value<'_>]) -> Record + use<'t, O> {
         let mut ending = Vec::new();
         self.ending(table, Operation::Read, &origin, &mut ending);
 
@@ -92,7 +96,7 @@ impl Envelope {
         let has_key = after.or(before).is_some_and(|row| table.key(row, &mut out));
         let key_end = out.len();
         Self::rows(table, before, after, &mut out);
-ending(&mut out);
+        ending(&mut out);
 
         let mut value = Bytes::from(out);
         let key = value.split_to(key_end);
@@ -112,9 +116,9 @@ ending(&mut out);
         }
     }
 
-/// The value up to the end of the field `after`.
-fn rows(table: &Table, before: Option<&[Value<'_>]>, after: Option<&[Value<'_>]>, out: &mut Vec<u8>) {
-out.extend_from_slice(table.value_schema.as_deref().unwrap_or_default());
+    /// The value up to the end of the field `after`.
+    fn rows(table: &Table, before: Option<&[Value<'_>]>, after: Option<&[Value<'_>]>, out: &mut Vec<u8>) {
+        out.extend_from_slice(table.value_schema.as_deref().unwrap_or_default());
         for (label, row, is_after) in [(&b"{\"before\":"[..], before, false), (b",\"after\":", after, true)] {
             out.extend_from_slice(label);
             match row {
@@ -132,12 +136,12 @@ out.extend_from_slice(table.value_schema.as_deref().unwrap_or_default());
         let ms = us.div_euclid(1000);
         let ns = us.saturating_mul(1000);
         match origin.transaction() {
-Some((id, order, table_order)) => {
-put(out, format_args!(",\"transaction\":{{\"id\":\"{id}\""));
-put_number(out, ",\"total_order\":", order);
-put_number(out, ",\"data_collection_order\":", table_order);
-out.push(b'}');
-}
+            Some((id, order, table_order)) => {
+                put(out, format_args!(",\"transaction\":{{\"id\":\"{id}\""));
+                put_number(out, ",\"total_order\":", order);
+                put_number(out, ",\"data_collection_order\":", table_order);
+                out.push(b'}');
+            }
             None => out.extend_from_slice(b",\"transaction\":null"),
         }
         let op = match operation {
@@ -147,12 +151,12 @@ out.push(b'}');
             Operation::Delete => b'd',
             Operation::Truncate => b't',
         };
-out.extend_from_slice(b",\"op\":");
-out.extend_from_slice(&[b'"', op, b'"']);
-put_number(out, ",\"ts_ms\":", ms);
-put_number(out, ",\"ts_us\":", us);
-put_number(out, ",\"ts_ns\":", ns);
-out.push(b'}');
+        out.extend_from_slice(b",\"op\":");
+        out.extend_from_slice(&[b'"', op, b'"']);
+        put_number(out, ",\"ts_ms\":", ms);
+        put_number(out, ",\"ts_us\":", us);
+        put_number(out, ",\"ts_ns\":", ns);
+        out.push(b'}');
         if table.value_schema.is_some() {
             out.push(b'}');
         }
@@ -162,9 +166,9 @@ out.push(b'}');
     fn source(&self, table: &Table, is_copy: bool, origin: &impl ChangeOrigin, out: &mut Vec<u8>) {
         let ms = origin.committed_us().div_euclid(1000);
         out.extend_from_slice(&self.head);
-put_number(out, ",\"ts_ms\":", ms);
-let snapshot = if is_copy { r#","snapshot":"true","db":"# } else { r#","snapshot":"false","db":"# };
-out.extend_from_slice(snapshot.as_bytes());
+        put_number(out, ",\"ts_ms\":", ms);
+        let snapshot = if is_copy { r#","snapshot":"true","db":"# } else { r#","snapshot":"false","db":"# };
+        out.extend_from_slice(snapshot.as_bytes());
         out.extend_from_slice(&self.database);
         origin.write_source(table, out);
         out.push(b'}');

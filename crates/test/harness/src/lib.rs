@@ -6,7 +6,7 @@
 //!
 //! Files:
 //! - One server: `binary`, `launch`, `process`, `ready`, `output`, `ports` and `guard`. Several servers: `cluster`.
-//! - For the tests themselves: `http`, `wait`, `seed`, `s3`, and `fixture` for the data of other versions.
+//! - For the tests themselves: `http`, `wait`, `seed`, `s3`, `search`, and `fixture` for the data of other versions.
 //! - `disk`: a simulated disk, which loses what was not fsynced.
 //! - `postgres`: a real PostgreSQL with a data directory and a port of its own, for tests.
 //! - `script`: runs scripts that list input events with their expected output.
@@ -26,6 +26,7 @@ mod ports;
 mod process;
 mod ready;
 mod s3;
+mod search;
 mod seed;
 mod wait;
 
@@ -38,5 +39,6 @@ pub use ports::reserved_port;
 pub use process::{Exit, Process, Server, StartError};
 pub use ready::Ready;
 pub use s3::S3Server;
+pub use search::files_with;
 pub use seed::seed;
 pub use wait::{eventually, wait_until};

@@ -80,8 +80,7 @@ fn stored(shard: &ShardHandle, id: PartitionId) -> Vec<Record> {
 }
 
 fn is_in_files(directory: &Path) -> bool {
-    let mut grep = std::process::Command::new("grep");
-    grep.args(["-rqsF", "Qx7vK2pZ"]).arg(directory).status().unwrap().success()
+    !daybook_test_harness::files_with("Qx7vK2pZ", directory).is_empty()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -247,7 +246,8 @@ async fn a_write_that_arrives_after_the_erasure_is_refused_and_leaves_the_log() 
     let id = create(shard, "delete").await;
     let configs = [("errors.deadletterqueue.group.enable", "true")];
     let letters = shard.ensure_topic(&TopicName::new("letters").unwrap(), 1, &configs).await.unwrap();
-    produce(shard, id, Compression::None, &[("ada", SECRET)]).await;
+    produce(shard, id, Compression::Gzip, &[("ada", SECRET)]).await;
+    assert!(is_in_files(directory.path()));
 
     let read_at = shard.applied();
     let lsn = erase(shard, "ada", None).await;

@@ -154,9 +154,9 @@ impl Changes for Capture {
             if self.assembly.is_between() && self.answer_clients()? {
                 continue;
             }
-let message = match self.feed.as_mut().map_or(Ok(None), Feed::try_receive)? {
-Some(message) => message,
-None => {
+            let message = match self.feed.as_mut().map_or(Ok(None), Feed::try_receive)? {
+                Some(message) => message,
+                None => {
                     // No more messages are available now, so emit the complete transactions.
                     let gathers = self.assembly.has_whole() && Instant::now() < self.gathers_until;
                     if !gathers && self.assembly.has_whole() && self.flush()? {
@@ -173,7 +173,8 @@ None => {
                 }
             };
             self.ready.extend(self.assembly.take(message)?);
-            if self.assembly.is_between() && Instant::now() >= self.turn_ends
+            if self.assembly.is_between()
+                && Instant::now() >= self.turn_ends
                 && self.copier.due(&self.assembly).is_some()
             {
                 self.flush()?;
@@ -212,7 +213,7 @@ impl Capture {
             () = self.clients.due(), if self.assembly.is_between() => return Ok(None),
             () = self.assembly.comparison_inputs.new_request(), if self.assembly.is_between() => return Ok(None),
         };
-received.ok().transpose()
+        received.ok().transpose()
     }
 
     /// Copies some rows. `false`: there were none to copy now.

@@ -228,11 +228,11 @@ impl Copier {
         let mut bytes = 0;
         let mut first = 0;
         let record_of = assembly.envelope.copied_rows(&table, position);
-let mut values = Vec::new();
+        let mut values = Vec::new();
         for row in 0..count {
             let value = |column: i32| rows.result.get_bytes(row, column).map_or(Value::Null, Value::Text);
             values.clear();
-values.extend((0..rows.result.nfields()).map(value));
+            values.extend((0..rows.result.nfields()).map(value));
             match outbox.map(|outbox| outbox_event(outbox, &table, &values)) {
                 Some(Ok(event)) => {
                     bytes += event.data.len();

@@ -61,12 +61,12 @@ impl ChangeOrigin for ChangePosition {
     }
 
     fn write_source(&self, table: &Table, out: &mut Vec<u8>) {
-put_number(out, r#","sequence":"[\""#, self.commit_lsn);
-put_number(out, r#"\",\""#, self.lsn);
-put_number(out, r#"\"]","ts_us":"#, self.committed_us);
-put_number(out, ",\"ts_ns\":", self.committed_us.saturating_mul(1000));
+        put_number(out, r#","sequence":"[\""#, self.commit_lsn);
+        put_number(out, r#"\",\""#, self.lsn);
+        put_number(out, r#"\"]","ts_us":"#, self.committed_us);
+        put_number(out, ",\"ts_ns\":", self.committed_us.saturating_mul(1000));
 
-out.extend_from_slice(b",\"schema\":");
+        out.extend_from_slice(b",\"schema\":");
         json_string(table.name.schema.as_bytes(), out);
         out.extend_from_slice(b",\"table\":");
         json_string(table.name.table.as_bytes(), out);
@@ -75,7 +75,7 @@ out.extend_from_slice(b",\"schema\":");
             None => out.extend_from_slice(b",\"txId\":null"),
         }
         put_number(out, ",\"lsn\":", self.lsn);
-out.extend_from_slice(b",\"xmin\":null");
+        out.extend_from_slice(b",\"xmin\":null");
     }
 }
 

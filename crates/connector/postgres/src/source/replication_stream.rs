@@ -169,7 +169,7 @@ impl Pump {
             Some(b'k') => {
                 let alive = parse_keepalive_message(&data).map_err(from_server)?;
                 self.received = self.received.max(alive.wal_end);
-Ok((Message::Alive { lsn: alive.wal_end }, alive.reply_requested))
+                Ok((Message::Alive { lsn: alive.wal_end }, alive.reply_requested))
             }
             _ => Err(CaptureError::new("the database sent an unknown message")),
         }

@@ -1,7 +1,5 @@
 //! Erasures in views, changelogs and sinks. The test shard rewrites no segments, so reads apply the rules.
 
-use std::path::Path;
-
 use daybook_command::{AlterTopicConfigs, Erase, TrimPartition};
 use daybook_handle::{Erasure, ErasureRule, LocationState, Selector};
 use daybook_types::{Lsn, Offset, PartitionIndex};
@@ -47,15 +45,8 @@ pub async fn until_waiting(node: &Node, lsn: Lsn, expected: &[&str]) {
 }
 
 async fn is_in_views(node: &Node) -> bool {
-    fn search(path: &Path) -> bool {
-        match std::fs::read_dir(path) {
-            Ok(entries) => entries.flatten().any(|entry| search(&entry.path())),
-            Err(_) => String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).contains(SECRET),
-        }
-    }
-
     node.checkpoint_views().await;
-    search(&node.log.dir().join("views"))
+    !daybook_test_harness::files_with(SECRET, &node.log.dir().join("views")).is_empty()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,6 @@
 //! What compaction must keep, and what a scavenge must remove.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Instant;
 
 use daybook_test_harness::postgres::Postgres;
@@ -58,7 +57,7 @@ async fn compaction_keeps_omitted_values_and_truncations() {
 }
 
 fn files_with(text: &str, directory: &Path) -> String {
-    String::from_utf8(Command::new("grep").args(["-rlF", text]).arg(directory).output().unwrap().stdout).unwrap()
+    daybook_test_harness::files_with(text, directory).iter().map(|path| path.display().to_string() + "\n").collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,17 +2,14 @@
 
 use std::path::Path;
 
-use daybook_test_harness::{Cluster, eventually};
+use daybook_test_harness::{Cluster, eventually, files_with};
 
 use crate::cluster::client::{WAIT_MAX, launch, run_at};
 
 const SECRET: &str = "5318008420";
 
 fn has_secret(path: &Path) -> bool {
-    match path.read_dir() {
-        Ok(entries) => entries.flatten().any(|entry| has_secret(&entry.path())),
-        Err(_) => std::fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(SECRET)),
-    }
+    !files_with(SECRET, path).is_empty()
 }
 
 #[test]
