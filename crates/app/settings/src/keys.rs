@@ -305,8 +305,11 @@ settings! {
         /// the largest remove data from memory that is also on disk. A value above a quarter of sql.process_memory_bytes_max is
         /// reduced to that.
         view_memory_bytes_max: ByteSize = "512MiB" in 1048576 ..= 1099511627776;
-        /// A materialized view normally processes each change as a separate step. If it is more than this number of changes
-        /// behind, it processes them together, and omits the results in between.
+        /// A materialized view normally processes each change as a separate step. If the waiting changes would take longer
+        /// than this many milliseconds, it processes them together, and omits the results in between.
+        view_behind_ms_max: u64 = "500" in 1 ..= 86400000;
+        /// If more than this number of changes wait for a table or a materialized view, it processes them together, however
+        /// fast its steps are.
         view_steps_behind_max: u32 = "1000" in 1 ..= 100000;
         /// Milliseconds between checkpoints of a changed materialized view; roughly the work repeated at startup.
         view_checkpoint_interval_ms: u64 = "10000" in 10 ..= 86400000;

@@ -10,6 +10,7 @@ mod advance;
 mod inherited_failures;
 mod input;
 mod output;
+mod pace;
 mod pass;
 mod recompute;
 mod state;
@@ -25,6 +26,7 @@ use daybook_types::TopicId;
 use self::inherited_failures::InheritedRows;
 use self::input::LiveInput;
 use self::output::LiveOutput;
+use self::pace::Pace;
 use self::state::LiveState;
 use crate::disk_budget::DiskBudget;
 use crate::phase::Phase;
@@ -43,6 +45,7 @@ pub(crate) struct Live<'a> {
     inherited: InheritedRows,
     /// Whether it has reported that a table lacks a column which it reads.
     lacks_column: bool,
+    pace: Pace,
     ticked: Instant,
 }
 

@@ -32,6 +32,8 @@ pub struct ViewOptions {
     /// The maximum backlog, in LSNs with changes, that is processed one LSN per step. Beyond it, the view skips to the
     /// latest position.
     pub steps_behind_max: usize,
+    /// A view also skips if single steps through its backlog would take longer than this.
+    pub time_behind_max: Option<Duration>,
     /// Records read per chunk before the operators run.
     pub chunk_records: usize,
     /// The default history limits for views that do not set `retain`.
@@ -65,6 +67,7 @@ impl Default for ViewOptions {
             dirty_bytes_max: 32 * 1024 * 1024,
             live_dirty_bytes_max: 1024 * 1024,
             steps_behind_max: 1000,
+            time_behind_max: None,
             chunk_records: 16 * 1024,
             retain: Retain::default(),
             table_retain: Retain { bytes: 16 * 1024 * 1024, ..Retain::default() },

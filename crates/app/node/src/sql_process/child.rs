@@ -297,6 +297,7 @@ fn view_options(settings: &Settings, process_bytes_max: u64) -> ViewOptions {
     ViewOptions {
         runs_views: settings.node.run_views,
         memory_bytes_max: state_bytes as usize,
+        time_behind_max: Some(Duration::from_millis(sql.view_behind_ms_max)),
         steps_behind_max: sql.view_steps_behind_max as usize,
         checkpoint_interval: Duration::from_millis(sql.view_checkpoint_interval_ms),
         held_bytes_max: sql.held_changes_bytes_max.0 as usize,

@@ -1,5 +1,7 @@
 //! Takes one step: reads the input up to a cut, runs the operators and publishes the changes.
 
+use std::time::Instant;
+
 use daybook_dataflow::{Input, SourceId, ZBatch};
 use daybook_handle::{VisibleError, VisibleRecords};
 use daybook_record::DecodedRecords;
@@ -30,6 +32,7 @@ impl Live<'_> {
 
     /// Like [`Self::advance`], for a step that already has changes.
     pub(super) fn complete_step(&mut self, goal: Goal<'_>, feeds: Vec<Feed>, mut step: Step) -> Result<(), RunError> {
+        let began = Instant::now();
         self.state.begin_step(goal.cut.lsn);
         let changed = self.input.new_records(goal.cut)?;
         self.output.begin_step(&self.input.marks, self.input.position().lsn, goal);
@@ -54,6 +57,11 @@ impl Live<'_> {
         }
         self.finish_backlog(goal, &mut step)?;
         self.input.note_ends(changed.iter().map(|new| (new.partition, new.to.end)));
+
+        // A step with several chunks is slow because of its input, and combining such steps would save nothing.
+        if step.reservation.is_none() {
+            self.pace.note_step(began.elapsed());
+        }
 
         // Each scan copies the rows that are not stored yet.
         if self.context.shared.is_table

@@ -3,6 +3,7 @@
 //! A step ends at an LSN at which the topics and all upstream relations can be read. It does not skip the mark of a sink.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use daybook_handle::{Cut, PartitionCut};
@@ -39,7 +40,7 @@ impl Live<'_> {
         self.input.find_topics(|| self.state.records().map(|records| records.lock().topic()))?;
 
         let topics: Vec<TopicId> = self.input.topics().collect();
-        let steps_max = self.context.options.steps_behind_max;
+        let steps_max = self.single_steps_max();
         let Some(links) = self.context.shared.current_links() else { return Ok(false) };
         if !self.can_read_columns(&links, applied)? {
             return Ok(false);
@@ -62,13 +63,13 @@ impl Live<'_> {
 
         let cuts = cuts.map(|cuts| if cuts.len() > steps_max { self.with_marks(cuts) } else { cuts });
         if !self.input.upstreams().is_empty() || matches!(links.role, Role::Replaced { .. }) {
-            return self.limited_pass(&links, applied, cuts);
+            return self.limited_pass(&links, applied, cuts, steps_max);
         }
 
         match cuts.filter(|cuts| cuts.len() <= steps_max || self.input.repeats_steps()) {
             Some(cuts) => {
-                for cut in &cuts {
-                    if self.context.is_stopping() {
+                for (taken, cut) in cuts.iter().enumerate() {
+                    if self.context.is_stopping() || self.should_combine(cuts.len() - taken) {
                         return Ok(true);
                     }
                     self.follow_clock(cut.lsn)?;
@@ -100,6 +101,21 @@ impl Live<'_> {
                 Ok(true)
             }
         }
+    }
+
+    /// How many waiting steps the relation takes one by one. The work of a table depends only on the number of records.
+    fn single_steps_max(&self) -> usize {
+        let options = &self.context.options;
+        let time = options.time_behind_max.filter(|_| !self.context.shared.is_table);
+        match time.map(|time| self.pace.steps_within(time)) {
+            Some(steps) if steps < options.steps_behind_max && !self.input.repeats_steps() => steps,
+            _ => options.steps_behind_max,
+        }
+    }
+
+    /// Whether the steps of this pass have been so slow that the next pass should combine the `remaining` ones.
+    fn should_combine(&self, remaining: usize) -> bool {
+        remaining > self.single_steps_max() && !self.input.repeats_steps()
     }
 
     /// Whether the columns that the view reads exist, and have their values at `applied`. Reports a stall while one is gone.
@@ -152,8 +168,8 @@ impl Live<'_> {
     }
 
     /// For a view that cannot go as far as the log, because it reads stored relations or was replaced.
-    /// `cuts` are those of the topics after the position, if they are known.
-    fn limited_pass(&mut self, links: &Links, applied: Lsn, cuts: Option<Vec<Cut>>) -> Result<bool, RunError> {
+    /// `cuts` are those of the topics after the position, if they are known. If they exceed `steps_max`, more can follow.
+    fn limited_pass(&mut self, links: &Links, applied: Lsn, cuts: Option<Vec<Cut>>, steps_max: usize) -> Result<bool, RunError> {
         if links.upstreams.len() != self.input.upstreams().len() {
             return Err(RunError::Stalled("a table that it reads no longer exists".to_owned()));
         }
@@ -178,7 +194,7 @@ impl Live<'_> {
         }
 
         let from = self.input.position().lsn;
-        let Some(steps) = self.steps_up_to(&mut reached, &spans, cuts) else {
+        let Some(steps) = self.steps_up_to(&mut reached, &spans, cuts, steps_max) else {
             if let Some(lsn) = self.input.first_repeatable_lsn(self.phase).filter(|lsn| (first..=reached).contains(lsn))
                 && self.skip_to(lsn, &spans)?
             {
@@ -188,12 +204,15 @@ impl Live<'_> {
             let resumes = self.phase.is_exact()
                 && self.input.upstreams().changes(&spans, from, first).is_none()
                 && self.skip_to(first, &spans)?;
-            return Ok(resumes || (!self.phase.is_exact() || from < reached) && self.skip_to(reached, &spans)?);
+            if resumes || self.skip_to_awaited(first.max(from.next())..reached, &spans)? {
+                return Ok(true);
+            }
+            return Ok((!self.phase.is_exact() || from < reached) && self.skip_to(reached, &spans)?);
         };
 
         let mut has_skipped = false;
-        for cut in &steps {
-            if self.context.is_stopping() {
+        for (taken, cut) in steps.iter().enumerate() {
+            if self.context.is_stopping() || self.should_combine(steps.len() - taken) {
                 return Ok(true);
             }
             has_skipped = !self.step_to(cut, &spans, has_skipped)?;
@@ -249,9 +268,8 @@ impl Live<'_> {
 
     /// One cut for each LSN up to `last` at which an input changed. `None` if they are unknown or too many. If the view must
     /// not skip any, it lowers `last` instead.
-    fn steps_up_to(&self, last: &mut Lsn, spans: &[Span], cuts: Option<Vec<Cut>>) -> Option<Vec<Cut>> {
+    fn steps_up_to(&self, last: &mut Lsn, spans: &[Span], cuts: Option<Vec<Cut>>, steps_max: usize) -> Option<Vec<Cut>> {
         let cuts = cuts?;
-        let steps_max = self.context.options.steps_behind_max;
         let mut steps: BTreeMap<Lsn, Cut> =
             cuts.into_iter().filter(|cut| cut.lsn <= *last).map(|cut| (cut.lsn, cut)).collect();
 
@@ -270,6 +288,14 @@ impl Live<'_> {
         // If an upstream view has skipped all these steps, the pass must continue to the end of that gap.
         *last = next_readable(spans, steps.last()?.lsn).min(*last);
         Some(steps)
+    }
+
+    /// Skips to the first of `lsns` that a reader waits for. Returns false if there is none, or if the inputs have skipped it.
+    fn skip_to_awaited(&mut self, lsns: Range<Lsn>, spans: &[Span]) -> Result<bool, RunError> {
+        match self.context.shared.requests.next_awaited_lsn(lsns.start) {
+            Some(lsn) if self.phase.is_exact() && lsn < lsns.end => self.skip_to(lsn, spans),
+            _ => Ok(false),
+        }
     }
 
     fn skip_to(&mut self, lsn: Lsn, spans: &[Span]) -> Result<bool, RunError> {
@@ -309,7 +335,7 @@ impl Live<'_> {
             let due = self.state.due().filter(|_| self.phase.is_exact() && self.input.position().lsn.next() < end);
             let Some(next) = due.and_then(|due| shard.clock_reaches(due)).filter(|(lsn, _)| *lsn < end) else { break };
 
-            let is_behind = steps >= self.context.options.steps_behind_max;
+            let is_behind = steps >= self.single_steps_max();
             let last = is_behind.then(|| shard.cut_at(Lsn(end.0 - 1))).flatten();
             let (lsn, time) = last.map_or(next, |cut| (cut.lsn, cut.time));
 

@@ -100,6 +100,7 @@ impl<'a> Live<'a> {
             disk,
             inherited: Default::default(),
             lacks_column: false,
+            pace: Default::default(),
             ticked: Instant::now(),
         })
     }
