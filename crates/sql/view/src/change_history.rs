@@ -93,6 +93,18 @@ impl Window {
         }
     }
 
+    /// A copy for reads, which later changes and commits do not affect. It lacks the held changes.
+    pub fn frozen(&self) -> Self {
+        Self {
+            changes: self.changes.clone(),
+            store: self.store.as_ref().map(WindowStore::frozen),
+            stored: VecDeque::new(),
+            encoded: self.encoded.clone(),
+            held: self.held.without_pieces(),
+            ..*self
+        }
+    }
+
     /// Records that nothing has changed between `oldest` and the first stored change. A sink can be anywhere in between.
     pub fn extend_back_to(&mut self, oldest: Lsn) {
         self.oldest = self.oldest.min(oldest);

@@ -77,6 +77,11 @@ impl RelationChunks {
         })
     }
 
+    /// For a frozen state with this many rows, which is always read from its store.
+    pub fn without_chunks(&self, rows: u64) -> Arc<Self> {
+        Self::new(&ColumnCache::default(), &[], &self.codec, self.erased, ChunkRanges::without_chunks(rows as i64))
+    }
+
     /// Call it for each change of the rows, before their lock is released.
     pub fn apply(&self, rows: &EncodedRows, weights: &[i64]) {
         self.ranges.lock().apply(rows, weights);

@@ -73,6 +73,11 @@ impl FailingRows {
         Ok(Self { table, changed: BTreeMap::new(), count, permanent, affected, has_changed: true })
     }
 
+    /// A copy for reads, which later changes and commits do not affect.
+    pub fn frozen(&self) -> Self {
+        Self { table: self.table.snapshot(), changed: self.changed.clone(), affected: self.affected.clone(), ..*self }
+    }
+
     pub fn table(tables: &Tables) -> Result<Table, RunError> {
         tables.table(TABLE).map_err(state_failed)
     }

@@ -8,7 +8,7 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::scalar::ScalarValue;
 use daybook_sql_catalog::{IndexPart, SqlCatalog};
-use daybook_types::{Lsn, Offset};
+use daybook_types::{Lsn, Offset, TopicId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -85,6 +85,29 @@ impl ViewHandle {
         *self.shared.lsn.borrow()
     }
 
+    /// Announces a read at `lsn`, so that the relation advances to it, and does not skip it if it is behind.
+    pub fn stop_at(&self, lsn: Lsn) {
+        self.shared.stop_at(lsn);
+        self.shared.request(lsn.min(self.shared.shard.applied()));
+    }
+
+    /// Whether only its own work separates it from the changes of its topics up to `lsn`. This is false if it has them, and
+    /// also if it is stopped, is being built, or waits for a source or a sink.
+    pub fn is_working_toward(&self, lsn: Lsn) -> bool {
+        let shared = &self.shared;
+        let latest = self.latest();
+        let has_changed = |topic: &TopicId| shared.shard.may_have_changed(*topic, latest);
+        let is_working = |relation: &Arc<SharedView>| {
+            matches!(relation.status.state(), ViewState::Live | ViewState::CatchingUp { .. })
+                && !relation.links().columns.awaits_source()
+        };
+
+        let is_behind = latest < lsn && shared.interest.topics.lock().iter().any(has_changed);
+        is_behind
+            && shared.with_all_upstreams().iter().all(is_working)
+            && shared.recent().is_some_and(|kept| kept.outbox.is_none())
+    }
+
     /// Waits up to `wait_max` until the view is readable at `lsn`. Fails immediately if the view is stalled.
     pub async fn wait(&self, lsn: Lsn, wait_max: Duration) -> Result<(), SnapshotError> {
         let mut seen = self.lsn();
@@ -138,7 +161,7 @@ impl ViewHandle {
     /// Whether an index with these parts is built.
     pub fn has_index(&self, parts: &[IndexPart]) -> bool {
         let Ok(key) = IndexKey::new(&self.shared.schema, parts) else { return false };
-        self.shared.kept.read().as_ref().is_some_and(|kept| kept.indexes.has(&key))
+        self.shared.recent().is_some_and(|kept| kept.indexes.has(&key))
     }
 
     /// The estimated size of the index with these parts. `None` until it is built. Blocks.
@@ -151,7 +174,7 @@ impl ViewHandle {
 
     /// The number of rows at the latest LSN.
     pub fn row_count(&self) -> u64 {
-        self.shared.kept.read().as_ref().map_or(0, |kept| kept.result.count())
+        self.shared.recent().map_or(0, |kept| kept.result.count())
     }
 
     /// Whether it cannot advance until a source has delivered the values of a new, replaced or retyped column.
@@ -182,7 +205,7 @@ impl ViewHandle {
 
     /// The number of all rows that the query cannot compute now.
     pub fn failing_count(&self) -> u64 {
-        self.shared.kept.read().as_ref().map_or(0, |kept| kept.failing.count())
+        self.shared.recent().map_or(0, |kept| kept.failing.count())
     }
 
     /// Whether it has failing rows, and lets clients read its result without them.
@@ -203,8 +226,8 @@ impl ViewHandle {
     /// The current state, lag and sizes of the view.
     pub fn status(&self) -> ViewStatus {
         let shared = &self.shared;
-        let held_bytes = shared.kept.read().as_ref().map_or(0, |kept| kept.window.held.bytes() as u64);
-        let (oldest, rows, memory_bytes) = match &*shared.kept.read() {
+        let held_bytes = shared.recent().map_or(0, |kept| kept.window.held.bytes() as u64);
+        let (oldest, rows, memory_bytes) = match shared.recent() {
             Some(kept) => (
                 kept.window.oldest().max(shared.named_since()),
                 kept.outbox.as_ref().map_or(kept.result.count(), Outbox::count),

@@ -58,6 +58,7 @@ pub(crate) struct Indexes {
     pub dirty_bytes: usize,
 }
 
+#[derive(Clone)]
 struct Index {
     /// `None` if it was dropped, or if its expressions can no longer be planned. It is then only removed.
     key: Option<Arc<IndexKey>>,
@@ -78,6 +79,17 @@ impl Indexes {
             by_prefix.insert(prefix.to_vec(), Index { key, is_complete });
         }
         Ok(Self { list, entries, by_prefix, changed: BTreeMap::new(), dirty_bytes: 0 })
+    }
+
+    /// A copy for reads, which later changes and commits do not affect.
+    pub fn frozen(&self) -> Self {
+        Self {
+            list: self.list.snapshot(),
+            entries: self.entries.snapshot(),
+            by_prefix: self.by_prefix.clone(),
+            changed: self.changed.clone(),
+            ..*self
+        }
     }
 
     /// For the index on the stored bytes of these columns.

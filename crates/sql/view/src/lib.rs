@@ -26,12 +26,13 @@
 //! | What an erasure does to views, changelogs and sinks | `views/erasure/` |
 //! | Which records retention keeps | `input_retention.rs` |
 //! | **One running relation** | `runner.rs`, `run_context.rs`; its input, state and output in `live/` |
-//! | How it advances, skips ahead or stalls | `live/pass.rs`, `live/advance.rs`, `run_error.rs` |
+//! | How it advances, skips ahead or stalls | `live/pass.rs`, `live/pace.rs`, `live/advance.rs`, `run_error.rs` |
 //! | When it wakes; its threads and memory | `wake_ups.rs`, `pool.rs`, `memory_budget.rs`; for `now()`, `live/input/clock.rs` |
 //! | When it stops because it fills the disk | `disk_budget.rs` |
 //! | How it reads another view or a stored table | `upstream/` |
 //! | When its state is rebuilt, kept or copied | `rebuild.rs`, `removed_input.rs`, `other_members.rs` |
 //! | **Reading** | `handle.rs`, `snapshot.rs`, `status.rs`; what readers share with the runner is in `shared.rs` |
+//! | What queries read during a large step | `frozen.rs` |
 //! | Subscriptions, and which writes wake them | `subscription/` |
 //! | What a sink reads | `sink_input/`, `changelog.rs`; for a result that only grows, `sink_batch_marks.rs` and `sink_outbox.rs` |
 //! | **The stored parts** | `published.rs`; the rows in `result.rs` and `row_codec.rs`; indexes in `index/` |
@@ -55,6 +56,7 @@ mod draft;
 mod error;
 mod failing_rows;
 mod failure_history;
+mod frozen;
 mod handle;
 mod holds;
 mod index;

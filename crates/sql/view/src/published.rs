@@ -12,6 +12,7 @@ use crate::failing_rows::FailingRows;
 use crate::index::Indexes;
 use crate::result::ResultRows;
 use crate::row_codec::RowCodec;
+use crate::run_error::RunError;
 use crate::sink_outbox::Outbox;
 use crate::table::StoredTable;
 
@@ -40,6 +41,24 @@ pub(crate) struct Published {
 }
 
 impl Published {
+    /// A copy for queries, which later steps do not change. It lacks what only views and sinks read.
+    pub fn frozen(&self) -> Result<Self, RunError> {
+        let tables = self.tables.snapshot();
+        Ok(Self {
+            codec: Arc::clone(&self.codec),
+            result: self.result.frozen(),
+            outbox: None,
+            indexes: self.indexes.frozen(),
+            chunks: self.chunks.without_chunks(self.result.count()),
+            window: self.window.frozen(),
+            held: HeldStore::open(&tables, &self.codec)?,
+            failing: self.failing.frozen(),
+            table: self.table.clone(),
+            tables,
+            ..*self
+        })
+    }
+
     /// Identifies an uninterrupted sequence of changes, also after a restart.
     pub fn history(&self) -> u64 {
         self.table.as_ref().map_or(self.view_history, |table| table.identity.history)

@@ -78,6 +78,18 @@ impl ResultRows {
         Ok(result)
     }
 
+    /// A copy for reads, which later changes and commits do not affect.
+    pub fn frozen(&self) -> Self {
+        let copy = |(storage_key, rows): (&[u8], &Rows)| (Box::<[u8]>::from(storage_key), Entry { rows: rows.clone(), is_dirty: true });
+        Self {
+            entries: self.changed().map(copy).collect(),
+            is_complete: false,
+            table: self.table.snapshot(),
+            dirty: (0..self.dirty.len()).collect(),
+            ..*self
+        }
+    }
+
     pub fn count(&self) -> u64 {
         self.count.unsigned_abs()
     }

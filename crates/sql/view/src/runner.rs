@@ -233,6 +233,7 @@ impl Runner {
 
         if self.context.shared.requests.wants_rebuild() {
             *self.context.shared.kept.write() = None;
+            self.context.shared.frozen.clear();
             self.context.shared.requests.set_wants_rebuild(false);
             return Err(RunError::Rebuild("the stored rows differ from the topic".to_owned()));
         }

@@ -2,7 +2,7 @@
 //!
 //! | Part | Written by |
 //! |---|---|
-//! | [`Published`], [`RunStatus`] | the runner |
+//! | [`Published`], [`FrozenStates`], [`RunStatus`] | the runner |
 //! | [`Registration`] | the set of views |
 //! | [`Requests`] | callers that need something from the runner |
 //! | [`Holders`] | the views, sinks and subscriptions that read its changes |
@@ -27,6 +27,7 @@ pub(crate) use self::requests::{Requests, Stop};
 pub(crate) use self::run_status::RunStatus;
 use crate::change_history::HistoryGap;
 use crate::error::SnapshotError;
+use crate::frozen::FrozenStates;
 use crate::holds::{Hold, Holders};
 use crate::owner_check::{OwnerCheckSlot, OwnerVerdict};
 use crate::published::Published;
@@ -50,6 +51,7 @@ pub(crate) struct SharedView {
     pub topic: Option<String>,
     /// `None` until the runner has opened the stored state.
     pub kept: RwLock<Option<Published>>,
+    pub frozen: FrozenStates,
     /// The latest readable LSN. Waiters also wake when the view's state changes.
     pub lsn: watch::Sender<Lsn>,
     pub status: RunStatus,
@@ -88,7 +90,7 @@ impl SharedView {
 
     /// Whether the state is still open as it was when it had this codec.
     pub fn is_opened_with(&self, codec: &Arc<RowCodec>) -> bool {
-        self.kept.read().as_ref().is_some_and(|kept| Arc::ptr_eq(&kept.codec, codec))
+        self.recent().is_some_and(|kept| Arc::ptr_eq(&kept.codec, codec))
     }
 
     /// "table" or "view", for messages.

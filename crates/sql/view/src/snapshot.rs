@@ -16,7 +16,7 @@ use crate::error::SnapshotError;
 use crate::published::Published;
 use crate::result::Rows;
 use crate::row_codec::{BATCH_BYTES, BATCH_ROWS, RowCodec};
-use crate::shared::SharedView;
+use crate::shared::{SharedView, Stop};
 
 /// The rows of a relation at one LSN, as unordered batches. Blocks while reading from disk.
 pub struct Snapshot {
@@ -65,8 +65,7 @@ impl SharedView {
     }
 
     pub(crate) fn lookup(&self, at: Lsn, key: &[ScalarValue]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
-        let kept = self.kept.read();
-        let kept = self.readable(kept.as_ref(), at)?;
+        let kept = &*self.read_at(at)?;
         let Some(storage_key) = self.storage_key(&kept.codec, key)? else { return Ok(None) };
         let mut pieces = Pieces { later: self.later(kept, at, &|other| other == storage_key)?, ..Pieces::new() };
         let rows = kept.result.get(&storage_key).map_err(|error| self.unreadable(error))?;
@@ -80,8 +79,7 @@ impl SharedView {
 
     /// Like [`Self::lookup`] for many keys, with one array for each column of the key.
     pub(crate) fn lookup_keys(&self, at: Lsn, keys: &[ArrayRef]) -> Result<Vec<RecordBatch>, SnapshotError> {
-        let kept = self.kept.read();
-        let kept = self.readable(kept.as_ref(), at)?;
+        let kept = &*self.read_at(at)?;
         let storage_keys = kept.codec.storage_keys_of(keys).ok_or_else(|| self.unreadable("it has no key"))?;
         let storage_keys = BTreeSet::from_iter(storage_keys.map_err(|error| self.unreadable(error))?);
 
@@ -101,10 +99,17 @@ impl SharedView {
         }
     }
 
-    /// Fails if a table was written again since it had `codec`. It then has other files under the same names.
-    pub(crate) fn check_opening(&self, codec: &Arc<RowCodec>) -> Result<(), SnapshotError> {
+    /// Fails if a table was erased or written again since a scan at `at` began with `codec`. A migration only closes this
+    /// run of the table, and the scan continues with its snapshot of the store.
+    pub(crate) fn check_opening(&self, codec: &Arc<RowCodec>, at: Lsn) -> Result<(), SnapshotError> {
         self.registration.note_scan();
-        if self.is_table && !self.is_opened_with(codec) { Err(self.changed_during_scan()) } else { Ok(()) }
+        if !self.is_table || self.is_opened_with(codec) {
+            return Ok(());
+        }
+
+        let erasures = self.shard.erasures();
+        let is_erased = self.status.details().names.keys().any(|topic| erasures.last_of(*topic) > at);
+        if self.requests.stop() == Stop::Close && !is_erased { Ok(()) } else { Err(self.changed_during_scan()) }
     }
 
     pub(crate) fn changed_during_scan(&self) -> SnapshotError {
@@ -173,7 +178,7 @@ impl Iterator for Snapshot {
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.rows.rest.is_some()
-            && let Err(error) = self.view.check_opening(&self.codec)
+            && let Err(error) = self.view.check_opening(&self.codec, self.lsn)
         {
             self.rows = Pieces::new();
             return Some(Err(error));

@@ -12,7 +12,7 @@ pub enum ViewState {
     Opening,
     /// Reading its inputs from their beginning.
     Backfilling { done: u64, of: u64 },
-    /// Processing a large backlog in chunks. The view is unreadable until it finishes.
+    /// Processing a large backlog in chunks. Until it finishes, at most its earlier state is readable.
     CatchingUp { done: u64, of: u64 },
     /// Fetching the state of another member, because input that it needs was removed.
     Copying { from: NodeId },

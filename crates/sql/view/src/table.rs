@@ -28,6 +28,7 @@ use crate::run_error::{RunError, lost, relation_failed};
 const FORMAT_VERSION: u8 = 1;
 
 /// What only a table publishes.
+#[derive(Clone)]
 pub(crate) struct StoredTable {
     pub identity: TableIdentity,
     /// A hash of how its columns are read from records. It is the same on every member.

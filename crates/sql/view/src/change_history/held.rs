@@ -110,6 +110,11 @@ impl Piece {
 }
 
 impl HeldChanges {
+    /// It has no changes, but gives those of the window the same locations.
+    pub fn without_pieces(&self) -> Self {
+        Self { opening: self.opening, ..Self::default() }
+    }
+
     /// It holds everything until [`Self::hold`] is set.
     pub fn open(store: &HeldStore, bytes_max: usize) -> Result<Self, RunError> {
         let opening = uuid::Uuid::new_v4().as_u64_pair().1;

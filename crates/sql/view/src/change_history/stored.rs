@@ -21,10 +21,14 @@ pub(super) const HEAD_BYTES: usize = 25;
 /// Reads the changes of a window that are not in memory.
 pub(super) struct WindowStore {
     table: Table,
-    codec: RowCodec,
+    codec: Arc<RowCodec>,
 }
 
 impl WindowStore {
+    pub fn frozen(&self) -> Self {
+        Self { table: self.table.snapshot(), codec: Arc::clone(&self.codec) }
+    }
+
     pub fn load(&self, lsn: Lsn) -> Result<Option<Arc<Change>>, RunError> {
         let value = self.table.get(&lsn.0.to_be_bytes()).map_err(state_failed)?;
         value.map(|value| decode_change(value, &self.codec).map(Arc::new).ok_or_else(malformed)).transpose()
@@ -64,7 +68,7 @@ impl Window {
 
         let codec = codec.without_key(Arc::clone(codec.schema()));
         let restored = Self::stored(changes, lsn, retain);
-        let mut window = Self { held, store: Some(WindowStore { table, codec }), ..restored };
+        let mut window = Self { held, store: Some(WindowStore { table, codec: Arc::new(codec) }), ..restored };
         let meta = tables.table(META).map_err(lost)?;
         window.shortened = Shortened::read(&meta)?;
         let oldest = meta.get(OLDEST).map_err(lost)?;

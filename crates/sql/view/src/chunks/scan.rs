@@ -110,11 +110,11 @@ impl ViewHandle {
     /// The rows as of exactly `at` for a query with this many threads. It also requests the chunks that are missing.
     pub fn scan_parts(&self, at: Lsn, threads: usize) -> Result<ScanParts, SnapshotError> {
         let view = self.shared.version_at(at)?;
-        let chunks = view.readable(view.kept.read().as_ref(), at).map(|kept| Arc::clone(&kept.chunks))?;
+        let chunks = Arc::clone(&view.read_at(at)?.chunks);
         let set = chunks.set(&view);
         set.iter().for_each(|set| chunks.note_scan(&view, set));
 
-        let parts = view.scan_ranges(at, set.as_ref(), &view.dividing_keys(threads))?;
+        let parts = view.scan_ranges(at, set.as_ref(), &view.dividing_keys(at, threads))?;
         self.needed.check(&view, at, None).map(|()| ScanParts(parts))
     }
 
@@ -169,8 +169,7 @@ impl SharedView {
         set: Option<&ChunkSet>,
         keys: &[Bytes],
     ) -> Result<Vec<RangeRows>, SnapshotError> {
-        let guard = self.kept.read();
-        let kept = self.readable(guard.as_ref(), at)?;
+        let kept = &*self.read_at(at)?;
         let part = |bounds, rows, source| RangeRows {
             view: Arc::clone(self),
             codec: Arc::clone(&kept.codec),
@@ -209,8 +208,8 @@ impl SharedView {
     }
 
     /// Keys that divide the large ranges without chunks. Any keys give the same rows, so the store is read without the lock.
-    fn dividing_keys(&self, threads: usize) -> Vec<Bytes> {
-        let guard = self.kept.read();
+    fn dividing_keys(&self, at: Lsn, threads: usize) -> Vec<Bytes> {
+        let guard = self.read_at(at).ok();
         let Some(kept) = guard.as_ref().filter(|_| threads > 1) else { return Vec::new() };
         let part_rows = (kept.chunks.cache.options().chunk_rows / PARTS_PER_CHUNK).max(1);
 
@@ -239,7 +238,7 @@ impl SharedView {
     /// The values of a column in the rows with the lowest and the highest storage key. `None` unless these are its limits.
     fn values_at_ends(&self, column: usize) -> Option<[ScalarValue; 2]> {
         let data_type = self.schema.field(column).data_type();
-        let guard = self.kept.read();
+        let guard = self.recent();
         let kept = guard.as_ref().filter(|_| data_type.is_integer() || data_type.is_temporal())?;
 
         let changed = || kept.result.changed().filter(|(_, rows)| !rows.is_empty());
@@ -326,8 +325,9 @@ impl RangeRows {
         parts.map(|batches| {
             let view = Arc::clone(&self.view);
             let codec = Arc::clone(&self.codec);
+let at = self.at;
             let checked =
-                batches.map(move |rows| view.check_opening(&codec).and(rows.map_err(|error| view.unreadable(error))));
+                batches.map(move |rows| view.check_opening(&codec, at).and(rows.map_err(|error| view.unreadable(error))));
             Box::new(checked) as RowBatches
         })
     }
@@ -377,8 +377,7 @@ impl RangeRows {
     fn open_store(&self) -> Result<Snapshot, SnapshotError> {
         let view = &self.view;
         let bounds = std::slice::from_ref(&self.bounds);
-        let kept = view.kept.read();
-        let kept = view.readable(kept.as_ref(), self.at)?;
+        let kept = &*view.read_at(self.at)?;
         if !Arc::ptr_eq(&kept.codec, &self.codec) {
             return Err(view.changed_during_scan());
         }
@@ -424,7 +423,7 @@ impl Part for QueryPart {
         let mut statistics = ColumnStatistics::new_unknown();
         let Some(key) = view.key.as_deref().filter(|key| key.first() == Some(&column)) else { return statistics };
 
-        if let Some(kept) = view.kept.read().as_ref().filter(|_| key.len() == 1) {
+        if let Some(kept) = view.recent().filter(|_| key.len() == 1) {
             statistics.distinct_count = Precision::Inexact(kept.result.count() as usize);
         }
         if let Some([min, max]) = view.values_at_ends(column) {

@@ -15,7 +15,7 @@ pub(crate) const AFFECTED_MAX: usize = 1000;
 /// Limits the average size of their values.
 const AVERAGE_BYTES_MAX: usize = 512;
 
-#[derive(Debug, Default, Codec)]
+#[derive(Clone, Debug, Default, Codec)]
 pub(crate) struct AffectedCounts {
     /// Each count is positive.
     counts: BTreeMap<AffectedRows, i64>,

@@ -79,9 +79,7 @@ impl ViewHandle {
     /// At least the rows of `range` at exactly `at`, in no order. `None` if the caller has to scan.
     pub fn range(&self, at: Lsn, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
         let view = self.shared.version_at(at)?;
-        let kept = view.kept.read();
-        let rows = view.read_range(view.readable(kept.as_ref(), at)?, at, range)?;
-        drop(kept);
+        let rows = view.read_range(&*view.read_at(at)?, at, range)?;
         rows.map(|rows| self.needed.check(&view, at, None).map(|()| rows)).transpose()
     }
 

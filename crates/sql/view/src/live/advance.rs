@@ -337,6 +337,7 @@ impl Live<'_> {
 
     /// Limits the memory of a step. The dataflow must have received exactly the input up to the position.
     pub(super) fn publish_if_large(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        self.output.freeze(goal)?;
         step.reservation.get_or_insert_with(|| self.context.memory.begin_large_step());
         let bytes_max = self.context.memory.step_bytes_max() / 2;
         let dirty_bytes = self.input.upstreams().dirty_bytes() + self.state.dirty_bytes();
@@ -356,7 +357,7 @@ impl Live<'_> {
         self.checkpoint_if_due()
     }
 
-    /// Applies part of a step. The view is unreadable until the step completes.
+    /// Applies part of a step. Only a frozen state is readable until the step completes.
     fn publish_part(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         self.output.publish_part(goal, step, self.input.position().lsn, self.phase)?;
         self.phase = self.phase.within_step();
@@ -399,6 +400,7 @@ impl Live<'_> {
             self.checkpoint()?;
             self.output.reveal();
         }
+        self.output.end_step();
 
         // Set the state before publishing the position, so that waiters see a live view.
         if shared.status.state() != ViewState::Live {

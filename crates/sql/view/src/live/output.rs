@@ -154,6 +154,34 @@ impl<'a> LiveOutput<'a> {
         self.context.shared.note_failures(&mut self.write().failing, lsn)
     }
 
+    /// Keeps the present rows readable during the large step to `goal`. Call it before the step changes them.
+    pub fn freeze(&self, goal: Goal<'_>) -> Result<(), RunError> {
+        let context = self.context;
+        let has_queries = !context.is_temporary && !context.definition.has_outbox;
+        let kept = self.read();
+        if !has_queries || !kept.is_exact || goal.cut.lsn <= kept.lsn || context.shared.frozen.is_in_step() {
+            return Ok(());
+        }
+
+        let frozen = kept.frozen()?;
+        drop(kept);
+        let catalog = context.shard.catalog();
+        let topics = context.compiled.all_inputs.iter().flat_map(|input| input.topics(&catalog).unwrap_or_default());
+        context.shared.frozen.begin_step(frozen, topics.collect(), goal.cut.lsn);
+        Ok(())
+    }
+
+    /// Call it when the rows are readable after a step.
+    pub fn end_step(&self) {
+        let frozen = &self.context.shared.frozen;
+        if !frozen.is_in_step() {
+            return;
+        }
+
+        // New queries must see the writes of clients, so only the state before a step of a source remains useful.
+        if self.context.compiled.has_captured_input() { frozen.end_step() } else { frozen.clear() }
+    }
+
     /// Completes a step that began after the LSN `after`, and ends at `position`. `phase` is that before this call.
     /// Unless `is_readable`, the rows stay unreadable until [`Self::reveal`].
     pub fn publish_step(
@@ -169,6 +197,7 @@ impl<'a> LiveOutput<'a> {
         let bytes = changes.batch.rows.get_array_memory_size() + size_of_val(&*changes.batch.weights);
         if phase == Phase::Between || bytes > self.context.definition.retain.bytes / 2 {
             self.context.shared.hold_large_step(after);
+            self.freeze(goal)?;
         }
 
         let lsn = goal.cut.lsn;
@@ -205,6 +234,7 @@ impl<'a> LiveOutput<'a> {
         match phase {
             // The step corrects the rows of an LSN that is already published.
             Phase::Exact if lsn <= after => {
+                self.context.shared.frozen.clear();
                 kept.window.restart(lsn);
                 kept.view_history = new_history();
             }
@@ -229,12 +259,13 @@ impl<'a> LiveOutput<'a> {
 
     /// Removes the changes that are no longer needed. Call it in each tick.
     pub fn trim_changes(&mut self) {
+self.context.shared.trim_frozen();
         self.has_changed |= self.context.shared.trim_changes(self.context.now());
     }
 
     /// Whether it has something to store, or changes to remove when its readers have advanced.
     pub fn has_work(&self) -> bool {
-        self.has_changed || self.read().window.held.bytes() > 0
+        self.has_changed || self.read().window.held.bytes() > 0 || !self.context.shared.frozen.is_empty()
     }
 
     pub fn take_changed(&mut self) -> bool {
@@ -354,5 +385,12 @@ impl<'a> LiveOutput<'a> {
 
     fn write(&self) -> MappedRwLockWriteGuard<'a, Published> {
         RwLockWriteGuard::map(self.context.shared.kept.write(), |kept| kept.as_mut().expect(IS_OPEN))
+    }
+}
+
+impl Drop for LiveOutput<'_> {
+    /// The store is about to be opened again, replaced or removed.
+    fn drop(&mut self) {
+        self.context.shared.frozen.clear();
     }
 }

@@ -8,6 +8,7 @@ use datafusion::arrow::array::{ArrayRef, RecordBatch};
 use daybook_table::{FoundKeys, RecordCounts};
 use daybook_types::Lsn;
 
+use crate::shared::SharedView;
 use crate::{SnapshotError, ViewHandle, ViewState};
 
 /// A table that does not open within this time waits for something else than its own work, such as another member.
@@ -29,13 +30,22 @@ impl TableHandle {
     /// Waits until the table has reached `lsn`, which must be applied. A table that is being built is awaited without a
     /// limit, because reading its topic instead would take as long.
     pub async fn reach(&self, lsn: Lsn) -> Result<(), SnapshotError> {
-        let shared = &self.rows.shared;
+        self.wait(lsn, |shared| shared.readable(shared.current().as_deref(), lsn).map(drop)).await
+    }
+
+    /// Like [`Self::reach`], for a caller that only scans or looks up the rows at `lsn`. It does not wait for a later step.
+    pub async fn reach_rows(&self, lsn: Lsn) -> Result<(), SnapshotError> {
+        self.wait(lsn, |shared| shared.read_at(lsn).map(drop)).await
+    }
+
+    async fn wait(&self, lsn: Lsn, check: impl Fn(&SharedView) -> Result<(), SnapshotError>) -> Result<(), SnapshotError> {
+        let shared = &*self.rows.shared;
         shared.stop_at(lsn);
         let mut seen = self.rows.lsn();
         let mut worked_at = Instant::now();
         loop {
             seen.borrow_and_update();
-            let reached = shared.readable(shared.kept.read().as_ref(), lsn).map(drop);
+            let reached = check(shared);
             if !matches!(reached, Err(SnapshotError::NotYet { .. })) {
                 return reached;
             }
@@ -74,7 +84,7 @@ impl TableHandle {
 
     /// The records that the rows lack now, and the number of rows that lose against another partition.
     pub fn counts(&self) -> (RecordCounts, u64) {
-        let kept = self.rows.shared.kept.read();
+        let kept = self.rows.shared.recent();
         let table = kept.as_ref().and_then(|kept| kept.table.as_ref());
         table.map(|table| (table.counts.clone(), table.superseded)).unwrap_or_default()
     }
