@@ -2,7 +2,8 @@
 //!
 //! - Of a node: `engine_context`, `options`, `members` (the connections for forwarded queries), `commit_turns`, and the caches
 //!   `owner_cache`, `check_constraints` and `stale_source_notices`.
-//! - Of a session: `client_connection`, `backend`, `user_limits`, `settings`, `temporary`, `sequences`, `transaction_state`.
+//! - Of a session: `client_connection`, `backend`, `user_limits`, `settings`, `temporary`, `sequences`, `transaction_state`,
+//!   `seen_changes`.
 //! - Of a statement: `running_statement`, `statement_timeout`, `requested_position`, `read_at` (the position that its scans
 //!   share), `written_rows`, `statement_reads`.
 //! - For the client: `notices`, `output`, `define_error`.
@@ -22,6 +23,7 @@ pub(crate) mod owner_cache;
 pub(crate) mod read_at;
 pub(crate) mod requested_position;
 pub(crate) mod running_statement;
+pub(crate) mod seen_changes;
 pub(crate) mod sequences;
 pub(crate) mod settings;
 pub(crate) mod stale_source_notices;

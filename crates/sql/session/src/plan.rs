@@ -39,7 +39,7 @@ use crate::plan::captured_columns::CapturedColumns;
 use crate::plan::catalog::pg::{fill, nothing};
 use crate::plan::functions::set_config::{SET_CONFIG, check_calls};
 use crate::plan::functions::signal_backend::refuse_misplaced_calls;
-use crate::plan::inputs::Uses;
+use crate::plan::inputs::{PlanTopics, Uses};
 use crate::plan::names::SessionNames;
 use crate::scan::key_lookup::KeyLookup;
 
@@ -54,6 +54,7 @@ pub(crate) struct Planned {
     pub schema: SchemaRef,
     pub parameters: Vec<FieldRef>,
     pub uses: Uses,
+    pub topics: Arc<PlanTopics>,
     /// The catalog that the names in `uses` refer to.
     pub definitions: Arc<SqlCatalog>,
     pub captured: CapturedInputs,
@@ -206,6 +207,7 @@ pub(crate) fn plan(
         operators: UncheckedPlan::new(plan, lookup, names.policy_context.is_inspected),
         schema,
         parameters,
+        topics: Arc::new(PlanTopics::of(&uses, &definitions)),
         uses,
         definitions,
         captured,

@@ -1,6 +1,7 @@
 //! The stage that reads: it chooses one position in the log for a plan, and runs the plan there.
 
 pub(crate) mod choose_read_lsn;
+pub(crate) mod earlier_lsn;
 pub(crate) mod index_join;
 pub(crate) mod interruptible_plan;
 pub(crate) mod needed_rows;
@@ -23,6 +24,7 @@ use daybook_text::sqlstate;
 use daybook_types::Lsn;
 
 use self::choose_read_lsn::{WaitLimit, at, find, reach};
+use self::earlier_lsn::{EarlierRead, SessionReads};
 use self::index_join::with_index_joins;
 use self::interruptible_plan::interruptible;
 use self::needed_rows::with_needed_rows_at;
@@ -56,6 +58,9 @@ pub(crate) struct Reader<'a> {
     pub snapshot: Option<&'a Cut>,
     /// Whether the client has chosen that position with AS OF.
     pub reads_history: bool,
+    pub reads: &'a SessionReads,
+    /// Set if the statement may omit recent changes of sources. It must still include this LSN.
+    pub earliest: Option<Lsn>,
 }
 
 /// A query whose position is chosen.
@@ -83,6 +88,9 @@ impl Reader<'_> {
         let wait_limit = WaitLimit::new(self.settings.wait(), &notices);
         let snapshot = self.snapshot.filter(|_| !is_as_of);
         let is_fixed = snapshot.is_some() || is_as_of;
+        if let Some(cut) = snapshot {
+            planned.uses.views.iter().for_each(|(_, view)| view.stop_at(cut.lsn));
+        }
 
         for attempt in 0.. {
             let cut = match snapshot {
@@ -95,13 +103,14 @@ impl Reader<'_> {
                     reach(shard, &planned.uses, cut.lsn, wait_limit).await?;
                     cut.clone()
                 }
-                None => find(shard, &planned.uses, wanted, wait_limit, attempt).await?,
+                None => self.choose(planned, wanted, wait_limit, attempt).await?,
             };
             let checked = planned.check(self.privileges, self.at, cut.lsn, is_past)?;
             self.at.set(cut.clone());
             self.at.is_as_of.store(is_as_of, Ordering::Relaxed);
             let may_choose_again = !is_fixed && attempt < TABLE_ATTEMPTS_MAX && !planned.uses.tables.is_empty();
             self.at.may_choose_again.store(may_choose_again, Ordering::Relaxed);
+            self.at.may_plan_again.store(self.earliest.is_some(), Ordering::Relaxed);
             self.at.is_past.store(is_past, Ordering::Relaxed);
             prepare_tables(planned, cut.lsn).await;
 
@@ -116,6 +125,41 @@ impl Reader<'_> {
             }
         }
         unreachable!("attempts end by returning")
+    }
+
+    /// Chooses the position of a statement whose transaction has none yet.
+    async fn choose(
+        &self,
+        planned: &Planned,
+        wanted: RequestedPosition,
+        wait_limit: WaitLimit<'_>,
+        attempt: usize,
+    ) -> Result<Cut, SqlError> {
+        if let Some(earlier) = self.earlier_read(planned, wanted)
+            && let Some(cut) = Box::pin(earlier.choose(wait_limit)).await?
+        {
+            return Ok(cut);
+        }
+        find(&self.privileges.shared.shard, &planned.uses, wanted, wait_limit, attempt).await
+    }
+
+    /// `None` if the plan must wait for `wanted`, or has nothing to wait for.
+    fn earlier_read<'r>(&'r self, planned: &'r Planned, wanted: RequestedPosition) -> Option<EarlierRead<'r>> {
+        let Planned { uses, topics, .. } = planned;
+        let needs_present = uses.has_policy_inputs || uses.row_versions || topics.has_other_inputs;
+        if topics.captured.is_empty() || needs_present || uses.stored().next().is_none() {
+            return None;
+        }
+
+        let shared = &*self.privileges.shared;
+        let wanted = match wanted {
+            RequestedPosition::AtLeast(lsn) => lsn,
+            RequestedPosition::Available if uses.views.is_empty() => shared.shard.applied(),
+            _ => return None,
+        };
+        let lsn_min = self.earliest?.max(planned.values_from()?);
+        let lag_max = self.settings.source_lag_max();
+        Some(EarlierRead { shared, planned, session: self.reads, wanted, lsn_min, lag_max })
     }
 
     /// Prepares a plan that reads no table or view, and so need not wait.
@@ -170,7 +214,7 @@ async fn prepare_tables(planned: &Planned, lsn: Lsn) {
     }
     // If the lookup fails, the scan reports the reason.
     if let Some(table) = planned.operators.lookup_table() {
-        let _ = table.reach(lsn).await;
+        let _ = table.reach_rows(lsn).await;
     }
 }
 

@@ -80,7 +80,9 @@ impl ResultRows {
 
     /// A copy for reads, which later changes and commits do not affect.
     pub fn frozen(&self) -> Self {
-        let copy = |(storage_key, rows): (&[u8], &Rows)| (Box::<[u8]>::from(storage_key), Entry { rows: rows.clone(), is_dirty: true });
+        let copy = |(storage_key, rows): (&[u8], &Rows)| {
+            (Box::<[u8]>::from(storage_key), Entry { rows: rows.clone(), is_dirty: true })
+        };
         Self {
             entries: self.changed().map(copy).collect(),
             is_complete: false,

@@ -60,6 +60,7 @@ pub(crate) struct EngineContext {
     runtime: RuntimeEnv,
     memory: Arc<QueryMemory>,
     pub source_statuses: crate::context::stale_source_notices::RecentStatuses,
+    pub awaited_sources: crate::context::seen_changes::AwaitedSources,
     pub backends: Backends,
     pub members: crate::context::members::Members,
     /// See [`Self::isolations`].
@@ -101,6 +102,7 @@ impl EngineContext {
             distances: OnceLock::new(),
 
             source_statuses: Default::default(),
+            awaited_sources: Default::default(),
             backends: Backends::default(),
             members: Default::default(),
             isolations: OnceLock::new(),

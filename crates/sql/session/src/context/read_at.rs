@@ -41,6 +41,8 @@ pub(crate) struct ReadAt {
     pub is_past: AtomicBool,
     /// Whether the statement tries a later position if a table can no longer be read at this one.
     pub may_choose_again: AtomicBool,
+    /// Whether the statement is planned again if a migration has closed the run of a table.
+    pub may_plan_again: AtomicBool,
     /// Whether functions must have no effect outside the session. It is never reset.
     pub only_reads: AtomicBool,
     /// All definitions, if the open transaction has changed any.

@@ -81,6 +81,12 @@ const ROWS: &[Row] = &[
         "How long a statement waits for its token, or for a view to catch up.",
     ),
     row(
+        "daybook.source_lag_ms_max",
+        "300000",
+        Kind::Milliseconds,
+        "For how long a query may omit changes of a source that a table or a view is still processing. With 0, it waits.",
+    ),
+    row(
         "daybook.stale_reads",
         "off",
         Kind::Boolean,
@@ -377,6 +383,10 @@ impl Settings {
 
     pub fn wait(&self) -> Duration {
         self.milliseconds("daybook.wait_ms")
+    }
+
+    pub fn source_lag_max(&self) -> Duration {
+        self.milliseconds("daybook.source_lag_ms_max")
     }
 
     /// How long a statement may run, or `None` if there is no limit.

@@ -71,7 +71,7 @@ async fn explain_query(
     let wanted = requested_position(session, query.as_of.as_ref(), parameters).await?;
     if let Some(inputs) = remote_inputs(session, &planned, query)? {
         let text = format!("EXPLAIN (ANALYZE {analyze}, VERBOSE {verbose}) {}", query.text);
-        return forward_explain(session, RemoteStatement { inputs, text, parameters, wanted }).await;
+        return forward_explain(session, RemoteStatement { inputs, text, parameters, wanted, earlier: None }).await;
     }
 
     let mut text = Vec::new();
@@ -79,7 +79,7 @@ async fn explain_query(
         text.extend(planned.operators.description().lines().map(str::to_owned));
     }
     let started = std::time::Instant::now();
-    let (rows, shown) = match position_query(session, &context, &planned, parameters, wanted).await? {
+    let (rows, shown) = match position_query(session, &context, &planned, parameters, wanted, None).await? {
         Positioned::Found(rows) => (rows.num_rows(), "KeyLookup".to_owned()),
         Positioned::Plan(physical) if analyze => {
             let physical = interruptible(physical)?;
@@ -118,8 +118,11 @@ pub(crate) async fn explain_view(session: &mut SessionState, text: &str, name: &
     if view.is_elsewhere() {
         let inputs = Vec::from_iter(found);
         let wanted = RequestedPosition::Available;
-        return forward_explain(session, RemoteStatement { inputs, text: text.to_owned(), parameters: &[], wanted })
-            .await;
+        return forward_explain(
+            session,
+            RemoteStatement { inputs, text: text.to_owned(), parameters: &[], wanted, earlier: None },
+        )
+        .await;
     }
 
     let status = view.status();

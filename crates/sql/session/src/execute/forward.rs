@@ -32,6 +32,7 @@ use crate::context::members::message::{Client, DECLINED, Forwarded, Message, Pur
 use crate::context::output::{self, Rows};
 use crate::context::read_at::ReadAt;
 use crate::context::requested_position::RequestedPosition;
+use crate::context::seen_changes::SeenChanges;
 use crate::context::settings::Settings;
 use crate::context::statement_timeout::limit_planning;
 use crate::execute::answer::{Answer, RowsTag};
@@ -61,6 +62,8 @@ pub(crate) struct RemoteStatement<'a> {
     pub text: String,
     pub parameters: &'a [ScalarValue],
     pub wanted: RequestedPosition,
+    /// See [`Forwarded::earlier`].
+    pub earlier: Option<(Lsn, SeenChanges)>,
 }
 
 impl Planned {
@@ -220,7 +223,7 @@ async fn forward(
     statement: RemoteStatement<'_>,
     purpose: Purpose,
 ) -> Result<(Call, Reply, Message), SqlError> {
-    let RemoteStatement { inputs, text, parameters, wanted } = statement;
+    let RemoteStatement { inputs, text, parameters, wanted, earlier } = statement;
     let snapshot = session.transaction.snapshot.as_ref().map(|cut| cut.lsn);
     let window_bytes = purpose.window_bytes();
     let (wanted, needed) = match purpose {
@@ -240,6 +243,7 @@ async fn forward(
         purpose,
         token: session.shared.shard.token(needed).to_string(),
         wanted,
+        earlier,
         snapshot,
         reads_history: session.transaction.reads_history,
         now_ms: session.transaction.now_ms,

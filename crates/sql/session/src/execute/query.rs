@@ -1,6 +1,7 @@
 //! SELECT and COPY: plans the query, chooses a position and returns rows.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use datafusion::arrow::array::RecordBatch;
@@ -34,7 +35,7 @@ use crate::execute::session_state::SessionState;
 use crate::execute::source::wait::{has_sources_token, wait_for_inputs};
 use crate::execute::transaction::lifecycle::{begin_implicit, discard_work};
 use crate::plan::{Planned, plan};
-use crate::read::choose_read_lsn::{nearest, token_lsn};
+use crate::read::choose_read_lsn::{SOURCES_TOKEN, nearest, token_lsn};
 use crate::read::{GONE, Positioned, Reader, omitted_records};
 use crate::scan::as_of_removed_records::PastRead;
 
@@ -210,6 +211,13 @@ async fn rows_of_plan(
     purpose: Purpose,
 ) -> Result<(Arc<Planned>, Rows), SqlError> {
     let wanted = requested_position(session, query.as_of.as_ref(), parameters).await?;
+    session.shared.awaited_sources.start(session.shared.shard.applied());
+    let is_plain_read = matches!(purpose, Purpose::Read) && !wanted.is_as_of();
+    let earliest = if is_plain_read { earliest_lsn(session, &planned) } else { None };
+    if earliest.is_some() {
+        session.token_lsn_min = session.token_lsn_min.max(session.last_lsn.unwrap_or_default());
+    }
+
     let inputs = match remote_inputs(session, &planned, query)? {
         Some(inputs) => inputs,
         None => {
@@ -217,7 +225,7 @@ async fn rows_of_plan(
                 report_rejected(session, &planned);
                 return Ok((planned, output::one(rows)));
             }
-            match Box::pin(rows_at(session, wanted, Arc::clone(&planned), kind, query, parameters)).await {
+            match Box::pin(rows_at(session, wanted, earliest, Arc::clone(&planned), kind, query, parameters)).await {
                 // An input can have moved while the query waited for its position.
                 Err(error) => remote_inputs(session, &planned, query)?.ok_or(error)?,
                 rows => return rows,
@@ -225,15 +233,38 @@ async fn rows_of_plan(
         }
     };
 
-    let statement = RemoteStatement { inputs, text: query.text.clone(), parameters, wanted };
+    let earlier = earliest.map(|lsn| (lsn, session.reads.required(&session.shared, &planned)));
+    let statement = RemoteStatement { inputs, text: query.text.clone(), parameters, wanted, earlier };
     let rows = Box::pin(forward_query(session, &planned, statement, purpose)).await?;
+    session.reads.note(&planned, session.last_lsn.unwrap_or_default());
     Ok((planned, rows))
+}
+
+/// The LSN that a query must include even if it omits recent changes of sources. `None` if the session lets it omit none.
+fn earliest_lsn(session: &SessionState, planned: &Planned) -> Option<Lsn> {
+    if session.request.forwarded_position.is_some() {
+        return session.request.forwarded_earliest;
+    }
+
+    // The later statements of a transaction use the same position, and they can write or read other inputs.
+    let is_in_transaction = session.transaction.keeps_snapshot() || session.transaction.snapshot.is_some();
+    let settings = &session.settings;
+    if planned.topics.captured.is_empty() || is_in_transaction || settings.source_lag_max().is_zero() {
+        return None;
+    }
+
+    match settings.token() {
+        "" => Some(Lsn(0)),
+        SOURCES_TOKEN => None,
+        token => token_lsn(&session.shared.shard, token).ok(),
+    }
 }
 
 /// Waits for the `wanted` position, and runs the plan there.
 async fn rows_at(
     session: &mut SessionState,
     wanted: RequestedPosition,
+    earliest: Option<Lsn>,
     mut planned: Arc<Planned>,
     kind: &Arc<Kind>,
     query: &QueryStatement,
@@ -242,7 +273,8 @@ async fn rows_at(
     let given = types_of(parameters);
     let context = session.context();
     let timeout = session.statement_timeout();
-    let mut query_at = limit_planning(position_query(session, &context, &planned, parameters, wanted), timeout).await;
+    let mut query_at =
+        limit_planning(position_query(session, &context, &planned, parameters, wanted, earliest), timeout).await;
     let mut has_waited = false;
     for _ in 0..REPLANS_MAX {
         let awaits_values = !has_waited && !planned.is_rebuilt && planned.values_from().is_none();
@@ -251,7 +283,8 @@ async fn rows_at(
         }
         planned = plan_with_values(session, kind, query, &given).await?;
         has_waited = true;
-        query_at = limit_planning(position_query(session, &context, &planned, parameters, wanted), timeout).await;
+        query_at =
+            limit_planning(position_query(session, &context, &planned, parameters, wanted, earliest), timeout).await;
     }
 
     let is_rebuild = query_at.as_ref().is_err_and(|error| error.sqlstate == GONE) && session.settings.rebuild();
@@ -262,7 +295,8 @@ async fn rows_at(
         for name in &planned.uses.definitions {
             session.shared.views.check_time_zone(name, session.settings.time_zone())?;
         }
-        query_at = limit_planning(position_query(session, &context, &planned, parameters, wanted), timeout).await;
+        query_at =
+            limit_planning(position_query(session, &context, &planned, parameters, wanted, earliest), timeout).await;
     }
 
     // `now()` is a constant in the plan, and its value is known only with the position.
@@ -272,7 +306,8 @@ async fn rows_at(
         planned = Arc::new(plan(&context.with_timeout(timeout).with_now(cut.time.0), &names, query, &given)?);
 
         let exactly = RequestedPosition::Exactly(cut.lsn);
-        query_at = limit_planning(position_query(session, &context, &planned, parameters, exactly), timeout).await;
+        query_at =
+            limit_planning(position_query(session, &context, &planned, parameters, exactly, None), timeout).await;
     }
 
     let rows = query_at?.rows(&context)?;
@@ -292,16 +327,18 @@ async fn rows_at(
     Ok((planned, rows))
 }
 
-/// Whether a view or a row policy of the plan has changed, so that `plan_query` would now return another one.
+/// Whether a table, a view or a row policy of the plan has changed, so that `plan_query` would now return another one.
 fn is_outdated(session: &SessionState, planned: &Planned) -> bool {
     let mut views = planned.uses.views.iter();
     let has_replaced_view =
         views.any(|(name, view)| session.shared.views.view(name).is_some_and(|now| !now.is_same(view)));
     let current = session.definitions();
+    let has_altered_table = session.at.may_plan_again.load(Ordering::Relaxed)
+        && planned.uses.tables.iter().any(|table| table.rows.is_stopping());
     let has_old_restrictions = !planned.policies.are_current(&session.privileges.identity, &current)
         || !planned.columns_of_views.are_current(&current)
         || planned.has_replaced_query(&session.privileges, &planned.definitions, &current);
-    !planned.is_rebuilt && (has_replaced_view || has_old_restrictions)
+    !planned.is_rebuilt && (has_replaced_view || has_altered_table || has_old_restrictions)
 }
 
 fn past_read(shared: &EngineContext, settings: &Settings, at: &ReadAt, is_rebuild: bool) -> PastRead {
@@ -324,9 +361,14 @@ fn look_up_now(
         RequestedPosition::Available => {}
         _ => return None,
     }
+    if !session.reads.delayed_views(planned, lsn).is_empty() {
+        return None;
+    }
+
     let lookup = planned.check(&session.privileges, &session.at, lsn, false).ok()?.lookup?;
     let rows = output::convert(&planned.schema, &lookup.rows(lsn, parameters)?).ok()?;
     session.last_lsn = Some(lsn);
+    session.reads.note(planned, lsn);
     Some(rows)
 }
 
@@ -347,16 +389,19 @@ fn report_rejected(session: &SessionState, planned: &Planned) {
     }
 }
 
-/// Prepares the query for a position where everything it reads can be read.
+/// Prepares the query for a position where everything it reads can be read. For `earliest`, see [`Reader`].
 pub(super) async fn position_query(
     session: &mut SessionState,
     context: &QueryContext,
     planned: &Planned,
     parameters: &[ScalarValue],
     wanted: RequestedPosition,
+    earliest: Option<Lsn>,
 ) -> Result<Positioned, SqlError> {
     let wanted = wanted.not_before(planned.values_from().unwrap_or_default());
-    let (positioned, cut) = reader(session, context).position(planned, parameters, wanted).await?;
+    let reader = Reader { earliest, ..reader(session, context) };
+    let (positioned, cut) = reader.position(planned, parameters, wanted).await?;
+    session.reads.note(planned, cut.lsn);
     session.has_read(&cut, wanted.is_as_of());
     Ok(positioned)
 }
@@ -370,6 +415,8 @@ fn reader<'a>(session: &'a SessionState, context: &'a QueryContext) -> Reader<'a
         context,
         snapshot: transaction.snapshot.as_ref(),
         reads_history: transaction.reads_history,
+        reads: &session.reads,
+        earliest: None,
     }
 }
 
@@ -442,7 +489,7 @@ pub(crate) async fn row_of(session: &mut SessionState, query: &QueryStatement) -
     let planned = plan(&context, &names, query, &[])?;
     let positioned = if planned.uses.needs_position() {
         let latest = RequestedPosition::AtLeast(session.shared.shard.applied());
-        position_query(session, &context, &planned, &[], latest).await
+        position_query(session, &context, &planned, &[], latest, None).await
     } else {
         reader(session, &context).without_position(&planned).await
     };

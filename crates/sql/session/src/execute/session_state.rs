@@ -23,6 +23,7 @@ use crate::execute::cursor::Cursors;
 use crate::execute::open_transaction::{SettingsAtEnd, Transaction};
 use crate::plan::Plans;
 use crate::plan::names::SessionNames;
+use crate::read::earlier_lsn::SessionReads;
 use crate::resolve::Resolver;
 use crate::resolve::search_path::SearchPath;
 
@@ -41,6 +42,9 @@ pub(crate) struct SessionState {
     pub cursors: Cursors,
     /// The LSN of the last result.
     pub last_lsn: Option<Lsn>,
+    /// If a query reads before an earlier write or result of the session, its token must still include that LSN.
+    pub token_lsn_min: Lsn,
+    pub reads: SessionReads,
 }
 
 /// How the running request was sent, and how far it has got.
@@ -50,6 +54,8 @@ pub(crate) struct RequestState {
     pub resolved_with: Weak<SqlCatalog>,
     /// Set if another member has forwarded the statement, and has chosen this position for it.
     pub forwarded_position: Option<RequestedPosition>,
+    /// Set if that member lets the statement omit recent changes of sources. It must still include this LSN.
+    pub forwarded_earliest: Option<Lsn>,
     /// Whether more statements of the request can follow the running one.
     pub is_pipelined: bool,
     /// Remains set if a statement is interrupted while it commits rows.
@@ -77,6 +83,8 @@ impl SessionState {
             plans: Plans::default(),
             cursors: Cursors::default(),
             last_lsn: None,
+            token_lsn_min: Lsn(0),
+            reads: SessionReads::default(),
         }
     }
 

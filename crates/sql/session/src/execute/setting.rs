@@ -147,7 +147,7 @@ fn shown(session: &SessionState, name: &str) -> Result<String, SqlError> {
         return Ok(last_lsn().to_string());
     }
     if name.eq_ignore_ascii_case("daybook.last_token") {
-        return Ok(session.shared.shard.token(last_lsn()).to_string());
+        return Ok(session.shared.shard.token(last_lsn().max(session.token_lsn_min)).to_string());
     }
     session.shown_settings().get(name).map(str::to_owned)
 }

@@ -90,6 +90,7 @@ pub(crate) async fn open_subscription(
         plan_with_values(session, kind, &subscribe.query, &subscribe.types_of(parameters)).await?;
     }
 
+    session.reads.seen.note_subscription();
     let wanted = requested_position(session, as_of, parameters).await?;
     let (schema, feed) = match remote_subscription(session, kind, parameters, wanted)? {
         Some(statement) => {
@@ -136,7 +137,7 @@ fn remote_subscription<'a>(
     let subscribe = subscribe_of(kind)?;
     let planned = plan_query(session, kind, &subscribe.query, &subscribe.types_of(parameters))?;
     let inputs = remote_inputs(session, &planned, &subscribe.query)?;
-    Ok(inputs.map(|inputs| RemoteStatement { inputs, text: text_of(subscribe), parameters, wanted }))
+    Ok(inputs.map(|inputs| RemoteStatement { inputs, text: text_of(subscribe), parameters, wanted, earlier: None }))
 }
 
 async fn next_event(feed: &mut AnyFeed, restart: &mut Option<Restart>) -> Result<LiveEvent, SqlError> {

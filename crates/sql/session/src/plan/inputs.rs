@@ -1,5 +1,10 @@
 //! The relations, topics and files that a plan reads.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use daybook_handle::{DefinitionId, DefinitionKind};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_types::Lsn;
 use daybook_view::{TableHandle, ViewHandle};
 
 use crate::authorize::privileges::readable::Readable;
@@ -29,10 +34,85 @@ pub(crate) struct Uses {
     pub view_inputs: Vec<Readable>,
     /// The relations whose policies apply to the plan.
     pub restricted: Vec<String>,
+    /// Whether one of those policies reads a relation or the clock.
+    pub has_policy_inputs: bool,
     pub last_denied: Option<Readable>,
 }
 
+/// The topics on which the result of a plan depends, directly or through any number of views.
+#[derive(Debug, Default)]
+pub(crate) struct PlanTopics {
+    pub all: BTreeSet<String>,
+    /// Those of captured tables. Only their source writes to them.
+    pub captured: BTreeMap<String, CapturedTopic>,
+    /// The last entry that has changed one of the sources, of the other tables, or of the materialized views.
+    pub defined_at: Lsn,
+    /// Whether the result also depends on a watermark, or on all event topics.
+    pub has_other_inputs: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct CapturedTopic {
+    pub source: DefinitionId,
+    /// The last entry that has changed the definition of its table, for example after a migration.
+    pub altered: Lsn,
+}
+
+impl PlanTopics {
+    pub fn of(uses: &Uses, definitions: &SqlCatalog) -> Self {
+        let mut topics = Self::default();
+        for read in uses.reads.iter().chain(&uses.view_inputs) {
+            match read {
+                Readable::Topic(topic) => _ = topics.all.insert(topic.clone()),
+                Readable::AllEvents => topics.has_other_inputs = true,
+                _ => {}
+            }
+        }
+
+        let mut ahead = Vec::from_iter(&uses.definitions);
+        let mut visited = BTreeSet::new();
+        while let Some(name) = ahead.pop() {
+            let Some(item) = definitions.get(name).filter(|_| visited.insert(name)) else { continue };
+            ahead.extend(&item.uses);
+            match item.kind {
+                DefinitionKind::Table => topics.add_table(item, definitions),
+                DefinitionKind::MaterializedView => topics.add_view(item),
+                _ => {}
+            }
+        }
+        topics
+    }
+
+    fn add_table(&mut self, item: &CatalogItem, definitions: &SqlCatalog) {
+        let Ok(table) = item.table() else {
+            self.has_other_inputs = true;
+            return;
+        };
+        self.all.insert(table.topic.clone());
+        self.has_other_inputs |= table.watermark.is_some();
+
+        let source = item.captured().and_then(|captured| definitions.source_of(captured));
+        self.defined_at = self.defined_at.max(source.map_or(item.altered, |source| source.altered));
+        if let Some(source) = source {
+            let first = CapturedTopic { source: source.id, altered: item.altered };
+            let captured = self.captured.entry(table.topic.clone()).or_insert(first);
+            captured.altered = captured.altered.max(item.altered);
+        }
+    }
+
+    fn add_view(&mut self, item: &CatalogItem) {
+        self.defined_at = self.defined_at.max(item.altered);
+        self.has_other_inputs |= item.binding().is_none_or(|binding| binding.topics.has_all_events);
+        self.all.extend(item.binding().into_iter().flat_map(|binding| binding.topics.named.keys().cloned()));
+    }
+}
+
 impl Uses {
+    /// The materialized views and the stored tables.
+    pub fn stored(&self) -> impl Iterator<Item = &ViewHandle> + Clone {
+        self.views.iter().map(|(_, view)| view).chain(self.tables.iter().map(|table| &table.rows))
+    }
+
     /// Whether the plan reads a table, a topic or a materialized view.
     pub fn needs_position(&self) -> bool {
         self.topics || !self.views.is_empty()

@@ -168,6 +168,7 @@ impl SessionNames {
     pub(crate) fn note_past_input(&self) {
         if let Some((relation, ..)) = self.policy_context.enclosing.first() {
             self.note_all_rows(relation, false);
+            self.note(|uses| uses.has_policy_inputs = true);
         }
     }
 

@@ -6,7 +6,7 @@ use daybook_handle::{Cut, NearestCut, PastPosition, ShardClient, Token};
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
-use daybook_view::SnapshotError;
+use daybook_view::{SnapshotError, ViewHandle};
 use tokio::time::Instant;
 
 use crate::context::notices::Notices;
@@ -80,14 +80,39 @@ pub(crate) async fn find(
         RequestedPosition::Available if uses.views.is_empty() => latest(shard, uses),
         RequestedPosition::Available => at(shard, uses, common(uses, false)),
         RequestedPosition::AtLeast(lsn) => {
+            if uses.views.len() > 1 {
+                announce(uses, lsn);
+            }
             reach(shard, uses, lsn, wait_limit).await?;
             if uses.views.is_empty() {
                 return latest(shard, uses);
             }
-            let lsn = common(uses, attempt > 0);
+            // A view that combines steps can have skipped the LSN of another one.
+            let newest = common(uses, attempt > 0);
+            let unskipped = (attempt == 0 && uses.views.len() > 1).then(|| last_common(uses.stored(), newest));
+            let lsn = unskipped.flatten().filter(|found| *found >= lsn).unwrap_or(newest);
             reach(shard, uses, lsn, wait_limit).await?;
             at(shard, uses, lsn)
         }
+    }
+}
+
+/// Asks all inputs to end a step at `lsn`. A single input is not asked, because any later LSN is as good, and each stop
+/// costs it a step.
+pub(crate) fn announce(uses: &Uses, lsn: Lsn) {
+    if uses.views.len() + uses.tables.len() > 1 {
+        uses.stored().for_each(|relation| relation.stop_at(lsn));
+    }
+}
+
+/// The last LSN up to `lsn` at which all `relations` can be read without waiting.
+pub(crate) fn last_common<'a>(relations: impl Iterator<Item = &'a ViewHandle> + Clone, mut lsn: Lsn) -> Option<Lsn> {
+    loop {
+        let lowest = relations.clone().try_fold(lsn, |lsn, relation| relation.last_readable(lsn))?;
+        if lowest == lsn {
+            return Some(lsn);
+        }
+        lsn = lowest;
     }
 }
 

@@ -100,6 +100,14 @@ impl TopicScan {
                 }
                 return self.replay(definition, "its changes since then are no longer retained; use a new transaction");
             }
+            // After a migration, a new plan reads the next run of the table. That is much faster than a replay.
+            Err(SnapshotError::Unreadable { .. })
+                if table.rows.is_stopping() && self.at.may_plan_again.load(Ordering::Relaxed) =>
+            {
+                let message = format!("table \"{}\" was altered while the statement began", definition.name);
+                let error = SqlError::new(sqlstate::SERIALIZATION_FAILURE, message);
+                return Err(external(error.with_hint("run the statement again")));
+            }
             Err(SnapshotError::Stalled { reason: cause, .. } | SnapshotError::Unreadable { cause, .. }) => {
                 return self.replay(definition, &cause);
             }
@@ -166,7 +174,7 @@ impl TopicScan {
         };
 
         loop {
-            table.reach(at).await?;
+            table.reach_rows(at).await?;
             match read() {
                 // The table has begun a large step since it was readable.
                 Err(SnapshotError::NotYet { .. }) => {}

@@ -206,7 +206,7 @@ impl ClientSession {
 impl Call {
     /// Sends all replies except the last one.
     async fn answer(&self, forwarded: Forwarded, message: Message) -> Result<(), SqlError> {
-        let Forwarded { client, text, purpose, token, wanted, snapshot, reads_history, now_ms } = forwarded;
+        let Forwarded { client, text, purpose, token, wanted, earlier, snapshot, reads_history, now_ms } = forwarded;
         self.server.reach(&token).await?;
 
         let mut client = Box::new(self.server.take_session(client)?);
@@ -217,6 +217,9 @@ impl Call {
         let session = &mut client.session;
         session.admit().map_err(|error| SqlError::new(DECLINED, error.message))?;
         session.state.request.forwarded_position = Some(wanted);
+        let (earliest, seen) = earlier.unzip();
+        session.state.request.forwarded_earliest = earliest;
+        session.state.reads.seen = seen.unwrap_or_default();
         session.state.last_lsn = None;
         session.state.transaction = Transaction {
             state: if snapshot.is_some() { TransactionState::Open } else { TransactionState::Idle },

@@ -325,9 +325,9 @@ impl RangeRows {
         parts.map(|batches| {
             let view = Arc::clone(&self.view);
             let codec = Arc::clone(&self.codec);
-let at = self.at;
-            let checked =
-                batches.map(move |rows| view.check_opening(&codec, at).and(rows.map_err(|error| view.unreadable(error))));
+            let at = self.at;
+            let checked = batches
+                .map(move |rows| view.check_opening(&codec, at).and(rows.map_err(|error| view.unreadable(error))));
             Box::new(checked) as RowBatches
         })
     }

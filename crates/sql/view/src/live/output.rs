@@ -259,7 +259,7 @@ impl<'a> LiveOutput<'a> {
 
     /// Removes the changes that are no longer needed. Call it in each tick.
     pub fn trim_changes(&mut self) {
-self.context.shared.trim_frozen();
+        self.context.shared.trim_frozen();
         self.has_changed |= self.context.shared.trim_changes(self.context.now());
     }
 

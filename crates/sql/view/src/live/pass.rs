@@ -169,7 +169,13 @@ impl Live<'_> {
 
     /// For a view that cannot go as far as the log, because it reads stored relations or was replaced.
     /// `cuts` are those of the topics after the position, if they are known. If they exceed `steps_max`, more can follow.
-    fn limited_pass(&mut self, links: &Links, applied: Lsn, cuts: Option<Vec<Cut>>, steps_max: usize) -> Result<bool, RunError> {
+    fn limited_pass(
+        &mut self,
+        links: &Links,
+        applied: Lsn,
+        cuts: Option<Vec<Cut>>,
+        steps_max: usize,
+    ) -> Result<bool, RunError> {
         if links.upstreams.len() != self.input.upstreams().len() {
             return Err(RunError::Stalled("a table that it reads no longer exists".to_owned()));
         }
@@ -268,7 +274,13 @@ impl Live<'_> {
 
     /// One cut for each LSN up to `last` at which an input changed. `None` if they are unknown or too many. If the view must
     /// not skip any, it lowers `last` instead.
-    fn steps_up_to(&self, last: &mut Lsn, spans: &[Span], cuts: Option<Vec<Cut>>, steps_max: usize) -> Option<Vec<Cut>> {
+    fn steps_up_to(
+        &self,
+        last: &mut Lsn,
+        spans: &[Span],
+        cuts: Option<Vec<Cut>>,
+        steps_max: usize,
+    ) -> Option<Vec<Cut>> {
         let cuts = cuts?;
         let mut steps: BTreeMap<Lsn, Cut> =
             cuts.into_iter().filter(|cut| cut.lsn <= *last).map(|cut| (cut.lsn, cut)).collect();

@@ -38,7 +38,11 @@ impl TableHandle {
         self.wait(lsn, |shared| shared.read_at(lsn).map(drop)).await
     }
 
-    async fn wait(&self, lsn: Lsn, check: impl Fn(&SharedView) -> Result<(), SnapshotError>) -> Result<(), SnapshotError> {
+    async fn wait(
+        &self,
+        lsn: Lsn,
+        check: impl Fn(&SharedView) -> Result<(), SnapshotError>,
+    ) -> Result<(), SnapshotError> {
         let shared = &*self.rows.shared;
         shared.stop_at(lsn);
         let mut seen = self.rows.lsn();

@@ -54,7 +54,7 @@ impl Inner {
             table: table.cloned().map(Box::new),
             topic: view.topic.as_ref().map(|(topic, _)| topic.clone()),
             kept: parking_lot::RwLock::new(None),
-frozen: Default::default(),
+            frozen: Default::default(),
             lsn: interest.reached.clone(),
             status: RunStatus::new(RejectedRecords::new(self.options.rejected_max)),
             registration: Registration::new(view.name.clone()),

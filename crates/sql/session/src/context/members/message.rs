@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter};
 use tokio::sync::mpsc;
 
 use crate::context::requested_position::RequestedPosition;
+use crate::context::seen_changes::SeenChanges;
 use crate::context::settings::ChangedSettings;
 use crate::context::statement_reads::ViewReads;
 
@@ -80,6 +81,8 @@ pub(crate) struct Forwarded {
     /// The token of an entry that the member must have applied before it plans the statement.
     pub token: String,
     pub wanted: RequestedPosition,
+    /// Set if the query may omit recent changes of sources: the LSN and the changes that it must still include.
+    pub earlier: Option<(Lsn, SeenChanges)>,
     /// These three are those of the client's transaction.
     pub snapshot: Option<Lsn>,
     pub reads_history: bool,

@@ -28,7 +28,7 @@ use futures::TryStreamExt;
 use tokio::time::{Instant, sleep};
 
 use super::lookup::{defined_source, refuse_mirror, source_control};
-use super::wait::{Obstacle, Patience, RETRY_PAUSE, blocked_error, catch_up_source};
+use super::wait::{Obstacle, Patience, RETRY_PAUSE, blocked_error, catch_up_source, require_in_queries};
 use crate::authorize::privileges::Privileges;
 use crate::context::settings::Settings;
 use crate::execute::answer::Answer;
@@ -57,6 +57,7 @@ pub(super) async fn verify_source(
     let request = VerifyRequest { id, source: name.to_owned(), tables: tables.to_vec(), repairs };
     let compared = compare_topics(&session.privileges, &session.settings, &request).await?;
     session.saw(compared.lsn).await;
+    require_in_queries(&session.shared, name, compared.lsn, Instant::now() + session.settings.wait()).await;
 
     let mut reports = Vec::new();
     for table in compared.tables {

@@ -13,7 +13,7 @@ use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::lookup::{explained, refuse_mirror, source_control};
 use crate::authorize::privileges::Privileges;
@@ -29,6 +29,9 @@ use crate::read::choose_read_lsn::SOURCES_TOKEN;
 
 /// The pause before the next request, while a table is copied or no leader answers.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// How often a statement checks whether a table or a view has processed the changes of a source.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(20);
 
 /// By the name of a source: its topics that a statement reads, each with the relation in the statement that leads to it.
 type Inputs = BTreeMap<String, BTreeMap<String, String>>;
@@ -57,7 +60,9 @@ pub(super) async fn wait_for_database(
     limit: Duration,
 ) -> Result<Answer, SqlError> {
     refuse_mirror(&session.shared, name, "WAIT FOR SOURCE")?;
+    let deadline = Instant::now() + limit;
     let caught_up = wait_for_tables(&session.privileges, name, limit, |table| !table.is_stopped()).await?;
+    require_in_queries(&session.shared, name, caught_up.lsn, deadline).await;
 
     if session.transaction.snapshot.is_some() {
         let notice = SqlError::new(sqlstate::WARNING, "this transaction continues to read an earlier state");
@@ -67,6 +72,26 @@ pub(super) async fn wait_for_database(
     }
     session.last_lsn = Some(caught_up.lsn);
     waited(&caught_up, session.shared.shard.token(caught_up.lsn).to_string())
+}
+
+/// Makes all later queries on this member include the changes of a source up to `lsn`.
+///
+/// If a table or a view were still processing these changes, the queries of all other sessions would then wait for it. So
+/// this first waits for those relations, until `deadline` at most.
+pub(super) async fn require_in_queries(shared: &EngineContext, source: &str, lsn: Lsn, deadline: Instant) {
+    let definitions = shared.definitions();
+    let Some(source) = definitions.get(source) else { return };
+    let reads_source = |name: &str| {
+        definitions.captured_inputs(name).iter().any(|table| source.connector_name() == Some(table.source.as_str()))
+    };
+
+    for relation in shared.views.with_tables() {
+        while relation.is_working_toward(lsn) && reads_source(&relation.name()) && Instant::now() < deadline {
+            let mut reached = relation.lsn();
+            let _ = timeout(PROGRESS_INTERVAL, reached.wait_for(|reached| *reached >= lsn)).await;
+        }
+    }
+    shared.awaited_sources.note(source.id, lsn);
 }
 
 /// Like `catch_up_source`, for a statement that may name the source in its error.
@@ -129,6 +154,7 @@ pub(crate) async fn wait_for_sources(
             let relation = of_table.or(relations.values().next()).map_or("", String::as_str);
             blocked_error(&session.privileges, &lacks_changes(relation), &obstacle, patience)
         })?;
+        relations.keys().for_each(|topic| session.reads.seen.note(topic, caught_up.lsn));
         reached.insert(source, caught_up);
     }
 
