@@ -34,7 +34,7 @@ use crate::writer::{Connection, TargetWriter};
 
 /// How often a view that is being built is asked again.
 const VIEW_INTERVAL: Duration = Duration::from_millis(20);
-/// How often a busy sink counts the values that its tables could not hold.
+/// How often a busy sink counts the rows that its tables omit.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Upserts {
@@ -51,8 +51,8 @@ struct Upserts {
     writes_all: bool,
     /// Until the first round: the LSNs from which earlier connections can have left rows in the target.
     sent_earlier: Option<[Lsn; 2]>,
-    /// The rows of the input with values that did not fit, and when they were counted.
-    unfit_rows: Option<(u64, Instant)>,
+    /// The rows of the input whose keys did not fit, and when they were counted.
+    omitted_rows: Option<(u64, Instant)>,
 }
 
 struct Table {
@@ -140,7 +140,7 @@ impl Upserts {
             unloaded,
             scratch,
             writes_all: false,
-            unfit_rows: None,
+            omitted_rows: None,
         })
     }
 
@@ -197,12 +197,12 @@ impl Upserts {
             return self.writer.report(SinkState::Waiting, Some(reason)).await;
         }
 
-        self.unfit_rows.take_if(|(rows, counted)| *rows > 0 || counted.elapsed() >= COUNT_INTERVAL);
-        let count = || self.tables.iter().map(|table| table.view.view.unfit_value_count()).sum();
-        let (unfit, _) = *self.unfit_rows.get_or_insert_with(|| (count(), Instant::now()));
-        let remark = (unfit > 0).then(|| {
+        self.omitted_rows.take_if(|(rows, counted)| *rows > 0 || counted.elapsed() >= COUNT_INTERVAL);
+        let count = || self.tables.iter().map(|table| table.view.view.omitted_row_count()).sum();
+        let (omitted, _) = *self.omitted_rows.get_or_insert_with(|| (count(), Instant::now()));
+        let remark = (omitted > 0).then(|| {
             format!(
-                "the target lacks values of the input that do not fit their columns in Daybook (rows: {unfit}); a query of \
+                "the target lacks rows of the input whose keys do not fit their columns in Daybook (rows: {omitted}); a query of \
                  the input has a notice with the details"
             )
         });

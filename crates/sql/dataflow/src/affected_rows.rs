@@ -103,12 +103,13 @@ impl AffectedRows {
     }
 
     /// The rows that equal the only one of `row`.
-    pub(crate) fn equal_to(row: &RecordBatch) -> Self {
+    pub fn equal_to(row: &RecordBatch) -> Self {
         let values = row.columns().iter().enumerate().filter_map(|(column, value)| Some((column, encode(value)?)));
         Self(Arc::new(values.collect()))
     }
 
-    pub(crate) fn without_long_values(&self) -> Self {
+    /// Forgets the values that are too long to be stored.
+    pub fn without_long_values(&self) -> Self {
         self.with_columns(|column| self.0[&column].len() <= VALUE_BYTES_MAX)
     }
 

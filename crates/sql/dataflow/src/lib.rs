@@ -16,12 +16,13 @@
 //!   `operator/aggregate/fold`, and conditions on `now()` in `operator/time_filter`.
 //! - Recursive views: `compile/recursive`, `operator/recursive_result_and_limits`, `dataflow/run_recursive_term` and `recursion_limit_option`.
 //! - Rows over which an expression fails: `failure` and `dataflow/failing_rows`.
-//! - The rows of the result that such a row affects: `affected_rows` and `dataflow/affected_result`.
+//! - The rows of the result that such a row affects: `affected_rows`, `affected_counts` and `dataflow/affected_result`.
 //! - The current row of a key: `last_rows`.
 //! - State: `state` caches and stores it in `state_tables`, and `codec` encodes its rows.
 //! - Whether stored state can be used again: `lineage` and `state_layout`.
 //! - Which state grows: `growth` and `dataflow/state_growth`. `closed_windows` deletes the state of closed windows.
 
+mod affected_counts;
 mod affected_rows;
 mod arena;
 mod batch;
@@ -52,6 +53,7 @@ mod varint;
 #[cfg(test)]
 mod tests;
 
+pub use affected_counts::{AFFECTED_MAX, AffectedCounts, forget_columns, merge_into};
 pub use affected_rows::{AffectedRows, Effect};
 pub use arena::Arena;
 pub use batch::ZBatch;

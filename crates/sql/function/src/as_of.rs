@@ -23,6 +23,20 @@ pub fn latest(value: Expr, is_present: Expr) -> Expr {
     WindowUDF::new_from_impl(Latest(Signature::any(2, Volatility::Immutable))).call(vec![value, is_present])
 }
 
+/// Returns `value`, or fails if `is_unfit` is true. The value is then a placeholder in a version of a row.
+pub fn unless_unfit(value: Expr, is_unfit: Expr) -> Expr {
+    let returns: Returns = |args, _| Ok(Arc::clone(&args.arg_fields[0]));
+    let call: Call = |args, _| {
+        if datafusion::common::cast::as_boolean_array(&args.args[1].to_array(args.number_rows)?)?.true_count() > 0 {
+            let message = "the version of the joined row has a value that does not fit its column";
+            return Err(failure(sqlstate::DATA_EXCEPTION, message));
+        }
+        Ok(args.args[0].clone())
+    };
+    let function = Function::new("daybook_unless_unfit", Signature::any(2, Volatility::Immutable), returns, call);
+    function.build().call(vec![value, is_unfit])
+}
+
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     let returns: Returns = |_, _| Ok(Arc::new(Field::new("mark", DataType::Boolean, false)));
     let call: Call = |_, _| Err(failure(sqlstate::FEATURE_NOT_SUPPORTED, "a join at a time is not supported here"));

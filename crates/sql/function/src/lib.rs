@@ -61,7 +61,7 @@ use datafusion::execution::FunctionRegistry;
 use datafusion::execution::session_state::SessionState;
 
 pub use aggregates::{NUMERIC_SUM, ORDERED_AGGREGATES, accurate, spread};
-pub use as_of::{ASOF_MARK, SYSTEM_TIME_MARK, latest};
+pub use as_of::{ASOF_MARK, SYSTEM_TIME_MARK, latest, unless_unfit};
 pub use builder::Function;
 pub use checked::checked_operator;
 pub use compared_text::{ComparedText, comparison_refused};

@@ -20,7 +20,7 @@ use datafusion::logical_expr::{
     BinaryExpr, Expr, ExprFunctionExt, ExprSchemable, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Operator,
     SortExpr, WindowFrame, ident, lit, when,
 };
-use daybook_function::{ASOF_MARK, SYSTEM_TIME_MARK, external, latest};
+use daybook_function::{ASOF_MARK, SYSTEM_TIME_MARK, external, latest, unless_unfit};
 
 use crate::walk::plan::{columns, transform_plan};
 use crate::{Names, SqlError};
@@ -44,6 +44,9 @@ struct Lookup {
     ties: Vec<Expr>,
     /// If this is not true for the right row, the left row has no match.
     is_match: Expr,
+    /// For some of the right columns, by their indexes: whether the value is only a placeholder. The index after the last
+    /// column stands for `is_match`.
+    unfit: Vec<(usize, Expr)>,
 }
 
 /// The parts of `ON`.
@@ -85,7 +88,15 @@ fn nearest_row(join: &Join, conditions: Conditions) -> Result<Lookup> {
     };
 
     let right = filtered(LogicalPlan::clone(&join.right), conditions.of_right)?.build()?;
-    Ok(Lookup { right, keys: conditions.keys, times, comparison, ties: Vec::new(), is_match: lit(true) })
+    Ok(Lookup {
+        right,
+        keys: conditions.keys,
+        times,
+        comparison,
+        ties: Vec::new(),
+        is_match: lit(true),
+        unfit: Vec::new(),
+    })
 }
 
 impl Conditions {
@@ -123,15 +134,22 @@ impl Lookup {
         // A row without a time gets a partition without right rows.
         let partition = Vec::from_iter(numbered(KEY, self.keys.len()).chain([ident(TIME).is_null()]));
         let order = self.order(right_width);
-        let calls = numbered(RIGHT, right_width + 1).enumerate().map(|(at, value)| {
+        let calls = numbered(RIGHT, right_width + 1 + self.unfit.len()).enumerate().map(|(at, value)| {
             Ok(latest_in(value, ident(IS_RIGHT), &partition, &order)?.alias(format!("{MATCH}{at}")))
         });
         let matched = merged.window(calls.collect::<Result<Vec<_>>>()?)?.build()?;
 
-        let is_match = ident(format!("{MATCH}{right_width}"));
+        // A placeholder fails only the left rows that use it.
+        let matched_value = |at: usize| ident(format!("{MATCH}{at}"));
+        let checked_value = |at: usize| match self.unfit.iter().position(|(column, _)| *column == at) {
+            Some(flag) => unless_unfit(matched_value(at), matched_value(right_width + 1 + flag).and(!ident(IS_RIGHT))),
+            None => matched_value(at),
+        };
+
+        let is_match = checked_value(right_width);
         let is_inner = join.join_type == JoinType::Inner;
         let mut values = left_values;
-        for value in numbered(MATCH, right_width) {
+        for value in (0..right_width).map(checked_value) {
             let is_certain = is_inner || self.is_match == lit(true);
             values.push(if is_certain { value } else { when(is_match.clone(), value).end()? });
         }
@@ -163,7 +181,8 @@ impl Lookup {
             left_values.push(ident(&merged[index].0));
         }
 
-        let right_values = [columns(&join.right), vec![self.is_match.clone()]].concat();
+        let unfit = Vec::from_iter(self.unfit.iter().map(|(_, is_unfit)| is_unfit.clone()));
+        let right_values = [columns(&join.right), vec![self.is_match.clone()], unfit].concat();
         for (name, values) in [(RIGHT, &right_values), (TIE, &self.ties)] {
             for (at, value) in values.iter().enumerate() {
                 merged.push((format!("{name}{at}"), [null_like(value, 1)?, value.clone()]));

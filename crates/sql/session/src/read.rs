@@ -114,7 +114,10 @@ impl Reader<'_> {
             self.at.is_past.store(is_past, Ordering::Relaxed);
             prepare_tables(planned, cut.lsn).await;
 
+            let expects_unfit_rows = can_have_unfit_rows(planned);
             match self.prepare(planned, checked, parameters).await {
+                // A table has met its first unfit value on its way to the position. The query may not need that row.
+                Err(_) if !expects_unfit_rows && can_have_unfit_rows(planned) => {}
                 Err(error) if matches!(error.sqlstate, NOT_YET | PASSED) => {
                     if is_fixed || wait_limit.is_over() && !may_choose_again {
                         return Err(final_error(error));
@@ -184,7 +187,8 @@ impl Reader<'_> {
         }
         let bound = bind(planned, checked.plan, parameters)?;
         let bound = if planned.uses.replays { with_ordered_scans(bound)? } else { bound };
-        let has_failures = planned.uses.views.iter().any(|(_, view)| view.fails_at(checked.lsn));
+        let has_failures =
+            planned.uses.views.iter().any(|(_, view)| view.fails_at(checked.lsn)) || can_have_unfit_rows(planned);
         let bound =
             if has_failures { Box::pin(with_needed_rows_at(bound, context, checked.lsn)).await? } else { bound };
         if self.settings.skips_errors() {
@@ -195,6 +199,10 @@ impl Reader<'_> {
         let plan = Box::pin(with_index_joins(with_ordered_limits(bound, context.state())?, context)).await?;
         context.physical(&plan).await.map(Positioned::Plan)
     }
+}
+
+fn can_have_unfit_rows(planned: &Planned) -> bool {
+    planned.uses.tables.iter().any(daybook_view::TableHandle::can_have_unfit_rows)
 }
 
 impl Positioned {

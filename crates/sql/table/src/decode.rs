@@ -77,9 +77,11 @@ pub struct Rejected {
     /// The record's timestamp.
     pub time: TimestampMs,
     pub reason: String,
-    /// The columns that are NULL because their values do not fit, or because the record has none of their fields.
-    /// Empty if the whole row is omitted.
-    pub null_columns: Vec<usize>,
+    /// Whether the record still gives a row.
+    pub has_row: bool,
+    /// The columns in which that row has a placeholder, because their values do not fit or cannot be read. A column of the
+    /// primary key is then also in [`Change::kept`].
+    pub unfit_columns: Vec<usize>,
     /// The first bytes of its value.
     pub value: Option<Bytes>,
 }
@@ -101,11 +103,12 @@ impl Decoder {
     }
 
     /// Identifies a captured row by the bytes of its key, which stay the same when its columns get other types. This is
-    /// for a view that keeps its own copy of a table.
+    /// for a view that keeps its own copy of a table. Such a view cannot recognize placeholders, so it omits invalid records.
     #[must_use]
     pub fn with_key_bytes(mut self) -> Self {
         if let Kind::Table(table) = &mut self.0 {
             table.key_decoder.take_if(|keys| keys.is_captured());
+            table.keeps_unfit_rows = table.versions.is_some();
         }
         self
     }
@@ -179,6 +182,11 @@ impl Decoder {
 pub(crate) type Remembered = BTreeMap<PartitionId, i64>;
 
 impl Rejected {
+    /// False for a record that is only reported, because it has none of the table's fields.
+    pub fn is_invalid(&self) -> bool {
+        !self.has_row || !self.unfit_columns.is_empty()
+    }
+
     pub(crate) fn of_invalid(invalid: &InvalidRecords, partition: PartitionId) -> Self {
         Self {
             partition,
@@ -186,7 +194,8 @@ impl Rejected {
             records: invalid.count(),
             time: invalid.timestamp,
             reason: invalid.reason.clone(),
-            null_columns: Vec::new(),
+            has_row: false,
+            unfit_columns: Vec::new(),
             value: None,
         }
     }
@@ -201,7 +210,8 @@ impl Rejected {
             records: 1,
             time: record.timestamp,
             reason,
-            null_columns: Vec::new(),
+            has_row: false,
+            unfit_columns: Vec::new(),
             value: record.value.as_ref().map(first),
         }
     }

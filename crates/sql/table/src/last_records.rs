@@ -7,10 +7,10 @@
 //! Invariant: the sum of all returned changes is the rows of the records that are stored now.
 
 mod hashed_deletions;
-mod incomplete;
 mod key_records;
 mod marked;
 mod omitted;
+mod rejected;
 mod rows;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
@@ -24,14 +24,16 @@ use daybook_kv::{Tables, TablesBatch};
 use daybook_record::{DecodedRecords, Record};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
-use self::incomplete::IncompleteChange;
 use self::key_records::KeyRecords;
 use self::omitted::Omitted;
+use self::rejected::UnfitRow;
+use self::rows::Outcome;
 use crate::decode::{Change, Decoded, Decoder, Rejected};
-use crate::definition::{Envelope, TableDefinition};
+use crate::definition::TableDefinition;
 use crate::error::RelationError;
 use crate::relation::Relation;
 use crate::scan_report::RecordCounts;
+use crate::unfit_rows::UnfitRows;
 
 /// The keys of one part of a truncation, and of one batch of rows.
 const PART_KEYS_MAX: usize = 8192;
@@ -56,8 +58,6 @@ pub struct LastRecords {
     stored_decoder: Decoder,
     rows: LastRows,
     omitted: Omitted,
-    /// Only the row of a change event is kept with NULL for an invalid value.
-    has_change_events: bool,
     keys_of_rows: Option<KeysOfRows>,
     /// The changes since [`Self::take_outranked`] that have lost against another partition.
     outranked: Vec<KeyedChange>,
@@ -107,7 +107,7 @@ impl LastRecords {
         tables: Option<&Tables>,
     ) -> Result<Self, RelationError> {
         let relation = Arc::new(Relation::table(table.clone()));
-        let (omitted, is_empty) = Omitted::open(tables)?;
+        let (omitted, is_empty) = Omitted::open(table, tables)?;
         Ok(Self {
             position: Cut::empty(),
             forgotten_at: Lsn(0),
@@ -117,7 +117,6 @@ impl LastRecords {
             topic,
             rows: LastRows::open(tables, is_empty)?,
             omitted,
-            has_change_events: table.envelope == Envelope::Debezium,
             keys_of_rows: None,
             outranked: Vec::new(),
         })
@@ -337,19 +336,19 @@ impl LastRecords {
         self.omitted.counts(self.topic)
     }
 
-    /// The number of current change events whose rows lack a value, or are omitted.
-    pub fn unfit_rows(&self) -> u64 {
-        if self.has_change_events { self.omitted.rejected.count() } else { 0 }
+    /// The number of keys that have no row, because their primary key cannot be read.
+    pub fn omitted_rows(&self) -> u64 {
+        self.omitted.rejected.omitted_rows()
     }
 
-    /// Notes that the applied records are visible at `lsn`. Returns the last LSN at which an incomplete row was removed.
-    pub fn publish_corrections(&mut self, lsn: Lsn) -> Lsn {
-        self.omitted.incomplete.publish(lsn)
+    /// The rows that have placeholders now.
+    pub fn unfit_rows(&self) -> UnfitRows {
+        self.omitted.rejected.unfit_rows()
     }
 
-    /// The indexes of the `rows` that had NULL in place of a value at `at`, with the reasons. `None` if `at` is too old.
-    pub fn incomplete_rows(&self, at: Lsn, rows: &RecordBatch) -> Result<Option<Vec<(usize, String)>>, RelationError> {
-        Ok(self.omitted.incomplete.find(at, rows)?)
+    /// Like [`Self::unfit_rows`], but `None` if they have not changed since the last call.
+    pub fn take_unfit_rows(&mut self) -> Option<UnfitRows> {
+        std::mem::take(&mut self.omitted.rejected.has_changed).then(|| self.unfit_rows())
     }
 
     /// The number of rows that a record in another partition has replaced or deleted.
@@ -434,25 +433,23 @@ impl LastRecords {
         let expected_keys = self.keys_of_rows.as_ref().map(|keys_of| keys_of(&decoded.rows));
 
         let mut weights = Vec::with_capacity(decoded.rows.num_rows());
-        let mut incomplete = Vec::new();
-        for ((records, weight), (has_row, reason)) in replaced.iter().zip(decoded.outcomes) {
+        for ((records, weight), Outcome { has_row, reason, unfit_columns }) in replaced.iter().zip(decoded.outcomes) {
             let (last, _) = &records.records[0];
             let position = (records.partition, last.offset);
             let expected = expected_keys.as_ref().filter(|_| has_row);
             let is_misplaced =
                 expected.is_some_and(|keys| keys.as_ref().map(|keys| &keys[weights.len()]) != last.key.as_ref());
 
-            if let Some(reason) = reason.clone().filter(|_| has_row && self.has_change_events) {
-                incomplete.push(IncompleteChange { row: weights.len(), weight: *weight, reason });
-            }
-
             let Omitted { rejected, misplaced, .. } = &mut self.omitted;
-            rejected.set(position, reason.filter(|_| *weight > 0)).map_err(DataflowError::State)?;
-            misplaced.set(position, (is_misplaced && *weight > 0).then(String::new)).map_err(DataflowError::State)?;
+            let row = UnfitRow { rows: &decoded.rows, row: weights.len(), columns: Some(&unfit_columns) };
+            match reason.filter(|_| *weight > 0) {
+                Some(reason) => rejected.insert(position, reason, has_row.then_some(row))?,
+                None => rejected.remove(position)?,
+            }
+            misplaced.set(position, (is_misplaced && *weight > 0).then(Bytes::new)).map_err(DataflowError::State)?;
             weights.extend(has_row.then_some(*weight));
         }
 
-        self.omitted.incomplete.apply(&decoded.rows, incomplete)?;
         self.omitted.find_first().map_err(DataflowError::State)?;
         Ok(ZBatch { rows: decoded.rows, weights })
     }

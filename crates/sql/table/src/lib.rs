@@ -14,6 +14,7 @@
 //! - The kinds of relations: `relation`, `events`, `records`, and `versions` for `FOR SYSTEM_TIME AS OF`.
 //! - From records to rows: `decode` and `table`. Types are in `columns`, change events in `debezium`, late rows in
 //!   `watermark`.
+//! - Values that do not fit their columns: `table/invalid_records`, `last_records/rejected` and `unfit_rows`.
 //! - Which schema reads a record: `reader`, `subject` and `renamed_fields`.
 //! - From rows to records: `record_encoder`, and `record_patcher` for the bytes that an `UPDATE` changes.
 //! - The current row of a key: `last_records`. `table/identity` decides which keys are equal.
@@ -52,6 +53,7 @@ mod table;
 mod time_unit;
 mod type_change;
 mod uncommitted;
+mod unfit_rows;
 mod versions;
 mod watermark;
 
@@ -78,6 +80,7 @@ pub use table::{KeyDecoder, REMOVAL_HEADER, comparable, is_removal};
 pub use time_unit::TimeUnit;
 pub use type_change::{REPLACE_COLUMN, TypeChange};
 pub use uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
+pub use unfit_rows::{ColumnTags, NeedsRows, UnfitColumn, UnfitRows, unfit_error};
 pub use watermark::watermark_id;
 
 #[cfg(test)]

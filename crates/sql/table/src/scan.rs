@@ -36,6 +36,7 @@ use crate::last_records::LastRecords;
 use crate::relation::{Relation, RelationId};
 use crate::scan_report::{PartId, RecordCounts, ScanReport};
 use crate::uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
+use crate::unfit_rows::{NeedsRows, check_unfit_rows};
 
 /// Batches buffered ahead of the consumer.
 const BATCHES_AHEAD: usize = 2;
@@ -57,6 +58,17 @@ pub struct RelationTable {
     chunks: BTreeMap<TopicId, TopicChunks>,
     is_in_order: bool,
     shows_counts: bool,
+    needed: NeededRows,
+}
+
+/// `None` if the reader needs all rows.
+#[derive(Clone, Default)]
+struct NeededRows(Option<NeedsRows>);
+
+impl std::fmt::Debug for NeededRows {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("NeededRows").finish_non_exhaustive()
+    }
 }
 
 impl RelationTable {
@@ -72,6 +84,7 @@ impl RelationTable {
             chunks: BTreeMap::new(),
             is_in_order: false,
             shows_counts: true,
+            needed: NeededRows::default(),
         }
     }
 
@@ -93,6 +106,11 @@ impl RelationTable {
     /// Counts the records that scans omit in `report`.
     pub fn with_report(self, report: Arc<ScanReport>) -> Self {
         Self { report, ..self }
+    }
+
+    /// Makes the replay of a table with keys fail only for the unfit rows that `test` accepts.
+    pub fn needing(self, test: Option<NeedsRows>) -> Self {
+        Self { needed: NeededRows(test), ..self }
     }
 
     /// Adds the writes of the reader's transaction.
@@ -323,6 +341,8 @@ impl Scan {
         }
 
         let send = |last: LastRecords, newer: Option<&LastRecords>| {
+            check_unfit_rows(definition, &last.unfit_rows(), self.projection.as_deref(), self.table.needed.0.as_ref())
+                .map_err(|error| DataFusionError::External(Box::new(error)))?;
             for rows in last.into_rows(newer) {
                 if out.blocking_send(self.project(rows.map_err(external)?)).is_err() {
                     break;

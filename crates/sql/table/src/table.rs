@@ -1,10 +1,11 @@
 //! Decodes the records of a table's topic into rows.
 //!
-//! An invalid record never leaves the previous row of its key in the table.
+//! An invalid record never leaves the previous values of its key in the table. `invalid_records` decides what becomes of it.
 
 mod canonical_key;
 mod change_events;
 mod identity;
+mod invalid_records;
 mod removals;
 mod schema_versions;
 
@@ -43,8 +44,6 @@ const LATE: &str = "late";
 /// The reason for a record whose row is kept, although the table is probably not meant for it.
 const NO_COLUMN: &str = "the value has none of the table's fields, so their columns are NULL; compare the names, PATH and \
                          ENVELOPE with the records";
-/// Maximum bytes of a record key in a reason.
-const SHOWN_KEY_BYTES_MAX: usize = 100;
 
 #[derive(Debug)]
 pub(crate) struct TableDecoder {
@@ -64,15 +63,18 @@ pub(crate) struct TableDecoder {
     key_slots: Vec<Slot>,
     key_text: String,
     pub lateness: Option<Lateness>,
+    /// Whether an invalid record of a key gives a row with placeholders.
+    pub keeps_unfit_rows: bool,
     /// Whether the output is the rows that are late, instead of the others.
     is_late_rows: bool,
-    versions: Option<Box<VersionRows>>,
+    pub versions: Option<Box<VersionRows>>,
 }
 
 #[derive(Debug)]
 pub(crate) struct ColumnBuilder {
     name: String,
     nullable: bool,
+    is_in_primary_key: bool,
     source: Source,
     missing_value: Option<MissingValue>,
     is_captured: bool,
@@ -184,7 +186,8 @@ impl TableDecoder {
                 ColumnOrigin::Offset => Source::Offset,
                 ColumnOrigin::Printed(part) => Source::Printed(*part),
             };
-            columns.push(ColumnBuilder::new(column, source)?);
+            let is_in_primary_key = definition.primary_key.contains(&index);
+            columns.push(ColumnBuilder { is_in_primary_key, ..ColumnBuilder::new(column, source)? });
         }
         let envelope = match definition.envelope {
             Envelope::Append => Enveloped::Append,
@@ -231,6 +234,7 @@ impl TableDecoder {
             key_slots: vec![Slot::default(); keys],
             key_text: String::new(),
             lateness: None,
+            keeps_unfit_rows: definition.replaces_by_key() || definition.versions.is_some(),
             is_late_rows: definition.is_late_rows,
             versions: definition.versions.clone(),
         })
@@ -247,13 +251,7 @@ impl TableDecoder {
             if let Err(reason) = self.take(record, partition, &mut output)
                 && !self.is_late_rows
             {
-                if let Some(key) = &record.key
-                    && matches!(self.envelope, Enveloped::Upsert | Enveloped::Debezium { .. })
-                    && reason != LATE
-                {
-                    output.change(KeyFrom::Record(key.clone()), None, record.offset);
-                }
-                output.rejected.push(Rejected::new(record, partition, reason));
+                self.reject(record, partition, reason, &mut output);
             }
         }
 
@@ -290,14 +288,17 @@ impl TableDecoder {
         let text = self.read_value(record, partition)?;
         self.read_key(record, partition)?;
         let first = 0;
-        self.push(record, partition, text.as_deref(), first, output)?;
-        if self.value_slots.iter().all(|slot| slot.kind == json::Kind::Missing)
+        let invalid = self.build(record, partition, text.as_deref(), first);
+        let is_valid = invalid.is_empty();
+        let kept = self.accept(record, partition, invalid, output)?;
+        if is_valid
+            && self.value_slots.iter().all(|slot| slot.kind == json::Kind::Missing)
             && text.is_some_and(|text| !is_empty_object(&text))
         {
             self.report_no_column(record, partition, output);
         }
         if let Some(key) = key {
-            output.change(KeyFrom::Record(key.clone()), Some(output.kept - 1), record.offset);
+            output.put(KeyFrom::Record(key.clone()), record.offset, kept);
         } else if let Enveloped::Changes { .. } = self.envelope {
             let key = KeyFrom::Copy { built: output.keep.len() - 1, is_valid: true };
             output.change(key, Some(output.kept - 1), record.offset);
@@ -307,11 +308,8 @@ impl TableDecoder {
 
     /// Reports a record that has none of the table's fields. Its row stays, so that `ADD COLUMN` cannot add rows.
     fn report_no_column(&self, record: &Record, partition: PartitionId, output: &mut Output) {
-        let is_field =
-            |at: &usize| matches!(self.columns[*at].source, Source::Value(_) | Source::JsonText(_) | Source::Jsonb(_));
-        let null_columns = Vec::from_iter((0..self.columns.len()).filter(is_field));
-        if !null_columns.is_empty() {
-            output.rejected.push(Rejected { null_columns, ..Rejected::new(record, partition, NO_COLUMN.to_owned()) });
+        if self.columns.iter().any(ColumnBuilder::is_field) {
+            output.rejected.push(Rejected { has_row: true, ..Rejected::new(record, partition, NO_COLUMN.to_owned()) });
         }
     }
 
@@ -338,38 +336,6 @@ impl TableDecoder {
         Ok(())
     }
 
-    /// Builds a row and keeps it unless it is invalid or late. Returns whether all its values are valid.
-    ///
-    /// The row of a change event is kept with NULL for invalid values, because later events can omit its other values.
-    fn push(
-        &mut self,
-        record: &Record,
-        partition: PartitionId,
-        text: Option<&str>,
-        first: usize,
-        output: &mut Output,
-    ) -> Result<bool, Mismatch> {
-        let invalid = self.build(record, partition, text, first);
-        let is_event = matches!(self.envelope, Enveloped::Debezium { .. });
-        let fatal = invalid.iter().find(|(index, _)| !is_event || !self.columns[*index].nullable);
-        let mismatch = fatal.map(|(index, reason)| format!("column \"{}\": {reason}", self.columns[*index].name));
-        let mismatch = mismatch.or_else(|| (self.is_late(record.offset) != self.is_late_rows).then(|| LATE.to_owned()));
-        output.keep.push(mismatch.is_none());
-        if let Some(reason) = mismatch {
-            return Err(reason);
-        }
-        output.kept += 1;
-        output.offsets.push(record.offset);
-        if let Some((index, reason)) = invalid.first() {
-            let key = record.key.as_deref().filter(|key| key.len() <= SHOWN_KEY_BYTES_MAX && !key.contains(&0));
-            let row = key.map(|key| format!(" in row {}", String::from_utf8_lossy(key))).unwrap_or_default();
-            let reason = format!("column \"{}\" is NULL{row}: {reason}", self.columns[*index].name);
-            let null_columns = invalid.iter().map(|(index, _)| *index).collect();
-            output.rejected.push(Rejected { null_columns, ..Rejected::new(record, partition, reason) });
-        }
-        Ok(invalid.is_empty())
-    }
-
     /// Appends one value to every column, using null for invalid values. Returns those columns with the reasons.
     fn build(
         &mut self,
@@ -385,7 +351,7 @@ impl TableDecoder {
         };
         for (index, column) in self.columns.iter_mut().enumerate() {
             let is_older = |slot: usize| match typed {
-                Some(debezium) if column.is_captured => debezium.lacks(slot),
+                Some(debezium) if column.is_captured => text.is_some() && debezium.lacks(slot),
                 _ => text.is_some() && self.value_slots[first + slot].kind == json::Kind::Missing,
             };
             let printed;
@@ -465,7 +431,10 @@ impl TableDecoder {
         };
         let rows = if kept == keep.len() { built } else { filter_record_batch(&built, &BooleanArray::from(keep))? };
         let options = RecordBatchOptions::new().with_row_count(Some(kept));
-        let rows = RecordBatch::try_new_with_options(Arc::clone(&self.schema), rows.columns().to_vec(), &options)?;
+        let columns =
+            self.columns.iter_mut().zip(rows.columns()).map(|(column, values)| column.with_placeholders(values));
+        let columns = columns.collect::<Result<_, _>>()?;
+        let rows = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &options)?;
         Ok(Decoded { rows, offsets, changes, rejected })
     }
 }
@@ -478,6 +447,7 @@ impl ColumnBuilder {
         Ok(Self {
             name: column.name.clone(),
             nullable: column.nullable,
+            is_in_primary_key: false,
             source,
             missing_value: MissingValue::of(column)?,
             is_captured: matches!(column.origin, ColumnOrigin::Captured(_)),
@@ -487,6 +457,11 @@ impl ColumnBuilder {
 }
 
 impl Output {
+    /// Gives `key` the row that was accepted last.
+    fn put(&mut self, key: KeyFrom, offset: Offset, kept: Vec<usize>) {
+        self.changes.push(PendingChange { key, row: Some(self.kept - 1), offset, kept, clears: false });
+    }
+
     fn change(&mut self, key: KeyFrom, row: Option<usize>, offset: Offset) {
         self.changes.push(PendingChange { key, row, offset, kept: Vec::new(), clears: false });
     }

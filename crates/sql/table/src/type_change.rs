@@ -44,11 +44,24 @@ impl TypeChange {
             Err(Self::refusal(old, new, "it is a part of the key").with_hint("copy the rows to a new table"))
         } else if table.watermark.is_some_and(|watermark| watermark.column == at) {
             Err(Self::refusal(old, new, "the watermark uses it").with_hint("create a second table over the topic"))
-        } else if table.format != Format::Json && !has_compatible_schema(old, new) {
+        } else if table.format != Format::Json
+            && !Self::follows_producers(table, at, new)
+            && !has_compatible_schema(old, new)
+        {
             Err(Self::refusal(old, new, "the schema of its records would not be compatible with the present one"))
         } else {
             Ok(if is_widening { Self::Widening } else { Self::DependsOnRows })
         }
+    }
+
+    /// Whether the change only lets a table with keys read more of the values that its producers write. That repairs its
+    /// unfit rows, so it must be possible while the column cannot be read, and while views and sinks depend on it.
+    pub fn follows_producers(table: &TableDefinition, at: usize, new: &Column) -> bool {
+        let old = &table.columns[at];
+        let is_text = new.data_type == DataType::Utf8 && new.pg_type.is_none();
+        let has_no_limit = (is_text || new.data_type == NUMERIC) && new.modifier.is_none();
+        let reads_more = is_wider(&old.data_type, &new.data_type) || has_no_limit && is_convertible(old, new);
+        reads_more && table.replaces_by_key() && table.own_topic.is_none()
     }
 
     /// The error for a change that is not possible.

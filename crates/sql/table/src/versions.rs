@@ -1,11 +1,13 @@
 //! The changes of a keyed table as an append-only relation, for `FOR SYSTEM_TIME AS OF`.
 //!
 //! Its columns are those of the table; for each of them whether the change has a value for it; and then the record's key, the
-//! time of the version, the partition, the offset, and whether the row exists after the change.
+//! time of the version, the partition, the offset, and whether the row exists after the change. Last, for each column of the
+//! table, they say whether the change has only a placeholder, because its value does not fit.
 //!
 //! No version begins before the watermark of the table. A late record is omitted, as in the table itself. A change without an
 //! event time, such as a deletion, begins at the timestamp of its record or at the watermark, whichever is later.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
@@ -51,10 +53,12 @@ impl VersionRows {
             Field::new("daybook_offset", DataType::Int64, false),
             Field::new("daybook_exists", DataType::Boolean, false),
         ];
+        let unfit =
+            (0..table.fields().len()).map(|at| Field::new(format!("daybook_unfit{at}"), DataType::Boolean, false));
         Self {
             time_column,
             time_type,
-            schema: Arc::new(Schema::new(Vec::from_iter(values.chain(flags).chain(others)))),
+            schema: Arc::new(Schema::new(Vec::from_iter(values.chain(flags).chain(others).chain(unfit)))),
         }
     }
 
@@ -87,7 +91,13 @@ impl VersionRows {
 
         let indexes = UInt64Array::from_iter(changes.iter().map(|change| change.row.map(|row| row as u64)));
         let mut columns = take_arrays(decoded.rows.columns(), &indexes, None)?;
-        let times = self.times(&columns, &changes, lateness);
+        let unfit: HashMap<_, _> = decoded.rejected.iter().map(|each| (each.offset, &each.unfit_columns)).collect();
+        let is_unfit =
+            |change: &Change, column: usize| unfit.get(&change.offset).is_some_and(|all| all.contains(&column));
+        let lacks_time = |change: &Change| {
+            self.time_column.is_some_and(|column| is_unfit(change, column) || change.kept.contains(&column))
+        };
+        let times = self.times(&columns, &changes, &lacks_time, lateness);
 
         let flags =
             |test: &dyn Fn(&Change) -> bool| Arc::new(BooleanArray::from(Vec::from_iter(changes.iter().map(test))));
@@ -99,16 +109,25 @@ impl VersionRows {
         columns.push(Arc::new(Int32Array::from_value(partition.index.0, changes.len())));
         columns.push(Arc::new(Int64Array::from_iter_values(changes.iter().map(|change| change.offset.0))));
         columns.push(flags(&|change| change.row.is_some()));
+        for column in 0..decoded.rows.num_columns() {
+            columns.push(flags(&|change| is_unfit(change, column)));
+        }
 
         decoded.rows = RecordBatch::try_new(Arc::clone(&self.schema), columns)?;
         decoded.offsets = changes.iter().map(|change| change.offset).collect();
         Ok(decoded)
     }
 
-    fn times(&self, columns: &[ArrayRef], changes: &[Change], lateness: Option<&Lateness>) -> ArrayRef {
+    fn times(
+        &self,
+        columns: &[ArrayRef],
+        changes: &[Change],
+        lacks_time: &dyn Fn(&Change) -> bool,
+        lateness: Option<&Lateness>,
+    ) -> ArrayRef {
         let declared = self.time_column.map(|column| columns[column].as_primitive::<TimestampMicrosecondType>());
         let times = changes.iter().enumerate().map(|(at, change)| match declared {
-            Some(times) if times.is_valid(at) => times.value(at),
+            Some(times) if times.is_valid(at) && !lacks_time(change) => times.value(at),
             _ => {
                 let watermark_us = lateness.and_then(|lateness| lateness.watermark_us(change.offset));
                 change.time.0.saturating_mul(1000).max(watermark_us.unwrap_or(i64::MIN))

@@ -35,6 +35,9 @@ pub enum SnapshotError {
     /// Its query fails over a row at this LSN. The view continues to advance.
     #[error("view \"{view}\" has failing rows: {reason}")]
     Failing { view: String, reason: String },
+    /// The reader needs a value of a table that does not fit its column. The reason quotes no value.
+    #[error("{reason}")]
+    Unfit { reason: String },
     #[error("view \"{view}\" was replaced at LSN {at}")]
     Replaced { view: String, at: Lsn },
     #[error("view \"{view}\" was dropped")]

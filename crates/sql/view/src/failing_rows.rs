@@ -3,18 +3,15 @@
 //! Their number is the sum of the weights of all failures. The list has each row that a correction can remove, and the
 //! latest of the others, so that skipping rows of an append-only table needs bounded space.
 
-pub(crate) mod affected;
-
 use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use daybook_dataflow::{AffectedRows, Failure, SourceId};
+use daybook_dataflow::{AffectedCounts, AffectedRows, Failure, SourceId};
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::codec::{Codec, DecodeError, Reader, Trailing};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
-use self::affected::AffectedCounts;
 use crate::run_error::{RunError, broken_invariant, state_failed};
 
 const TABLE: &str = "failing";
@@ -146,7 +143,8 @@ impl FailingRows {
             return Err(broken_invariant("the number of failing rows is negative"));
         }
 
-        self.affected.add(affected, weight)?;
+        let added = self.affected.add(affected, weight);
+        added.map_err(|_| broken_invariant("the number of failing rows of a group is negative"))?;
         if self.count == 0 {
             self.affected = AffectedCounts::default();
         }

@@ -4,6 +4,9 @@
 //! The stored result is always that of the other input rows. The option `on_error` only decides whether clients may read
 //! the affected part of it.
 //!
+//! A table has such periods for each column with values that do not fit (decision 255). They concern only the readers of
+//! that column.
+//!
 //! Invariant: the periods cover each row at each LSN at which it was affected. Old periods can cover more.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,15 +14,16 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_dataflow::AffectedRows;
-use daybook_types::Lsn;
+use daybook_dataflow::{AffectedRows, forget_columns, merge_into};
+use daybook_table::{ColumnTags, UnfitColumn, UnfitRows};
 use daybook_types::codec::{Codec, Reader};
+use daybook_types::{ColumnId, Lsn};
 
 use crate::SnapshotError;
-use crate::failing_rows::affected::{forget_columns, merge_into};
 use crate::failing_rows::{FailingRows, malformed};
 use crate::run_error::RunError;
 use crate::shared::SharedView;
+use crate::table::StoredTable;
 
 const FORMAT_VERSION: u8 = 1;
 /// This many ended periods stay exact. The older ones are merged into at most as many.
@@ -31,7 +35,17 @@ pub(crate) struct FailureHistory {
     own: Periods,
     /// Those of the views that it reads.
     pub inherited: Periods,
+    unfit: UnfitHistory,
     pub skips_errors: bool,
+}
+
+/// The unfit rows of a table.
+#[derive(Debug, Default, Codec)]
+struct UnfitHistory {
+    /// The rows of these periods have the tags of their columns.
+    columns: BTreeMap<ColumnId, Periods>,
+    /// The last erasure whose values are gone from the periods.
+    erased: Lsn,
 }
 
 #[derive(Debug, Default, Codec)]
@@ -50,21 +64,24 @@ pub(crate) struct Period {
     pub rows: AffectedRows,
     pub lsns: Range<Lsn>,
     /// Can quote the values of any row that has failed at that time.
-    reason: Arc<str>,
+    pub reason: Arc<str>,
 }
 
 impl FailureHistory {
     pub fn open(stored: Option<Bytes>, skips_errors: bool) -> Result<Self, RunError> {
-        let read = |bytes| daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<(Periods, Periods)>);
+        let read = |bytes| {
+            daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<((Periods, Periods), UnfitHistory)>)
+        };
 
-        let (own, inherited) = stored.map(read).transpose().map_err(malformed)?.unwrap_or_default();
-        Ok(Self { own, inherited, skips_errors })
+        let ((own, inherited), unfit) = stored.map(read).transpose().map_err(malformed)?.unwrap_or_default();
+        Ok(Self { own, inherited, unfit, skips_errors })
     }
 
     pub fn encode(&self) -> Bytes {
         daybook_types::codec::encode(FORMAT_VERSION, |out| {
             out.put(&self.own);
             out.put(&self.inherited);
+            out.put(&self.unfit);
         })
     }
 
@@ -72,10 +89,26 @@ impl FailureHistory {
         !self.skips_errors && self.own.overlapping(lsn..=lsn, false).next().is_some()
     }
 
-    /// The periods that include any of `lsns`. A caller that has already checked the first LSN passes `only_new`, and then
-    /// does not get the current periods that began before it.
-    pub fn periods(&self, lsns: RangeInclusive<Lsn>, only_new: bool) -> Vec<Period> {
-        self.effective().flat_map(|periods| periods.overlapping(lsns.clone(), only_new)).collect()
+    /// Extends the history of the unfit rows of `table` to `lsn`. Call this before `lsn` is published. The rows that were
+    /// not unfit before count from `since`.
+    pub fn note_unfit_rows(&mut self, table: &StoredTable, since: Lsn, lsn: Lsn) {
+        let changed = table.records.lock().take_unfit_rows();
+        changed.into_iter().for_each(|rows| self.unfit.set(rows, since, lsn));
+
+        if self.is_before_erasure(table) {
+            self.unfit.erased = table.identity.erased;
+            let ended = self.unfit.columns.values_mut().flat_map(|periods| &mut periods.ended);
+            ended.for_each(|period| period.rows = AffectedRows::default());
+        }
+    }
+
+    pub fn has_had_unfit_rows(&self) -> bool {
+        !self.unfit.columns.is_empty()
+    }
+
+    /// Whether it can have values that `table` has erased.
+    pub fn is_before_erasure(&self, table: &StoredTable) -> bool {
+        self.unfit.erased < table.identity.erased
     }
 
     fn first_at(&self, lsn: Lsn) -> Option<Period> {
@@ -84,6 +117,20 @@ impl FailureHistory {
 
     fn effective(&self) -> impl Iterator<Item = &Periods> {
         std::iter::once(&self.inherited).chain((!self.skips_errors).then_some(&self.own))
+    }
+}
+
+impl UnfitHistory {
+    fn set(&mut self, mut unfit: UnfitRows, since: Lsn, lsn: Lsn) {
+        for (column, all) in &unfit {
+            let current = &mut self.columns.entry(*column).or_default().current;
+            for rows in all {
+                current.entry(rows.clone()).or_insert(since);
+            }
+        }
+        for (column, periods) in &mut self.columns {
+            periods.set(lsn, unfit.remove(column).unwrap_or_default(), "");
+        }
     }
 }
 
@@ -106,7 +153,7 @@ impl Periods {
         self.reason = reason.into();
     }
 
-    fn overlapping(&self, lsns: RangeInclusive<Lsn>, only_new: bool) -> impl Iterator<Item = Period> {
+    pub fn overlapping(&self, lsns: RangeInclusive<Lsn>, only_new: bool) -> impl Iterator<Item = Period> {
         let (first, last) = lsns.into_inner();
         let start_min = if only_new { first } else { Lsn(0) };
         let starts = start_min..=last;
@@ -133,7 +180,12 @@ impl Periods {
 
 impl Period {
     pub fn error(&self, view: &SharedView) -> SnapshotError {
-        SnapshotError::Failing { view: view.name(), reason: self.reason.to_string() }
+        let reason = self.reason.to_string();
+        if view.is_table {
+            SnapshotError::Unfit { reason }
+        } else {
+            SnapshotError::Failing { view: view.name(), reason }
+        }
     }
 
     fn extend_over(&mut self, other: Self) {
@@ -142,12 +194,51 @@ impl Period {
 }
 
 impl SharedView {
-    /// Why not all rows can be read at `lsn`, which the view must have reached. The reason can quote values.
+    /// The periods that include any of `lsns`, for a reader of `columns` or of all columns. A caller that has already checked
+    /// the first LSN passes `only_new`, and then does not get the current periods that began before it.
+    pub fn failure_periods(&self, lsns: RangeInclusive<Lsn>, only_new: bool, columns: Option<&[usize]>) -> Vec<Period> {
+        let without_placeholder = |(column, period): (Option<usize>, Period)| Period {
+            rows: period.rows.with_columns(|other| Some(other) != column),
+            ..period
+        };
+        let mut all =
+            Vec::from_iter(self.unfit_periods(lsns.clone(), only_new, columns).into_iter().map(without_placeholder));
+
+        let history = self.status.failures();
+        all.extend(history.effective().flat_map(|periods| periods.overlapping(lsns.clone(), only_new)));
+        all
+    }
+
+    /// The same for only the unfit rows of a table. Each period comes with its column, and has the placeholder as its value.
+    pub fn unfit_periods(
+        &self,
+        lsns: RangeInclusive<Lsn>,
+        only_new: bool,
+        columns: Option<&[usize]>,
+    ) -> Vec<(Option<usize>, Period)> {
+        let Some(table) = self.table.as_deref() else { return Vec::new() };
+        let mut found = Vec::new();
+        for (id, periods) in &self.status.failures().unfit.columns {
+            let mut periods = periods.overlapping(lsns.clone(), only_new).peekable();
+            let Some(column) = periods.peek().and_then(|_| UnfitColumn::find(table, *id, columns)) else { continue };
+
+            let tags = ColumnTags::of(table);
+            for Period { rows, lsns, .. } in periods {
+                found.push((
+                    column.index,
+                    Period { rows: tags.to_indexes(&rows), lsns, reason: Arc::clone(&column.reason) },
+                ));
+            }
+        }
+        found
+    }
+
+    /// Why not all rows of a view can be read at `lsn`, which the view must have reached. The reason can quote values.
     pub fn failure_at(&self, lsn: Lsn) -> Option<String> {
         self.status.failures().first_at(lsn).map(|period| period.reason.to_string())
     }
 
-    /// The check for a reader that needs all rows, such as a sink.
+    /// The check for a reader that needs all rows of a view, such as a changelog.
     pub fn check_failure(&self, lsn: Lsn) -> Result<(), SnapshotError> {
         let first = self.status.failures().first_at(lsn);
         first.map_or(Ok(()), |period| Err(period.error(self)))

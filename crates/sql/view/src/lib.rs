@@ -125,7 +125,6 @@ pub use input_retention::{Copies, HeldOffsets, RetentionHolds, StoredOffsets};
 pub use inputs::ViewInputs;
 pub use invalid_and_late_records::{RejectedRecord, RejectedSummary};
 pub use log_chunks::LogChunks;
-pub use needed_rows::NeedsRows;
 pub use options::{OtherMembers, ViewOptions};
 pub use owner_check::{OwnerCheck, OwnerVerdict};
 pub use placement::{Assignment, PlacedCopy, Placement, PlacementReason};

@@ -1,19 +1,18 @@
-//! Decides whether a read fails because of the failing rows of a view (decision 231).
+//! Decides whether a read fails because of the failing rows of a view, or the unfit rows of a table (decisions 231 and 255).
 //!
-//! A handle needs all rows unless its reader says otherwise. So a reader that knows nothing of this, such as a sink, never
-//! gets a total that lacks a row.
+//! A handle needs all rows and columns unless its reader says otherwise. So a reader that knows nothing of this never gets
+//! a placeholder, or a total that lacks a row.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use daybook_dataflow::AffectedRows;
+use daybook_table::NeedsRows;
 use daybook_types::Lsn;
 
 use crate::failure_history::Period;
 use crate::shared::SharedView;
 use crate::{RowSelection, SnapshotError, ViewHandle};
-
-/// Returns false if a reader discards all of these rows.
-pub type NeedsRows = Arc<dyn Fn(&AffectedRows) -> bool + Send + Sync>;
 
 #[derive(Clone, Default)]
 pub(crate) struct NeededRows {
@@ -21,6 +20,8 @@ pub(crate) struct NeededRows {
     test: Option<NeedsRows>,
     /// See [`ViewHandle::comparing_only`].
     compared_columns: Option<Arc<[usize]>>,
+    /// See [`ViewHandle::reading_only`].
+    read_columns: Option<Arc<[usize]>>,
 }
 
 impl ViewHandle {
@@ -29,6 +30,23 @@ impl ViewHandle {
     pub fn needing(mut self, test: NeedsRows) -> Self {
         self.needed.test = Some(test);
         self
+    }
+
+    /// The argument of [`Self::needing`].
+    pub fn needed_rows(&self) -> Option<NeedsRows> {
+        self.needed.test.clone()
+    }
+
+    /// Makes reads of a table fail only for the unfit values of these columns. `None` means all. The other columns can
+    /// have placeholders, which the caller must not use.
+    pub fn reading_only(mut self, columns: Option<&[usize]>) -> Self {
+        self.needed.read_columns = columns.map(Arc::from);
+        self
+    }
+
+    /// Makes reads return wrong rows and placeholders instead of failing.
+    pub fn unchecked(self) -> Self {
+        Self { needed: NeededRows::none(), ..self }
     }
 
     /// Limits the columns in which the keys of a subscription are compared with affected rows. Otherwise a subscriber could
@@ -47,12 +65,32 @@ impl ViewHandle {
 impl NeededRows {
     /// For a reader that leaves the check to its caller.
     pub fn none() -> Self {
-        Self { test: Some(Arc::new(|_: &AffectedRows| false)), compared_columns: None }
+        Self { test: Some(Arc::new(|_: &AffectedRows| false)), ..Self::default() }
+    }
+
+    /// For a reader that moves to a later run of its table. `positions` has the new index of each of its present columns.
+    pub fn moved(&self, positions: Vec<Option<usize>>) -> Self {
+        let moved =
+            |columns: &[usize]| columns.iter().filter_map(|column| positions[*column]).collect::<Arc<[usize]>>();
+        let compared_columns = self.compared_columns.as_deref().map(moved);
+        let read_columns = self.read_columns.as_deref().map(moved);
+
+        let old_index = move |column: usize| positions.iter().position(|new| *new == Some(column));
+        let test = self
+            .test
+            .clone()
+            .map(|test| -> NeedsRows { Arc::new(move |rows: &AffectedRows| test(&rows.renumbered(&old_index))) });
+        Self { test, compared_columns, read_columns }
+    }
+
+    /// See [`SharedView::failure_periods`].
+    pub fn periods(&self, view: &SharedView, lsns: RangeInclusive<Lsn>, only_new: bool) -> Vec<Period> {
+        view.failure_periods(lsns, only_new, self.read_columns.as_deref())
     }
 
     /// Fails if a needed row within `selection` is affected at `at`, which the view must have reached.
     pub fn check(&self, view: &SharedView, at: Lsn, selection: Option<&RowSelection>) -> Result<(), SnapshotError> {
-        let periods = view.status.failures().periods(at..=at, false);
+        let periods = self.periods(view, at..=at, false);
         self.first_failure(periods, view, selection).map_or(Ok(()), |period| Err(period.error(view)))
     }
 

@@ -8,6 +8,7 @@ mod keyed_view;
 mod keys;
 mod record_query;
 pub(crate) mod relations;
+mod unfit_rows;
 
 use std::sync::Arc;
 

@@ -122,7 +122,7 @@ impl ViewHandle {
     /// The rows as of now, and the changes after that.
     pub fn snapshot_and_subscribe(&self) -> Result<(Snapshot, Subscription), SnapshotError> {
         let mut snapshot = self.shared.snapshot(None)?;
-        self.shared.check_failure(snapshot.lsn)?;
+        self.needed.check(&self.shared, snapshot.lsn, None)?;
         if snapshot.lsn < self.shared.named_since() {
             snapshot = self.scan(snapshot.lsn)?;
         }
@@ -307,7 +307,7 @@ impl Subscription {
 
         let from = self.at;
         let taken = self.take_from_window(kept).inspect_err(|_| self.keep_taken_before(from, from))?;
-        let failures = view.status.failures().periods(from..=self.at, self.has_begun);
+        let failures = self.needed.periods(&view, from..=self.at, self.has_begun);
         drop(guard);
 
         let Some(failure) = self.needed.first_failure(failures, &view, self.selection()) else {

@@ -38,10 +38,8 @@ pub(crate) struct StoredTable {
     /// As of the last step.
     pub counts: RecordCounts,
     pub superseded: u64,
-    /// See [`LastRecords::unfit_rows`].
-    pub unfit_rows: u64,
-    /// The last LSN at which such a row was removed.
-    pub corrected_at: Lsn,
+    /// See [`LastRecords::omitted_rows`].
+    pub omitted_rows: u64,
 }
 
 /// What the stored rows were made from.
@@ -82,17 +80,9 @@ impl StoredTable {
         records.forgotten_at = shard.applied();
         let counts = records.counts();
         let superseded = records.superseded();
-        let unfit_rows = records.unfit_rows();
+        let omitted_rows = records.omitted_rows();
         let records = Arc::new(Mutex::new(records));
-        Ok(Self {
-            identity,
-            decoding: decoding_of(table),
-            records,
-            counts,
-            superseded,
-            unfit_rows,
-            corrected_at: Lsn(0),
-        })
+        Ok(Self { identity, decoding: decoding_of(table), records, counts, superseded, omitted_rows })
     }
 
     /// Records that the log has removed records which the table had not stored.
@@ -108,8 +98,7 @@ impl StoredTable {
         records.position = position.to_cut();
         self.counts = records.counts();
         self.superseded = records.superseded();
-        self.unfit_rows = records.unfit_rows();
-        self.corrected_at = records.publish_corrections(position.lsn);
+        self.omitted_rows = records.omitted_rows();
     }
 }
 

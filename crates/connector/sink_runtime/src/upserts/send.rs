@@ -79,16 +79,12 @@ impl Upserts {
 
     /// Makes a batch, and finds the rows that no target may get.
     pub(super) fn check_rows(&self, table: usize, found: KeyRows, lsn: Lsn) -> Result<CheckedRows, Fault> {
+        let mut refused = self.tables[table].view.unfit_rows(lsn, &found)?;
         let KeyRows { rows, counts } = found;
         let keys = &self.writer.connection.tables[table].keys;
         let mut batch = self.writer.batch(rows, lsn);
-        batch.deletes = counts.iter().map(|count| *count == 0).collect();
-
-        let mut refused = BTreeMap::new();
-        if !keys.is_changelog() {
-            refused.extend(self.tables[table].view.view.incomplete_rows(lsn, &batch.rows)?);
-            refused.retain(|row, _| counts[*row] > 0);
-        }
+        // A view can lack a row only because of a placeholder, so an unfit key is never deleted.
+        batch.deletes = (0..counts.len()).map(|row| counts[row] == 0 && !refused.contains_key(&row)).collect();
 
         if !keys.counts_rows() {
             refused.extend((0..counts.len()).filter(|row| counts[*row] > 1).map(|row| (row, SHARED_KEY.to_owned())));

@@ -69,9 +69,10 @@ impl Upserts {
     }
 
     async fn compare(&mut self, table: usize, found: &mut Verification) -> Result<(), Fault> {
-        let view = self.tables[table].view.view.clone();
+        let view = self.tables[table].view.view.clone().unchecked();
         let lsn = self.tables[table].sent_up_to.ok_or(Fault::Incomplete)?;
         let snapshot = when_readable(&view, || view.scan(lsn)).await?;
+        self.tables[table].view.check_failure(lsn)?;
         self.writer.commit().await?;
         self.writer.save().await?;
         found.lsn = self.writer.position.lsn;

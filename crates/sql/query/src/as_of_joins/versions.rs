@@ -32,11 +32,14 @@ pub(super) fn lookup(join: &Join, time: &Expr, conditions: Conditions, names: &d
     let width = scan.projected_schema.fields().len();
     let [record_key, version_time, partition, offset, exists] = std::array::from_fn(|at| all[2 * width + at].clone());
 
+    let are_unfit = &all[all.len() - width..];
+
     // A change takes the values that it lacks from the previous one. A deletion lacks even the key columns.
     let same_row = [record_key];
     let order = [&version_time, &partition, &offset].map(|key| key.clone().sort(true, false));
     let mut calls = Vec::new();
     let mut values = Vec::new();
+    let mut flags = Vec::new();
     for (number, (field, position)) in join.right.schema().fields().iter().zip(positions).enumerate() {
         let Some(at) = position else {
             values.push(lit(ScalarValue::try_new_null(field.data_type())?));
@@ -45,18 +48,39 @@ pub(super) fn lookup(join: &Join, time: &Expr, conditions: Conditions, names: &d
         let name = format!("version_value{number}");
         calls.push(latest_in(all[at].clone(), all[width + at].clone(), &same_row, &order)?.alias(&name));
         values.push(cast(ident(name), field.data_type().clone()));
+
+        if !versions.key.contains(&at) {
+            let name = format!("version_unfit{number}");
+            calls.push(latest_in(are_unfit[at].clone(), all[width + at].clone(), &same_row, &order)?.alias(&name));
+            flags.push((number, ident(name)));
+        }
     }
 
+    let is_match = conditions.of_right.into_iter().fold(exists.clone(), Expr::and);
+    let unfit = unfit_values(join, &flags, &is_match, &exists);
+    let flags = Vec::from_iter(flags.into_iter().map(|(_, flag)| flag));
+
     let ties = vec![partition, offset];
-    let kept = [named_like(values, join.right.schema()), ties.clone(), vec![version_time.clone(), exists.clone()]];
+    let kept = [named_like(values, join.right.schema()), ties.clone(), vec![version_time.clone(), exists], flags];
     Ok(Lookup {
         right: LogicalPlanBuilder::from(changes).window(calls)?.project(kept.concat())?.build()?,
         keys: conditions.keys,
         times: [time.clone(), version_time],
         comparison: Operator::GtEq,
         ties,
-        is_match: conditions.of_right.into_iter().fold(exists, Expr::and),
+        is_match,
+        unfit,
     })
+}
+
+/// Computes [`Lookup::unfit`]. `flags` say for some columns of the right side whether a version has a placeholder there.
+fn unfit_values(join: &Join, flags: &[(usize, Expr)], is_match: &Expr, exists: &Expr) -> Vec<(usize, Expr)> {
+    let right = join.right.schema().columns();
+    let compared = flags.iter().filter(|(column, _)| is_match.column_refs().contains(&right[*column]));
+    let is_undecided = compared.map(|(_, flag)| flag.clone()).reduce(Expr::or);
+
+    let of_columns = flags.iter().map(|(column, flag)| (*column, flag.clone().and(is_match.clone())));
+    of_columns.chain(is_undecided.map(|flag| (right.len(), flag.and(exists.clone())))).collect()
 }
 
 fn check(

@@ -7,12 +7,14 @@ use datafusion::arrow::array::{BooleanArray, RecordBatch};
 use datafusion::arrow::buffer::BooleanBuffer;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::{Session, TableProvider};
-use datafusion::common::{Result, internal_datafusion_err};
+use datafusion::common::{DataFusionError, Result, internal_datafusion_err};
 use datafusion::datasource::TableType;
 use datafusion::datasource::memory::MemorySourceConfig;
 use datafusion::logical_expr::Expr;
 use datafusion::physical_plan::ExecutionPlan;
+use daybook_query::SqlError;
 use daybook_table::write::Table;
+use daybook_table::{UnfitColumn, unfit_error};
 
 use crate::context::read_at::ReadAt;
 
@@ -21,6 +23,8 @@ use crate::context::read_at::ReadAt;
 pub(crate) struct WrittenRows {
     pub table: Arc<Table>,
     pub existing: RecordBatch,
+    /// The columns in which `existing` can have placeholders.
+    pub unfit_columns: Vec<usize>,
     pub proposed: RecordBatch,
     /// The number of rows that need a default.
     pub defaults: usize,
@@ -48,6 +52,18 @@ pub(crate) fn is_blind_target(at: &ReadAt, name: &str) -> bool {
     at.written.lock().as_ref().is_some_and(|written| written.is_blind && written.table.definition.name == name)
 }
 
+/// Fails if any of the `unfit` columns `is_read`.
+pub(crate) fn refuse_unfit_columns(
+    table: &Table,
+    unfit: &[usize],
+    is_read: impl Fn(usize) -> bool,
+) -> Result<(), SqlError> {
+    match unfit.iter().find(|column| is_read(**column)) {
+        Some(column) => Err(unfit_error(&UnfitColumn::at(&table.definition, *column).reason)),
+        None => Ok(()),
+    }
+}
+
 fn rows(at: &ReadAt, name: &str) -> Option<RecordBatch> {
     let written = at.written.lock();
     let written = written.as_ref()?;
@@ -68,6 +84,7 @@ impl Scope {
         *at.written.lock() = Some(WrittenRows {
             table: Arc::clone(table),
             existing: empty.clone(),
+            unfit_columns: Vec::new(),
             proposed: empty,
             defaults: 0,
             is_blind: false,
@@ -105,6 +122,12 @@ impl TableProvider for WrittenScan {
         _filters: &[Expr],
         _limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
+        if let Some(written) = self.at.written.lock().as_ref().filter(|_| self.name == "existing") {
+            let is_read = |column: usize| projection.is_none_or(|columns| columns.contains(&column));
+            refuse_unfit_columns(&written.table, &written.unfit_columns, is_read)
+                .map_err(|error| DataFusionError::External(Box::new(error)))?;
+        }
+
         let rows = rows(&self.at, &self.name).ok_or_else(|| internal_datafusion_err!("the write has ended"))?;
         Ok(MemorySourceConfig::try_new_exec(&[vec![rows]], self.schema(), projection.map(<[usize]>::to_vec))?)
     }

@@ -1,5 +1,5 @@
-//! Tells each scan of a materialized view which rows its query discards, so that failing rows among those do not fail it
-//! (decision 231).
+//! Tells each scan of stored rows which of them its query discards, so that failing or unfit rows among those do not fail it
+//! (decisions 231 and 255).
 //!
 //! The view knows some values of the rows that a failing row affects, such as `customer = 'eve'`. These values pass through
 //! the nodes above the scan as a row would. If a condition rejects them, the query does not need these rows.
@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::TableProvider;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, JoinType, NullEquality, Result, ScalarValue};
 use datafusion::datasource::{provider_as_source, source_as_provider};
@@ -24,8 +25,9 @@ use daybook_view::ViewHandle;
 
 use crate::read::index_join::{JOINS_MAX, OUTER_ROWS_MAX, Sides, few_rows};
 use crate::scan::index_scan::stored_rows;
-use crate::scan::relations::ViewScan;
+use crate::scan::relations::{TopicScan, ViewScan};
 use crate::scan::row_steps::{Computed, is_subquery, physical};
+use crate::scan::row_versions::VersionScan;
 
 /// What a node above a scan does with each row.
 enum Step {
@@ -98,21 +100,41 @@ impl Marker<'_> {
 
     fn marked_scan(&mut self, scan: &TableScan, above: &[Ancestor]) -> Option<TableScan> {
         let provider = source_as_provider(&scan.source).ok()?;
-        let stored = provider.downcast_ref::<ViewScan>().filter(|_| scan.fetch.is_none() && scan.skip.is_none())?;
-
-        let mut view = Marker { context: self.context, at: None, subplans: Vec::new() }.handle(stored, scan, above);
-        if self.at.is_some_and(|at| view.fails_at(at)) {
-            view = self.handle(stored, scan, above);
-        }
-        Some(TableScan { source: provider_as_source(Arc::new(ViewScan { view, ..stored.clone() })), ..scan.clone() })
+        let marked: Arc<dyn TableProvider> = if let Some(stored) = provider.downcast_ref::<ViewScan>() {
+            Arc::new(ViewScan { view: self.marked_handle(stored.view.clone(), scan, above), ..stored.clone() })
+        } else if let Some(versions) = provider.downcast_ref::<VersionScan>() {
+            let mut versions = versions.clone();
+            versions.table.rows = self.marked_handle(versions.table.rows.clone(), scan, above);
+            Arc::new(versions)
+        } else {
+            let topic = provider.downcast_ref::<TopicScan>()?;
+            let table = topic.stored.as_ref()?;
+            // The conditions cannot be tested with stored rows that have other columns than the scan.
+            let stored = table.with_rows(|rows| match table.has_same_rows {
+                true => self.marked_handle(rows, scan, above),
+                false => self.handle(rows, scan, above),
+            });
+            Arc::new(TopicScan { stored: Some(stored), ..topic.clone() })
+        };
+        Some(TableScan { source: provider_as_source(marked), ..scan.clone() })
     }
 
-    fn handle(&mut self, stored: &ViewScan, scan: &TableScan, above: &[Ancestor]) -> ViewHandle {
+    fn marked_handle(&mut self, view: ViewHandle, scan: &TableScan, above: &[Ancestor]) -> ViewHandle {
+        let view = Marker { context: self.context, at: None, subplans: Vec::new() }.handle(view, scan, above);
+        if self.at.is_some_and(|at| view.fails_at(at)) { self.handle(view, scan, above) } else { view }
+    }
+
+    fn handle(&mut self, view: ViewHandle, scan: &TableScan, above: &[Ancestor]) -> ViewHandle {
+        let view = view.reading_only(scan.projection.as_deref());
+        if scan.fetch.is_some() || scan.skip.is_some() {
+            return view;
+        }
+
         let mut steps = Vec::new();
         if let Some(columns) = &scan.projection {
             let effect = Effect::copying(columns.iter().copied().enumerate());
             let output = Arc::clone(scan.projected_schema.inner());
-            steps.push(Step::Columns { effect, input: stored.view.schema(), output });
+            steps.push(Step::Columns { effect, input: scan.source.schema(), output });
         }
         for (node, input) in above.iter().rev() {
             if !self.add_steps(node, *input, &mut steps) {
@@ -122,7 +144,7 @@ impl Marker<'_> {
 
         let last_condition = steps.iter().rposition(|step| matches!(step, Step::Condition(Some(_), _)));
         steps.truncate(last_condition.map_or(0, |last| last + 1));
-        stored.view.clone().needing(Arc::new(move |rows: &AffectedRows| can_pass(&steps, rows).unwrap_or(true)))
+        view.needing(Arc::new(move |rows: &AffectedRows| can_pass(&steps, rows).unwrap_or(true)))
     }
 
     /// Returns false if the values of a row cannot be followed beyond `node`.

@@ -48,6 +48,13 @@ pub(crate) struct TopicScan {
 }
 
 impl TopicScan {
+    /// If `provider` scans a table with keys, makes it return the placeholders of unfit values instead of failing.
+    pub(crate) fn with_placeholders(provider: Arc<dyn TableProvider>) -> Arc<dyn TableProvider> {
+        let Some(scan) = provider.downcast_ref::<Self>() else { return provider };
+        let stored = scan.stored.as_ref().map(|table| table.with_rows(ViewHandle::unchecked));
+        Arc::new(Self { stored, ..scan.clone() })
+    }
+
     /// Whether a client that compares this column with a value can expect a lookup. If a table declares no key, any of
     /// its columns can be the key.
     fn is_key(&self, name: &str) -> bool {
@@ -164,6 +171,7 @@ impl TopicScan {
         self.report_compacted_versions();
         let table = RelationTable::new(Arc::clone(&self.relation), self.shard.clone(), self.at.cut())
             .with_uncommitted(uncommitted)
+            .needing(self.stored.as_ref().and_then(|table| table.rows.needed_rows()))
             .with_order(self.is_in_order)
             .with_counts(self.reports_size)
             .with_report(self.at.report(&self.relation));

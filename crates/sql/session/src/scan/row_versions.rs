@@ -28,10 +28,10 @@ use crate::scan::relations::TopicScan;
 use crate::scan::scan_error::{PASSED, table_error};
 use crate::scan::table_lookup::key_values;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct VersionScan {
     relation: Arc<Relation>,
-    table: TableHandle,
+    pub table: TableHandle,
     schema: SchemaRef,
     at: Arc<ReadAt>,
     is_captured: bool,

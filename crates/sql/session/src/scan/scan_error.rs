@@ -1,6 +1,7 @@
 //! The errors of reading a view or a table at a position.
 
 use daybook_query::SqlError;
+use daybook_table::unfit_error;
 use daybook_text::sqlstate;
 use daybook_view::SnapshotError;
 
@@ -22,6 +23,7 @@ pub(crate) fn snapshot_error(error: &SnapshotError) -> SqlError {
         SnapshotError::Failing { .. } => SqlError::new(sqlstate::SYSTEM_ERROR, message).with_hint(
             "daybook.errors lists them; correct them, or omit them with ALTER MATERIALIZED VIEW … SET (on_error = 'skip')",
         ),
+        SnapshotError::Unfit { reason } => unfit_error(reason),
         SnapshotError::Replaced { .. } => SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint("run the statement again"),
         SnapshotError::Dropped { .. } => SqlError::new(sqlstate::UNDEFINED_TABLE, message),
         SnapshotError::Unreadable { .. } => SqlError::new(sqlstate::IO_ERROR, message),
@@ -32,6 +34,7 @@ pub(crate) fn snapshot_error(error: &SnapshotError) -> SqlError {
 pub(crate) fn table_error(table: &str, error: SnapshotError) -> SqlError {
     let cause = match error {
         SnapshotError::Stalled { reason: cause, .. } | SnapshotError::Unreadable { cause, .. } => cause,
+        SnapshotError::Unfit { reason } => return unfit_error(&reason),
         _ => "it has changed meanwhile; try again".to_owned(),
     };
     SqlError::new(sqlstate::IO_ERROR, format!("cannot read table \"{table}\": {cause}"))

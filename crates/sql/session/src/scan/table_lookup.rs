@@ -72,7 +72,7 @@ impl TableLookup {
         keys.retain(|key| seen.insert(key.clone()));
 
         let found = self.find(self.at.cut(), keys).await.ok()?;
-        (!found.may_lack_rows).then_some(found.rows)
+        (!found.may_lack_rows && found.unfit_columns.is_empty()).then_some(found.rows)
     }
 
     pub async fn find(&self, snapshot: Cut, keys: Vec<Bytes>) -> Result<Found, SqlError> {

@@ -92,6 +92,7 @@ impl TopicScan {
             }
         };
 
+        let table = &table.with_rows(|rows| rows.reading_only(projection));
         let stored = match self.stored_rows(state, table, (keys.as_deref(), filters), own.is_some()).await {
             Ok(stored) => stored,
             Err(error @ (SnapshotError::TooOld { .. } | SnapshotError::Skipped { .. })) => {
@@ -111,6 +112,7 @@ impl TopicScan {
             Err(SnapshotError::Stalled { reason: cause, .. } | SnapshotError::Unreadable { cause, .. }) => {
                 return self.replay(definition, &cause);
             }
+            Err(error @ SnapshotError::Unfit { .. }) => return Err(external(table_error(&definition.name, error))),
             Err(_) => return self.replay(definition, "it was dropped"),
         };
         self.report_omitted(table);

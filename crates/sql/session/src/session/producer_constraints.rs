@@ -82,7 +82,7 @@ impl EngineContext {
                 Relation::table(table).decoder(&self.shard).and_then(|mut decoder| decoder.decode(&records, partition));
             let decoded = decoded.map_err(|error| SqlError::new(sqlstate::IO_ERROR, error.to_string()))?;
 
-            if let Some(rejected) = decoded.rejected.iter().find(|rejected| rejected.null_columns.is_empty()) {
+            if let Some(rejected) = decoded.rejected.iter().find(|rejected| rejected.is_invalid()) {
                 let message =
                     format!("it violates a type or a not-null constraint of relation \"{name}\": {}", rejected.reason);
                 invalid.push((number(rejected.offset), SqlError::new(sqlstate::DATA_EXCEPTION, message)));

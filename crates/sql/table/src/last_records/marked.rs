@@ -1,27 +1,29 @@
-//! A stored set of records, each with a text. Its size and its first record are always in memory.
+//! A stored set of records, each with a value. Its size and its first record are always in memory.
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use daybook_kv::{Table, TablesBatch, TablesError};
 use daybook_types::{Offset, PartitionIndex};
 
-/// The approximate memory of a changed entry.
-const ENTRY_BYTES: usize = 256;
+/// The approximate memory of a changed entry, in addition to its value.
+const ENTRY_BYTES: usize = 128;
 
 pub(super) type RecordPosition = (PartitionIndex, Offset);
 
 pub(super) struct MarkedRecords {
     table: Option<Table>,
     /// The entries that differ from the table. `None` is a removal.
-    changed: BTreeMap<RecordPosition, Option<String>>,
+    changed: BTreeMap<RecordPosition, Option<Bytes>>,
+    changed_bytes: usize,
     count: u64,
-    first: Option<(RecordPosition, String)>,
+    first: Option<(RecordPosition, Bytes)>,
 }
 
 impl MarkedRecords {
     /// `table` has `count` entries.
     pub fn open(table: Option<Table>, count: u64) -> Result<Self, TablesError> {
-        let mut marked = Self { table, changed: BTreeMap::new(), count, first: None };
+        let mut marked = Self { table, changed: BTreeMap::new(), changed_bytes: 0, count, first: None };
         marked.find_first().map(|()| marked)
     }
 
@@ -30,29 +32,30 @@ impl MarkedRecords {
     }
 
     /// It is valid after [`Self::find_first`].
-    pub fn first(&self) -> Option<&(RecordPosition, String)> {
+    pub fn first(&self) -> Option<&(RecordPosition, Bytes)> {
         self.first.as_ref()
     }
 
-    /// Adds the record at `position`, or removes it if `text` is `None`.
-    pub fn set(&mut self, position: RecordPosition, text: Option<String>) -> Result<(), TablesError> {
-        let is_known = match (self.changed.get(&position), &self.table) {
-            (Some(changed), _) => changed.is_some(),
-            (None, Some(table)) if self.count > 0 => table.get(&key_of(position))?.is_some(),
-            (None, _) => false,
+    /// Adds the record at `position`, or removes it if `value` is `None`. Returns its previous value.
+    pub fn set(&mut self, position: RecordPosition, value: Option<Bytes>) -> Result<Option<Bytes>, TablesError> {
+        let previous = match (self.changed.get(&position), &self.table) {
+            (Some(changed), _) => changed.clone(),
+            (None, Some(table)) if self.count > 0 => table.get(&key_of(position))?,
+            (None, _) => None,
         };
-        if !is_known && text.is_none() {
-            return Ok(());
+        if previous.is_none() && value.is_none() {
+            return Ok(None);
         }
 
-        self.count = self.count + u64::from(text.is_some()) - u64::from(is_known);
+        self.count = self.count + u64::from(value.is_some()) - u64::from(previous.is_some());
+        self.changed_bytes += ENTRY_BYTES + value.as_ref().map_or(0, Bytes::len);
         self.first.take_if(|(first, _)| position <= *first);
-        if text.is_none() && self.table.is_none() {
+        if value.is_none() && self.table.is_none() {
             self.changed.remove(&position);
         } else {
-            self.changed.insert(position, text);
+            self.changed.insert(position, value);
         }
-        Ok(())
+        Ok(previous)
     }
 
     pub fn find_first(&mut self) -> Result<(), TablesError> {
@@ -62,26 +65,27 @@ impl MarkedRecords {
 
         let mut stored = None;
         for entry in self.table.iter().flat_map(|table| table.scan(&[])) {
-            let (key, text) = entry?;
+            let (key, value) = entry?;
             if let Some(position) = position_of(&key).filter(|position| !self.changed.contains_key(position)) {
-                stored = Some((position, String::from_utf8_lossy(&text).into_owned()));
+                stored = Some((position, value));
                 break;
             }
         }
 
-        let changed = self.changed.iter().find_map(|(position, text)| Some((*position, text.clone()?)));
+        let changed = self.changed.iter().find_map(|(position, value)| Some((*position, value.clone()?)));
         self.first = stored.into_iter().chain(changed).min();
         Ok(())
     }
 
     pub fn dirty_bytes(&self) -> usize {
-        self.changed.len() * ENTRY_BYTES
+        self.changed_bytes
     }
 
     pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), TablesError> {
         let Some(table) = &self.table else { return Ok(()) };
-        std::mem::take(&mut self.changed).into_iter().try_for_each(|(position, text)| match text {
-            Some(text) => batch.put(table, &key_of(position), text),
+        self.changed_bytes = 0;
+        std::mem::take(&mut self.changed).into_iter().try_for_each(|(position, value)| match value {
+            Some(value) => batch.put(table, &key_of(position), value),
             None => batch.remove(table, &key_of(position)),
         })
     }

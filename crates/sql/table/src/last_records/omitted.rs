@@ -10,16 +10,16 @@ use daybook_kv::{Table, Tables, TablesBatch, TablesError};
 use daybook_types::codec::{Codec, Reader};
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
-use super::incomplete::IncompleteRows;
 use super::marked::MarkedRecords;
+use super::rejected::RejectedRecords;
 use crate::decode::Rejected;
+use crate::definition::TableDefinition;
 use crate::error::RelationError;
 use crate::scan_report::RecordCounts;
 
 const COUNTS: &str = "record counts";
 const REJECTED: &str = "rejected records";
 const MISPLACED: &str = "misplaced records";
-/// The other keys of [`COUNTS`] belong to [`IncompleteRows`].
 const KEY: &[u8] = b"counts";
 const FORMAT_VERSION: u8 = 1;
 
@@ -30,10 +30,8 @@ pub(super) struct Omitted {
     pub read: u64,
     /// The rows that lose against another partition.
     pub superseded: i64,
-    /// The last records of keys whose rows are missing or incomplete, with the reasons.
-    pub rejected: MarkedRecords,
-    /// The rows of those records.
-    pub incomplete: IncompleteRows,
+    /// The last records of keys whose rows are missing or unfit.
+    pub rejected: RejectedRecords,
     /// The last records whose keys are not those that SQL gives to their rows.
     pub misplaced: MarkedRecords,
     /// Whether some deletions were stored under the hashes of their keys.
@@ -66,7 +64,7 @@ struct StoredCounts {
 
 impl Omitted {
     /// Also returns whether nothing was committed yet.
-    pub fn open(tables: Option<&Tables>) -> Result<(Self, bool), RelationError> {
+    pub fn open(definition: &TableDefinition, tables: Option<&Tables>) -> Result<(Self, bool), RelationError> {
         let open = |name| tables.map(|tables| tables.table(name)).transpose().map_err(DataflowError::State);
         let table = open(COUNTS)?;
         let stored = table.as_ref().map(|table| table.get(KEY)).transpose().map_err(DataflowError::State)?.flatten();
@@ -76,18 +74,9 @@ impl Omitted {
         let StoredCounts { read, superseded, rejected, misplaced, without_key, has_hashed_deletions } =
             stored.transpose()?.unwrap_or_default();
 
-        let rejected = MarkedRecords::open(open(REJECTED)?, rejected).map_err(DataflowError::State)?;
+        let rejected = RejectedRecords::open(definition, open(REJECTED)?, rejected)?;
         let misplaced = MarkedRecords::open(open(MISPLACED)?, misplaced).map_err(DataflowError::State)?;
-        let omitted = Self {
-            read,
-            superseded,
-            rejected,
-            misplaced,
-            has_hashed_deletions,
-            without_key,
-            incomplete: IncompleteRows::open(table.clone()),
-            table,
-        };
+        let omitted = Self { read, superseded, rejected, misplaced, has_hashed_deletions, without_key, table };
         Ok((omitted, is_empty))
     }
 
@@ -124,15 +113,16 @@ impl Omitted {
     }
 
     pub fn counts(&self, topic: TopicId) -> RecordCounts {
-        let without_key = self.without_key.iter().map(|(index, known)| ((*index, known.first), &known.reason));
-        let first = without_key.chain(self.rejected.first().map(|(position, reason)| (*position, reason))).min();
+        let without_key = self.without_key.iter().map(|(index, known)| ((*index, known.first), known.reason.clone()));
+        let first = without_key.chain(self.rejected.first()).min();
         let first_rejected = first.map(|((index, offset), reason)| Rejected {
             partition: PartitionId { topic, index },
             offset,
             records: 1,
             time: TimestampMs::NONE,
-            reason: reason.clone(),
-            null_columns: Vec::new(),
+            reason,
+            has_row: false,
+            unfit_columns: Vec::new(),
             value: None,
         });
 
@@ -141,7 +131,7 @@ impl Omitted {
     }
 
     pub fn dirty_bytes(&self) -> usize {
-        self.rejected.dirty_bytes() + self.misplaced.dirty_bytes() + self.incomplete.dirty_bytes()
+        self.rejected.dirty_bytes() + self.misplaced.dirty_bytes()
     }
 
     pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), TablesError> {
@@ -157,7 +147,6 @@ impl Omitted {
         batch.put(table, KEY, daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(&counts)))?;
 
         self.rejected.commit_into(batch)?;
-        self.incomplete.commit_into(batch)?;
         self.misplaced.commit_into(batch)
     }
 }

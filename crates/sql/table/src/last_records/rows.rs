@@ -19,8 +19,17 @@ use crate::relation::Relation;
 /// The rows of some keys.
 pub(super) struct KeyRows {
     pub rows: RecordBatch,
-    /// For each key: whether it has a row, and why that row is missing or incomplete.
-    pub outcomes: Vec<(bool, Option<String>)>,
+    /// One for each key.
+    pub outcomes: Vec<Outcome>,
+}
+
+/// What the records of a key amount to.
+pub(super) struct Outcome {
+    pub has_row: bool,
+    /// Why the row is missing or unfit.
+    pub reason: Option<String>,
+    /// The columns that have placeholders.
+    pub unfit_columns: Vec<usize>,
 }
 
 /// The index of a batch, and of a row in it.
@@ -61,15 +70,19 @@ impl LastRecords {
             Relation::Events { .. } => &[],
         };
         let mut inherited = vec![Vec::new(); schema.fields().len()];
+        let primary_key = self.relation.key_columns().unwrap_or_default();
         let mut locations = Vec::new();
         let mut outcomes = Vec::new();
         for records in keys {
-            let location = parts.row(records.partition, &records.records[0].0);
-            let reason = parts.inherit(records, table_columns, |column, from| {
-                inherited[column].extend(location.map(|_| (locations.len(), from)));
-            });
-            locations.extend(location);
-            outcomes.push((location.is_some(), reason));
+            let mut taken = Vec::new();
+            let (reason, unfit_columns) = parts.inherit(records, table_columns, &mut taken);
+            let has_key = !unfit_columns.iter().any(|column| primary_key.contains(column));
+            let location = parts.row(records.partition, &records.records[0].0).filter(|_| has_key);
+            if let Some(location) = location {
+                taken.into_iter().for_each(|(column, from)| inherited[column].push((locations.len(), from)));
+                locations.push(location);
+            }
+            outcomes.push(Outcome { has_row: location.is_some(), reason, unfit_columns });
         }
         if locations.is_empty() {
             return Ok(KeyRows { rows: RecordBatch::new_empty(Arc::clone(schema)), outcomes });
@@ -98,38 +111,47 @@ impl<'d> DecodedParts<'d> {
         parts.find_map(|(at, (_, part))| Some((at, part.offsets.binary_search(&record.offset).ok()?)))
     }
 
-    /// Calls `take` for each column that the last record omits, with the row that has its value. Returns why the row is
-    /// missing or incomplete. A value that was invalid stays lost for as long as later records omit it.
+    /// Adds to `taken` each column that the last record omits, with the row that has its value. Returns why the row is
+    /// missing or unfit, and its unfit columns. A value that was invalid stays so for as long as later records omit it.
     fn inherit(
         &self,
         key: &KeyRecords,
         columns: &[Column],
-        mut take: impl FnMut(usize, RowLocation),
-    ) -> Option<String> {
-        let rejection = |record: &Record| self.rejected.get(&(key.partition, record.offset));
+        taken: &mut Vec<(usize, RowLocation)>,
+    ) -> (Option<String>, Vec<usize>) {
+        let rejection = |record: &Record| self.rejected.get(&(key.partition, record.offset)).copied();
         let (last, omitted) = &key.records[0];
         let mut reason = rejection(last).map(|rejected| rejected.reason.clone());
+        let mut unfit = rejection(last).map(|rejected| rejected.unfit_columns.clone()).unwrap_or_default();
+        unfit.retain(|column| !omitted.contains(column));
 
         let mut needed = omitted.clone();
         for (earlier, omitted) in &key.records[1..] {
             for column in needed.extract_if(.., |column| !omitted.contains(column)) {
-                let has_lost =
-                    |rejected: &&&Rejected| rejected.null_columns.is_empty() || rejected.null_columns.contains(&column);
-                reason = reason.or_else(|| rejection(earlier).filter(has_lost).map(|rejected| rejected.reason.clone()));
-                self.row(key.partition, earlier).into_iter().for_each(|from| take(column, from));
+                let has_lost = |rejected: &&Rejected| !rejected.has_row || rejected.unfit_columns.contains(&column);
+                if let Some(rejected) = rejection(earlier).filter(has_lost) {
+                    reason.get_or_insert_with(|| rejected.reason.clone());
+                    unfit.push(column);
+                }
+                taken.extend(self.row(key.partition, earlier).map(|from| (column, from)));
             }
         }
-        let mut unknown = needed.iter().filter_map(|column| columns.get(*column));
-        reason.or_else(|| unknown.find_map(|column| unavailable(last, column)))
+
+        for column in needed {
+            if let Some(cause) = columns.get(column).and_then(|column| unavailable(last, column)) {
+                reason.get_or_insert(cause);
+                unfit.push(column);
+            }
+        }
+        (reason, unfit)
     }
 }
 
 /// The reason for a column that no stored record has, if the record says that it has a value. A record also lacks the
 /// columns that were added after it. A table that reads by name cannot distinguish these, and reports both.
-fn unavailable(record: &Record, Column { name, origin, .. }: &Column) -> Option<String> {
-    let omitted: Vec<ColumnId> = serde_json::from_slice(record.omitted()?).ok()?;
+fn unavailable(record: &Record, Column { name, origin, nullable, .. }: &Column) -> Option<String> {
+    let omitted: Vec<ColumnId> = record.omitted().and_then(|ids| serde_json::from_slice(ids).ok()).unwrap_or_default();
     let has_value = if let ColumnOrigin::Captured(id) = origin { omitted.contains(id) } else { !omitted.is_empty() };
-    has_value.then(|| {
-        format!("column \"{name}\" is NULL: an update has omitted its large value, and no earlier record has it")
-    })
+    (has_value || !nullable)
+        .then(|| format!("column \"{name}\": an update has omitted its large value, and no earlier record has it"))
 }

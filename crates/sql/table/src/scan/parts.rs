@@ -146,7 +146,8 @@ impl LogPart {
             records: 1,
             time: TimestampMs::NONE,
             reason,
-            null_columns: Vec::new(),
+            has_row: false,
+            unfit_columns: Vec::new(),
             value: None,
         };
         let first_rejected = chunk.first_rejected.clone().map(rejected);

@@ -59,7 +59,15 @@ impl TableDecoder {
         }
         if let Operation::Put { first, is_update } = operation {
             let built = output.keep.len();
-            let is_valid = self.push(record, partition, Some(&text), first, output).inspect_err(|reason| {
+            let mut kept = if is_update && !is_copy { self.unchanged(&text, first) } else { Vec::new() };
+            let mut invalid = self.build(record, partition, Some(&text), first);
+            if self.keeps_unfit_rows && of_record.is_some() {
+                // An omitted value does not violate NOT NULL.
+                invalid.retain(|(column, _)| !kept.contains(column));
+            }
+
+            let is_valid = invalid.is_empty();
+            let unknown_key = self.accept(record, partition, invalid, output).inspect_err(|reason| {
                 if of_record.is_none() && !is_copy && reason != LATE {
                     output.change(KeyFrom::BuiltRow(built), None, record.offset);
                 }
@@ -67,10 +75,8 @@ impl TableDecoder {
             if matches_no_column && is_valid && !is_update {
                 self.report_no_column(record, partition, output);
             }
-            let key = key(built, is_valid);
-            let row = Some(output.kept - 1);
-            let kept = if is_update && !is_copy { self.unchanged(&text, first) } else { Vec::new() };
-            output.changes.push(PendingChange { key, row, offset: record.offset, kept, clears: false });
+            kept.extend(unknown_key);
+            output.put(key(built, is_valid), record.offset, kept);
         }
         Ok(())
     }

@@ -43,12 +43,13 @@ fn upserts_put_and_delete() {
         record(4, Some("a"), None),
     ];
     let decoded = decoder.decode(&records, partition(1)).unwrap();
-    assert_eq!(rows(&decoded), ["1", "3"]);
+    assert_eq!(rows(&decoded), ["1", "1", "3"], "the second row has a placeholder");
     assert_eq!(
         changes(&decoded),
-        [(0, "a".into(), Some(0)), (2, "b".into(), None), (3, "b".into(), Some(1)), (4, "a".into(), None)]
+        [(0, "a".into(), Some(0)), (2, "b".into(), Some(1)), (3, "b".into(), Some(2)), (4, "a".into(), None)]
     );
-    assert_eq!(reasons(&decoded), [(1, "the record has no key"), (2, "column \"n\": the value is null")]);
+    assert_eq!(reasons(&decoded), [(1, "the record has no key"), (2, "column \"n\" in row b: the value is null")]);
+    assert_eq!(decoded.rejected[1].unfit_columns, [0]);
     let other = decoder.decode(&records[..1], partition(2)).unwrap();
     assert_eq!(other.changes.unwrap()[0].key, decoded.changes.unwrap()[0].key, "a key is the same in every partition");
 }
@@ -104,7 +105,7 @@ fn debezium_changes_are_read_with_and_without_their_schema() {
         .chain([record(9, Some("k"), None)])
         .collect();
     let decoded = decoder(sql).decode(&with_key, partition(0)).unwrap();
-    assert_eq!(rows(&decoded), ["1|a", "2|b", "1|c"]);
+    assert_eq!(rows(&decoded), ["1|a", "2|b", "1|c", "1|∅", "1|∅", "1|∅"]);
     let k = || "k".to_owned();
     assert_eq!(
         changes(&decoded),
@@ -115,10 +116,10 @@ fn debezium_changes_are_read_with_and_without_their_schema() {
             (3, k(), None),
             // The table was truncated: the empty prefix matches all keys.
             (4, String::new(), None),
-            // An invalid record removes the row of its key.
-            (6, k(), None),
-            (7, k(), None),
-            (8, k(), None),
+            // An invalid record gives a row of placeholders.
+            (6, k(), Some(3)),
+            (7, k(), Some(4)),
+            (8, k(), Some(5)),
             (9, k(), None)
         ]
     );
@@ -214,7 +215,7 @@ proptest! {
             let records = [arbitrary, record(1, Some(&nearly), Some(&nearly)), record(2, None, Some(&nearly))];
             let decoded = decoder.decode(&records, partition(0)).unwrap();
             prop_assert_eq!(decoded.rows.num_rows(), decoded.offsets.len());
-            let omitted = decoded.rejected.iter().filter(|rejected| rejected.null_columns.is_empty()).count();
+            let omitted = decoded.rejected.iter().filter(|rejected| !rejected.has_row).count();
             prop_assert!(decoded.offsets.len() + omitted <= records.len());
             prop_assert!(decoded.rejected.iter().all(|rejected| rejected.reason.len() <= 512));
         }
@@ -248,6 +249,37 @@ fn a_rejected_row_is_counted_until_it_is_corrected() {
     for (offset, (key, value, count)) in (0..).zip(steps) {
         apply(&mut last, &[record(offset, key, Some(value))]);
         assert_eq!(last.counts().rejected, count, "{value}");
+    }
+}
+
+#[test]
+fn an_invalid_record_keeps_the_row_of_its_key() {
+    let mut last = last_records("CREATE TABLE t (id INT PRIMARY KEY, a INT, b INT) FROM TOPIC x ENVELOPE UPSERT");
+    let steps = [
+        (r#"{"id": 7, "a": 5000000000, "b": 2}"#, vec![2]),
+        (r#"{"id": 7, "a": 1, "b": 2}"#, vec![]),
+        ("not JSON", vec![2, 3]),
+        (r#"{"id": "seven", "a": 3, "b": "x"}"#, vec![3]),
+    ];
+    for (offset, (value, unfit)) in (0..).zip(steps) {
+        apply(&mut last, &[record(offset, Some("7"), Some(value))]);
+        assert_eq!(Vec::from_iter(last.unfit_rows().keys().map(|id| id.0)), unfit, "{value}");
+    }
+
+    apply(&mut last, &[record(9, Some("new"), Some("not JSON"))]);
+    assert_eq!(last.omitted_rows(), 1);
+    assert_eq!(rows_left(last), ["7|3|∅"]);
+}
+
+#[test]
+fn every_type_has_a_placeholder_that_is_not_null() {
+    let types = "bool smallint int bigint real float8 numeric numeric(2,2) numeric(60,2) text uuid json jsonb bytea date time \
+                 timestamp timestamptz interval int[] text[][]";
+    for name in types.split(' ') {
+        let mut decoder = decoder(&format!("CREATE TABLE t (v {name} NOT NULL) FROM TOPIC x ENVELOPE UPSERT"));
+        let decoded = decoder.decode(&[record(0, Some("k"), Some("{}"))], partition(0)).unwrap();
+        assert_eq!(decoded.rows.num_rows(), 1, "{name}");
+        assert_eq!(decoded.rejected[0].unfit_columns, [0], "{name}");
     }
 }
 

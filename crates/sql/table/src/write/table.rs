@@ -172,7 +172,12 @@ impl Table {
     /// `timestamptz` has the zone of the session.
     pub fn stored_columns(&self, result: &RecordBatch) -> Result<Vec<ArrayRef>, SqlError> {
         let columns = result.columns().iter().zip(&self.definition.columns);
-        columns.map(|(values, column)| cast(values, &column.data_type).map_err(internal)).collect()
+        let stored = columns.map(|(values, column)| match values.logical_null_count() == values.len() {
+            // A NULL in the select list can have any type.
+            true => Ok(datafusion::arrow::array::new_null_array(&column.data_type, values.len())),
+            false => cast(values, &column.data_type).map_err(internal),
+        });
+        stored.collect()
     }
 
     /// The new records for `rows`. The table must pass [`Self::check_insertable`].
@@ -335,7 +340,7 @@ impl Table {
         };
 
         let decoded = self.decode(&(0..rows.num_rows()).map(|row| encoded.record(row)).collect::<Vec<_>>())?;
-        if let Some(rejected) = decoded.rejected.iter().find(|rejected| rejected.null_columns.is_empty()) {
+        if let Some(rejected) = decoded.rejected.iter().find(|rejected| rejected.is_invalid()) {
             return Err(lost((rejected.offset.0 - UNCOMMITTED_OFFSET.0) as usize, &rejected.reason));
         }
 

@@ -89,6 +89,8 @@ pub struct Found {
     pub rows: RecordBatch,
     /// Whether a key without a row can have had one at the snapshot. Writing such a key is a conflict at the commit.
     pub may_lack_rows: bool,
+    /// The columns in which any of the records has a value that does not fit. `rows` has placeholders there.
+    pub unfit_columns: Vec<usize>,
     records: Vec<Record>,
 }
 
@@ -377,12 +379,22 @@ impl Found {
         let mut exists = vec![false; keys];
         if records.is_empty() {
             let rows = RecordBatch::new_empty(Arc::clone(table.relation.schema()));
-            return Ok(Self { exists, rows, may_lack_rows: false, records });
+            return Ok(Self { exists, rows, may_lack_rows: false, unfit_columns: Vec::new(), records });
         }
 
-        let decoded = table.decode(&records)?;
+        let mut decoded = table.decode(&records)?;
+        let unfit_columns = Vec::from_iter(decoded.rejected.iter().flat_map(|each| each.unfit_columns.iter().copied()));
+
+        // These records do not give their primary key. An insert can replace them.
+        let without_key = decoded.changes.iter().flatten().filter(|change| !change.kept.is_empty());
+        let without_key = Vec::from_iter(without_key.map(|change| change.offset));
+        if !without_key.is_empty() {
+            let others = records.iter().filter(|record| without_key.binary_search(&record.offset).is_err());
+            decoded = table.decode(&Vec::from_iter(others.cloned()))?;
+        }
+
         decoded.offsets.iter().for_each(|offset| exists[(offset.0 - UNCOMMITTED_OFFSET.0) as usize] = true);
-        Ok(Self { exists, rows: decoded.rows, may_lack_rows: false, records })
+        Ok(Self { exists, rows: decoded.rows, may_lack_rows: false, unfit_columns, records })
     }
 }
 

@@ -119,7 +119,7 @@ impl ViewHandle {
     }
 
     /// Like [`Self::scan`], for a reader that can be interrupted. It returns at least the rows from the cursor `from` on,
-    /// in batches of up to `rows_max`. The first cursor is empty.
+    /// in batches of up to `rows_max`. The first cursor is empty. The caller must check for failing and unfit rows.
     pub(crate) fn scan_from(&self, at: Lsn, from: &[u8], rows_max: usize) -> Result<ResumableRows, SnapshotError> {
         let view = self.shared.version_at(at)?;
         let chunks = view.readable(view.kept.read().as_ref(), at).map(|kept| Arc::clone(&kept.chunks))?;
@@ -130,7 +130,6 @@ impl ViewHandle {
         let division = Bytes::copy_from_slice(if from.is_empty() { &[0] } else { from });
         let mut ranges = view.scan_ranges(at, set.as_ref(), &[division])?;
         ranges.retain(|range| range.bounds.end[..] > *from);
-        view.check_failure(at)?;
 
         let batches = ranges.into_iter().flat_map(move |range| range.read_with_cursors(rows_max));
         Ok(ResumableRows { lsn: at, batches: Box::new(batches) })

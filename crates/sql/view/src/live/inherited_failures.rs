@@ -1,12 +1,13 @@
-//! Finds the rows of a view that are affected by the failing rows of the views that it reads.
+//! Finds the rows of a view that are affected by the failing rows of the views that it reads, or by the unfit
+//! values in the columns that it reads from tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use daybook_dataflow::AffectedRows;
+use daybook_dataflow::{AFFECTED_MAX, AffectedRows, forget_columns};
 use daybook_types::Lsn;
 
 use super::Live;
-use crate::failing_rows::affected::{AFFECTED_MAX, forget_columns};
+use crate::failure_history::Period;
 use crate::shared::SharedView;
 use crate::view_input::ViewInput;
 
@@ -21,9 +22,9 @@ impl Live<'_> {
         let earlier = std::mem::take(&mut self.inherited);
         let mut periods = Vec::new();
         for (number, view) in upstreams.iter().enumerate() {
-            let of_view = view.status.failures().periods(from.min(lsn)..=lsn, false);
-            for period in of_view {
-                let input = (number, as_planned(&period.rows, view, &self.context.compiled.views[number]));
+            let planned = &self.context.compiled.views[number];
+            for period in self.periods_of(view, planned, from.min(lsn), lsn) {
+                let input = (number, as_planned(&period.rows, view, planned));
                 let affected = earlier.get(&input).cloned().unwrap_or_else(|| self.affected_by(number, &input.1));
                 self.inherited.insert(input, affected.clone());
                 periods.extend((!affected.is_empty()).then_some((period, view, affected)));
@@ -43,6 +44,18 @@ impl Live<'_> {
             let reason = reason.unwrap_or_default();
             self.context.shared.status.failures().inherited.set(at, all.into_keys().collect(), &reason);
         }
+    }
+
+    fn periods_of(&self, view: &SharedView, planned: &ViewInput, from: Lsn, lsn: Lsn) -> Vec<Period> {
+        if !view.status.failures().has_had_unfit_rows() {
+            return view.failure_periods(from..=lsn, false, None);
+        }
+
+        // The view skips the LSNs at which a source had not yet delivered the values for the new type of a column.
+        let first = self.context.shared.links().columns.values_from.clamp(from, lsn);
+        let read =
+            Vec::from_iter(planned.read.fields().iter().filter_map(|field| planned.position_in(view, field.name())));
+        view.failure_periods(first..=lsn, false, Some(&read))
     }
 
     /// If an expression lacks memory, all rows count as affected.

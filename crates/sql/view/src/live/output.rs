@@ -85,8 +85,12 @@ impl<'a> LiveOutput<'a> {
             view_history,
             table,
         };
-        *context.shared.status.failures() =
-            FailureHistory::open(meta.get(FAILURES).map_err(lost)?, context.definition.skips_errors)?;
+        let mut failures = FailureHistory::open(meta.get(FAILURES).map_err(lost)?, context.definition.skips_errors)?;
+        // If the table was written again, a new column can be unfit in rows of any age.
+        if let Some(table) = kept.table.as_ref().filter(|_| is_exact) {
+            failures.note_unfit_rows(table, Lsn(0), lsn);
+        }
+        *context.shared.status.failures() = failures;
         *context.shared.kept.write() = Some(kept);
         Ok(Self { context, codec, index_builder: IndexBuilder::default(), chunks, has_changed: false })
     }
@@ -151,7 +155,10 @@ impl<'a> LiveOutput<'a> {
 
     /// Extends the history of its own failures to `lsn`. Call this before `lsn` is published.
     pub fn note_failures(&self, lsn: Lsn) -> Result<(), RunError> {
-        self.context.shared.note_failures(&mut self.write().failing, lsn)
+        let shared = &self.context.shared;
+        let mut kept = self.write();
+        kept.table.iter().for_each(|table| shared.status.failures().note_unfit_rows(table, lsn, lsn));
+        shared.note_failures(&mut kept.failing, lsn)
     }
 
     /// Keeps the present rows readable during the large step to `goal`. Call it before the step changes them.
@@ -331,6 +338,12 @@ impl<'a> LiveOutput<'a> {
         kept.indexes.commit_into(batch)?;
         kept.failing.commit_into(batch)?;
         if let Some(table) = &kept.table {
+            let mut failures = self.context.shared.status.failures();
+            if failures.is_before_erasure(table) {
+                failures.note_unfit_rows(table, kept.lsn, kept.lsn);
+            }
+            drop(failures);
+
             batch.put(meta, IDENTITY, table.identity.encode()).map_err(state_failed)?;
             Shortened::commit_into(kept.window.shortened, meta, batch)?;
         }

@@ -30,7 +30,7 @@ const STEPS_MAX: usize = 128;
 /// [`SnapshotError::NotYet`] means that the caller should wait for the view.
 pub struct KeyedView {
     pub view: ViewHandle,
-    keys: RowKeys,
+    pub(super) keys: RowKeys,
     /// Its storage keys are those of the result or of the index.
     codec: RowCodec,
     uses_index: bool,
@@ -44,6 +44,8 @@ pub struct KeyedView {
     successors_from: Lsn,
     /// The codec that the relation had when its changes were last read. It gets another whenever it opens its state.
     opening: Option<Arc<RowCodec>>,
+    /// Whether the next changes must include all unfit keys. The scan of a load can lack the rows of those keys.
+    begins_load: bool,
 }
 
 /// The keys that any step up to `lsn` has changed, even if a later one has changed them back.
@@ -109,6 +111,7 @@ impl KeyedView {
             values_from,
             successors_from,
             opening: None,
+            begins_load: false,
         })
     }
 
@@ -190,6 +193,7 @@ impl KeyedView {
 
     /// Makes the current state the one that later changes must continue.
     pub fn restart(&mut self) {
+        self.begins_load = true;
         self.copies = self.view.shared.status.copies();
     }
 
@@ -201,7 +205,9 @@ impl KeyedView {
         let latest = self.latest(lsn_min)?;
         if self.is_changelog() {
             let oldest = shared.kept.read().as_ref().map_or(latest, |kept| kept.window.oldest());
-            if let Ok(snapshot) = self.view.scan_from(oldest.max(lsn_min).max(shared.named_since()), cursor, rows_max) {
+            if let Ok(snapshot) = self.view.scan_from(oldest.max(lsn_min).max(shared.named_since()), cursor, rows_max)
+                && self.check_failure(snapshot.lsn).is_ok()
+            {
                 return Ok(snapshot);
             }
         }
@@ -251,7 +257,19 @@ impl KeyedView {
                 earlier: HashSet::new(),
             }
         };
-        Ok(ends.into_iter().map(step).collect())
+        let mut steps = Vec::from_iter(ends.into_iter().map(step));
+
+        let mut from = after;
+        for step in steps.iter_mut().filter(|_| !self.is_changelog()) {
+            let unfit = self.unfit_keys(from, step.lsn, self.begins_load && from == after);
+            step.keys.extend(unfit.map_err(|error| shared.unreadable(error))?.into_iter().map(|key| (key, 0)));
+            if !step.keys.is_empty() {
+                step.only_change = None;
+            }
+            from = step.lsn;
+        }
+        self.begins_load = false;
+        Ok(steps)
     }
 
     /// Reads further keys, until `changed` has at least `keys_max` or all. A key that was taken can come again,
@@ -285,14 +303,8 @@ impl KeyedView {
         let mut ends = Vec::from_iter(changes.iter().map(|piece| piece.lsn).chain([latest]));
         ends.dedup();
         ends.retain(|lsn| *lsn >= self.successors_from.min(latest));
-        ends.retain(|lsn| self.view.shared.failure_at(*lsn).is_none());
+        ends.retain(|lsn| self.check_failure(*lsn).is_ok());
         if ends.len() > STEPS_MAX && !self.reads_every_step { ends.split_off(ends.len() - 1) } else { ends }
-    }
-
-    /// Fails if the view has failing rows at `lsn`.
-    pub fn check_failure(&self, lsn: Lsn) -> Result<(), SnapshotError> {
-        let shared = &self.view.shared;
-        shared.check_failure(lsn).map_err(|error| if self.is_changelog() { shared.refusal(lsn.next()) } else { error })
     }
 
     /// The rows at `at` of as many of the distinct `keys` as fit into a batch, and at least of the first.

@@ -95,6 +95,8 @@ impl Subscription {
             };
             self.route = Some(Route::new(&next, selection));
         }
+        let positions = (0..old.schema.fields().len()).map(|column| position_in(&next, &old, column));
+        self.needed = self.needed.moved(positions.collect());
         self.schema = nullable(&self.schema);
         self.lsn = next.lsn.subscribe();
         self.copies = 0;
@@ -168,6 +170,7 @@ impl Subscription {
             return Ok(Taken::Part);
         }
 
+        self.needed.check(&self.view, piece.lsn, self.selection())?;
         if !step.rows.is_empty() {
             let combined = RowCodec::new(Arc::clone(&self.schema), None).and_then(|codec| codec.combine(step.rows));
             let batch = combined.map_err(|error| self.view.unreadable(error))?.batch;

@@ -27,6 +27,12 @@ pub struct TableHandle {
 }
 
 impl TableHandle {
+    /// The same table, with `change` applied to the handle of its rows.
+    #[must_use]
+    pub fn with_rows(&self, change: impl FnOnce(ViewHandle) -> ViewHandle) -> Self {
+        Self { rows: change(self.rows.clone()), ..self.clone() }
+    }
+
     /// Waits until the table has reached `lsn`, which must be applied. A table that is being built is awaited without a
     /// limit, because reading its topic instead would take as long.
     pub async fn reach(&self, lsn: Lsn) -> Result<(), SnapshotError> {
@@ -83,7 +89,13 @@ impl TableHandle {
 
     /// The rows at exactly `at` that have one of these primary keys. `keys` has one array for each of its columns.
     pub fn lookup(&self, at: Lsn, keys: &[ArrayRef]) -> Result<Vec<RecordBatch>, SnapshotError> {
-        self.rows.shared.lookup_keys(at, keys)
+        let rows = self.rows.shared.lookup_keys(at, keys)?;
+        self.rows.needed.check(&self.rows.shared, at, None).map(|()| rows)
+    }
+
+    /// False if no read up to the present LSN of the table fails because of a value that does not fit its column.
+    pub fn can_have_unfit_rows(&self) -> bool {
+        !self.has_same_rows || self.rows.shared.status.failures().has_had_unfit_rows()
     }
 
     /// The records that the rows lack now, and the number of rows that lose against another partition.

@@ -14,7 +14,8 @@ use super::earlier_changes::CommonColumns;
 use super::{TableIdentity, open_records};
 use crate::change_history::{Shortened, ShortenedBy};
 use crate::checkpoint::{
-    IDENTITY, LoadedCheckpoint, META, OLDEST, PROGRESS, Progress, REJECTED, RESULT, SHORTENED, open_tables, read_meta,
+    FAILURES, IDENTITY, LoadedCheckpoint, META, OLDEST, PROGRESS, Progress, REJECTED, RESULT, SHORTENED, open_tables,
+    read_meta,
 };
 use crate::chunks::CHUNKS;
 use crate::invalid_and_late_records::RejectedRecords;
@@ -142,7 +143,7 @@ impl RunContext {
 
         // The rows are now those of no LSN before the erasure, so the table is readable only after its next step.
         let phase = if is_erased { progress.phase.within_step() } else { progress.phase };
-        new.finish(&old, &new_identity, Progress { phase, ..progress }, shortened)
+        new.finish(&old, &new_identity, Progress { phase, ..progress }, shortened, is_erased)
     }
 
     fn replace_dir(&self, staging: &Path) -> io::Result<()> {
@@ -200,12 +201,14 @@ impl Rewritten<'_> {
         identity: &TableIdentity,
         progress: Progress,
         shortened: Option<Shortened>,
+        is_erased: bool,
     ) -> Result<(), RunError> {
         let mut batch = TablesBatch::default();
         let meta = self.tables.table(META).map_err(state_failed)?;
         for entry in old.table(META).map_err(state_failed)?.scan(&[]) {
             let (key, value) = entry.map_err(lost)?;
-            if ![CHUNKS, OLDEST, REJECTED, SHORTENED].contains(&&key[..]) {
+            let has_erased_values = is_erased && key == FAILURES;
+            if !has_erased_values && ![CHUNKS, OLDEST, REJECTED, SHORTENED].contains(&&key[..]) {
                 batch.put(&meta, &key, value).map_err(state_failed)?;
             }
         }

@@ -65,6 +65,12 @@ impl TableHandle {
             return Err(table.refusal(at));
         }
 
+        let first = changes.first().map_or(at, |change| change.after);
+        let needed = &self.rows.needed;
+        if let Some(period) = needed.first_failure(needed.periods(&table, first..=at, false), &table, None) {
+            return Err(period.error(&table));
+        }
+
         let storage_keys = keys.and_then(|keys| codec.storage_keys_of(keys)).transpose();
         let storage_keys = storage_keys.map_err(|error| table.unreadable(error))?.map(BTreeSet::from_iter);
         let skipped = changes.iter().rfind(|change| change.skips_lsns).map(|change| (change.after, change.lsn));

@@ -37,6 +37,7 @@ use crate::execute::session_state::SessionState;
 use crate::execute::source::results::{TableReport, verified};
 use crate::read::interruptible_plan::interruptible;
 use crate::scan::as_of_removed_records::last_loss;
+use crate::scan::relations::TopicScan;
 
 /// How often the rows of a table are read, if compaction or an erasure changes its topic meanwhile.
 const ATTEMPTS_MAX: usize = 3;
@@ -270,6 +271,8 @@ async fn read_both_sides(
         flag.store(false, Ordering::Relaxed);
     }
 
+    // The replay has the same placeholders, and the report counts their rows as rejected.
+    let provider = TopicScan::with_placeholders(provider);
     let scan = provider.scan(context.state(), None, &[], None).await.map_err(to_sql_error)?;
     let mut batches = execute_stream(interruptible(scan)?, context.task()).map_err(to_sql_error)?;
     while let Some(rows) = batches.try_next().await.map_err(to_sql_error)? {

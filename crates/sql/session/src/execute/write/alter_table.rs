@@ -22,7 +22,7 @@ use super::change_keyless_rows::{Consent, allow_removals, refuse_written_field};
 use super::column_default::{refuse_null_fields, set_default, with_missing_value};
 use super::column_type::set_type;
 use super::drop_column::drop_column;
-use super::existing_rows::{require_no_later_rows, rows_of_table};
+use super::existing_rows::{columns_of_table, require_no_later_rows, rows_of_table};
 use super::table_change::{apply_change, store_table};
 use super::unique_index::{add_unique, index_of_constraint, validate_unique_again};
 use crate::context::engine_context::check_declaration;
@@ -198,7 +198,7 @@ async fn validate_rows(session: &mut SessionState, table: &TableDefinition) -> R
     Ok(())
 }
 
-/// A table omits a record that has NULL in a NOT NULL column, so its views are built again.
+/// An append-only table omits a record that has NULL in a NOT NULL column, so its views are built again.
 async fn set_nullable(
     session: &mut SessionState,
     item: &CatalogItem,
@@ -213,8 +213,13 @@ async fn set_nullable(
 
     let changed = item.create_table()?.with_nullable(at, nullable)?;
     if !nullable {
-        let has_nulls = |batch: RecordBatch| std::future::ready(batch.column(at).null_count() > 0);
-        if rows_of_table(session, table).await?.try_any(has_nulls).await.map_err(to_sql_error)? {
+        let has_nulls = |batch: RecordBatch| std::future::ready(batch.column(0).null_count() > 0);
+        if columns_of_table(session, table, &table.columns[at..=at])
+            .await?
+            .try_any(has_nulls)
+            .await
+            .map_err(to_sql_error)?
+        {
             let message = format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
             return Err(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message));
         }

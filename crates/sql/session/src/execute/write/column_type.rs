@@ -1,7 +1,8 @@
 //! `ALTER COLUMN … TYPE` (decision 244). The records stay as they are, and the table reads them with the new type.
 //!
 //! Invariant: each row gets the value that a cast of its old value gives. If the two types do not guarantee that, the column
-//! is read once with each type, and the results are compared.
+//! is read once with each type, and the results are compared. The exception is [`TypeChange::follows_producers`], after
+//! which a row has the value of its record.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use futures::TryStreamExt;
 
 use super::column_default::default_value;
 use super::drop_column::{store_with_other_values, users_of_column, visible_names};
-use super::existing_rows::{require_no_later_rows, rows_of_table};
+use super::existing_rows::{columns_of_table, require_no_later_rows};
 use super::unique_index::{validate_unique, validate_unique_again};
 use crate::execute::session_state::SessionState;
 
@@ -32,7 +33,8 @@ pub(super) async fn set_type(
     let new = &create.definition;
     let column = &new.columns[at];
     let change = TypeChange::of(old, at, column)?;
-    refuse_readers(session, item, &old.columns[at])?;
+    let follows_producers = TypeChange::follows_producers(old, at, column);
+    refuse_readers(session, item, &old.columns[at], follows_producers)?;
     default_value(session, new, at).await?;
 
     let mut indexes = item.indexes();
@@ -43,8 +45,10 @@ pub(super) async fn set_type(
 
     let hasher = RandomState::new();
     let expected = match change {
-        TypeChange::Widening => None,
-        TypeChange::DependsOnRows => Some(checksum(session, old, at, Some(column), &hasher).await?),
+        TypeChange::DependsOnRows if !follows_producers => {
+            Some(checksum(session, old, at, Some(column), &hasher).await?)
+        }
+        TypeChange::DependsOnRows | TypeChange::Widening => None,
     };
     store_with_other_values(session, item, &create).await?;
     if let Some(expected) = expected {
@@ -66,8 +70,14 @@ pub(super) async fn set_type(
     Ok(change)
 }
 
-fn refuse_readers(session: &SessionState, table: &CatalogItem, column: &Column) -> Result<(), SqlError> {
-    let readers = users_of_column(&session.definitions(), &table.name, column.id);
+fn refuse_readers(
+    session: &SessionState,
+    table: &CatalogItem,
+    column: &Column,
+    only_policies: bool,
+) -> Result<(), SqlError> {
+    let mut readers = users_of_column(&session.definitions(), &table.name, column.id);
+    readers.retain(|reader| !only_policies || reader.as_policy().is_some());
     if readers.is_empty() {
         return Ok(());
     }
@@ -94,11 +104,11 @@ async fn checksum(
     let zone = Zone::named(session.settings.time_zone());
     let mut sum = 0_u64;
 
-    let mut batches = rows_of_table(session, table).await?;
+    let mut batches = columns_of_table(session, table, &table.columns[at..=at]).await?;
     while let Some(batch) = batches.try_next().await.map_err(to_sql_error)? {
         let texts = match cast_to {
-            Some(column) => assigned_text(&assign(batch.column(at), column, zone)?, column, zone)?,
-            None => assigned_text(batch.column(at), &table.columns[at], zone)?,
+            Some(column) => assigned_text(&assign(batch.column(0), column, zone)?, column, zone)?,
+            None => assigned_text(batch.column(0), &table.columns[at], zone)?,
         };
         sum = texts.iter().fold(sum, |sum, text| sum.wrapping_add(hasher.hash_one(text)));
     }

@@ -10,7 +10,7 @@ use daybook_text::sqlstate;
 use daybook_types::ColumnId;
 use futures::TryStreamExt;
 
-use super::existing_rows::rows_of_table;
+use super::existing_rows::columns_of_table;
 use super::table_change::{apply_change, store_table};
 use super::unique_index::validate_unique_again;
 use crate::authorize::privileges::Privileges;
@@ -78,7 +78,7 @@ pub(super) fn users_of_column(definitions: &SqlCatalog, table: &str, column: Col
     users
 }
 
-/// Gives `item` the statement `new`, in which a column that no view reads is dropped or has another type.
+/// Gives `item` the statement `new`, in which a column is dropped or has another type.
 pub(super) async fn store_with_other_values(
     session: &mut SessionState,
     item: &CatalogItem,
@@ -86,15 +86,17 @@ pub(super) async fn store_with_other_values(
 ) -> Result<(), SqlError> {
     let old = item.table()?;
 
-    // A record that was omitted because of this column becomes a row, which the views lack.
-    let rows_before = if has_view_with_rejections(&session.shared, &session.definitions(), &item.name) {
+    // A record that was omitted because of this column becomes a row, which the views lack unless they read stored rows.
+    let has_copy = |user: &Arc<CatalogItem>| user.binding().is_some_and(|binding| !binding.reads_stored_tables);
+    let has_copies = session.definitions().users(&item.name).any(has_copy);
+    let views_decode = has_copies || !old.replaces_by_key();
+    let rows_before = if views_decode && has_view_with_rejections(&session.shared, &session.definitions(), &item.name) {
         Some(count_rows(session, old).await?)
     } else {
         None
     };
     // A view with its own copy of such a table finds a removed row by all its values.
-    let has_copy = |user: &Arc<CatalogItem>| user.binding().is_some_and(|binding| !binding.reads_stored_tables);
-    let changes_identity = old.has_removals() && session.definitions().users(&item.name).any(has_copy);
+    let changes_identity = old.has_removals() && has_copies;
     store_table(session, new, changes_identity).await?;
     if let Some(before) = rows_before
         && count_rows(session, &new.definition).await? != before
@@ -149,6 +151,6 @@ fn has_view_with_rejections(shared: &EngineContext, definitions: &SqlCatalog, ta
 }
 
 async fn count_rows(session: &mut SessionState, table: &TableDefinition) -> Result<usize, SqlError> {
-    let rows = rows_of_table(session, table).await?;
+    let rows = columns_of_table(session, table, &[]).await?;
     rows.try_fold(0, |count, batch| std::future::ready(Ok(count + batch.num_rows()))).await.map_err(to_sql_error)
 }

@@ -7,10 +7,11 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::scalar::ScalarValue;
+use datafusion::sql::sqlparser::ast::{Expr, Value};
 use daybook_query::{SqlError, build, to_sql_error};
 use daybook_statement::QueryStatement;
-use daybook_table::TableDefinition;
 use daybook_table::write::Found;
+use daybook_table::{Column, TableDefinition};
 use daybook_text::PUBLIC;
 use futures::TryStreamExt;
 
@@ -75,10 +76,20 @@ pub(super) async fn rows_of_table(
     session: &mut SessionState,
     table: &TableDefinition,
 ) -> Result<SendableRecordBatchStream, SqlError> {
+    columns_of_table(session, table, &table.columns).await
+}
+
+/// Like [`rows_of_table`] for only these `columns`, so that an unfit value in another one does not fail it.
+pub(super) async fn columns_of_table(
+    session: &mut SessionState,
+    table: &TableDefinition,
+    columns: &[Column],
+) -> Result<SendableRecordBatchStream, SqlError> {
     refuse_hidden_rows(&session.privileges, &session.definitions(), &table.name)?;
 
     write_snapshot(session).await?;
-    let list = table.columns.iter().map(|column| build::item(build::column("stored", &column.name), &column.name));
+    let list = columns.iter().map(|column| build::item(build::column("stored", &column.name), &column.name));
+    let list = list.chain(columns.is_empty().then(|| build::item(Expr::value(Value::Boolean(true)), "exists")));
     let select = build::select(list.collect(), vec![build::table(PUBLIC, &table.name, "stored")], None);
     Ok(query_part(session, &Query::new(QueryStatement::of(select)), &[]).await?.1)
 }

@@ -60,7 +60,8 @@ pub(crate) enum Source {
     Changes(Changes),
 }
 
-/// The query has the columns of the old row, and then the computed operands. Without assignments, rows are deleted.
+/// The query has the columns of the old row, and then the computed operands. Without assignments, rows are deleted. In a
+/// table with a key, it has NULL for the old values that the statement does not need.
 #[derive(Debug)]
 pub(crate) struct Changes {
     pub query: Query,
@@ -266,6 +267,14 @@ impl Planner<'_> {
             if is_always_generated(&definition.columns[*at]) && !matches!(value.form, Form::Default) {
                 let message = format!("column \"{name}\" can only be updated to DEFAULT");
                 return Err(always_generated(name, message));
+            }
+        }
+
+        // A statement must be able to replace or delete a value that does not fit its column, so it must not read it.
+        let deletes_blindly = columns.is_empty() && self.write.returning.is_none();
+        for (at, old) in list.iter_mut().enumerate().filter(|_| definition.replaces_by_key()) {
+            if !self.table.key.contains(&at) && (deletes_blindly || columns.contains(&at)) {
+                *old = item(Expr::value(ast::Value::Null), at);
             }
         }
 

@@ -32,7 +32,7 @@ use super::unique::{claims_of_replacements, note_claims, unique_claims};
 use crate::authorize::privileges::Privileges;
 use crate::context::engine_context::EngineContext;
 use crate::context::output::Rows;
-use crate::context::written_rows::Scope;
+use crate::context::written_rows::{Scope, refuse_unfit_columns};
 use crate::execute::placement::refuse_absent_table;
 use crate::execute::session_state::SessionState;
 use crate::execute::temporary::prepare_temporary_write;
@@ -280,9 +280,13 @@ pub(super) async fn insert_rows(
     let found = find_rows(session, run, records.keys()).await?;
     let mut claims = unique_claims(session, run, plan.unique.iter().collect(), rows).await?;
     let is_new = new_rows(run, (rows, records), &found, &mut claims)?;
-    for claims in claims.iter().filter(|claims| !claims.taken.is_empty()) {
+    let mut unfit_columns = found.unfit_columns.clone();
+    for (index, claims) in plan.unique.iter().zip(&claims).filter(|(_, claims)| !claims.taken.is_empty()) {
         // The statement must not act on a row that is newer than its snapshot.
-        find_rows(session, run, plan.table.deletions(&claims.holders)?.keys()).await?;
+        let holders = find_rows(session, run, plan.table.deletions(&claims.holders)?.keys()).await?;
+        let is_indexed = |at: usize| index.uses_column(&plan.table.definition.columns[at].name);
+        refuse_unfit_columns(&plan.table, &holders.unfit_columns, is_indexed)?;
+        unfit_columns.extend(holders.unfit_columns);
     }
     if let (ConflictAction::Update(_), Arbiter::Index(at)) = (&plan.conflict, plan.arbiter) {
         claims[at].require_single_holders()?;
@@ -296,9 +300,11 @@ pub(super) async fn insert_rows(
         && is_new.contains(&false)
     {
         let existing = if let Arbiter::Index(at) = plan.arbiter { claims.swap_remove(at).holders } else { found.rows };
+        refuse_unfit_columns(&plan.table, &unfit_columns, |_| plan.policy_checks.is_some())?;
         check_policies(session, run, CheckedRows::Conflicting, &existing).await?;
         run.scope.set(|written| {
             written.existing = existing;
+            written.unfit_columns = unfit_columns;
             written.proposed = rows.clone();
         });
         let result = query_part(session, &changes.query, &run.parameters).await?;
@@ -324,6 +330,12 @@ async fn change_rows(
         let batch = selected(&batch, &first_occurrences(run, changes, &batch)?)?;
         let old_keys = table.deletions(&batch)?;
         let count = batch.num_rows();
+
+        if changes.assignments.is_empty() && run.plan.returning.is_none() && table.definition.replaces_by_key() {
+            run.count += count;
+            push_records(session, run, &old_keys, &vec![true; count]).await?;
+            continue;
+        }
 
         let mut values = table.stored_columns(&batch)?;
         let removed = table.definition.has_removals().then(|| table.typed_rows(values.clone())).transpose()?;

@@ -24,6 +24,7 @@ use crate::context::engine_context::EngineContext;
 use crate::context::read_at::ReadAt;
 use crate::execute::session_state::SessionState;
 use crate::read::interruptible_plan::interruptible;
+use crate::scan::relations::TopicScan;
 
 /// A lookup holds the lock of the table.
 const LOOKUP_VALUES_MAX: usize = 1024;
@@ -175,6 +176,8 @@ async fn scanned_holders(
     }
 
     let context = session.context();
+    // The caller looks up the holders that it finds, and so notices their unfit values.
+    let rows = TopicScan::with_placeholders(rows);
     let plan = rows.scan(context.state(), None, &[], None).await.map_err(to_sql_error)?;
     let mut batches = execute_stream(interruptible(plan)?, context.task()).map_err(to_sql_error)?;
     let mut holders = Vec::new();

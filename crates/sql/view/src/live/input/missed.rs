@@ -137,7 +137,16 @@ impl LiveInput<'_> {
 
         let reason = reason.to_owned();
         let time = TimestampMs::NONE;
-        let removed = Rejected { partition, offset, records, time, reason, null_columns: Vec::new(), value: None };
+        let removed = Rejected {
+            partition,
+            offset,
+            records,
+            time,
+            reason,
+            has_row: false,
+            unfit_columns: Vec::new(),
+            value: None,
+        };
         self.context.reject(|| self.topic_name(partition.topic), &[removed]);
     }
 
@@ -242,7 +251,8 @@ impl LiveInput<'_> {
             records: count,
             time: TimestampMs::NONE,
             reason: LOST_REASON.to_owned(),
-            null_columns: Vec::new(),
+            has_row: false,
+            unfit_columns: Vec::new(),
             value: None,
         };
         if let Some(table) = self.context.shared.kept.write().as_mut().and_then(|kept| kept.table.as_mut()) {

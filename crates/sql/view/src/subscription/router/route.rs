@@ -101,7 +101,7 @@ async fn route_changes(mut reader: Subscription) {
         let latest = *published.borrow_and_update();
         let from = reader.at;
         let taken = reader.take().ok();
-        let failures = view.status.failures().periods(from..=reader.at, true);
+        let failures = view.failure_periods(from..=reader.at, true, None);
         let affected = Vec::from_iter(failures.into_iter().map(|period| period.rows));
         if taken.is_none() {
             reader = reader_after(&view, latest);

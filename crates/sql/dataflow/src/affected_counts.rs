@@ -5,18 +5,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use daybook_dataflow::AffectedRows;
 use daybook_types::codec::Codec;
 
-use crate::run_error::{RunError, broken_invariant};
+use crate::{AffectedRows, DataflowError};
 
 /// How many groups or keys with failing rows a view distinguishes.
-pub(crate) const AFFECTED_MAX: usize = 1000;
+pub const AFFECTED_MAX: usize = 1000;
 /// Limits the average size of their values.
 const AVERAGE_BYTES_MAX: usize = 512;
 
+/// The number of failing rows for each group of affected rows.
 #[derive(Clone, Debug, Default, Codec)]
-pub(crate) struct AffectedCounts {
+pub struct AffectedCounts {
     /// Each count is positive.
     counts: BTreeMap<AffectedRows, i64>,
     /// A retraction must find the count of its insertion, so these columns stay forgotten until no row fails.
@@ -24,17 +24,24 @@ pub(crate) struct AffectedCounts {
 }
 
 impl AffectedCounts {
+    /// Whether no row fails.
+    pub fn is_empty(&self) -> bool {
+        self.counts.is_empty()
+    }
+
+    /// The groups that have failing rows.
     pub fn rows(&self) -> BTreeSet<AffectedRows> {
         self.counts.keys().cloned().collect()
     }
 
-    pub fn add(&mut self, affected: &[AffectedRows], weight: i64) -> Result<(), RunError> {
+    /// Adds a failing row, or removes one if `weight` is negative. Fails if that row was not added before.
+    pub fn add(&mut self, affected: &[AffectedRows], weight: i64) -> Result<(), DataflowError> {
         let earlier_len = self.counts.len();
         for rows in affected {
             let rows = rows.with_columns(|column| !self.forgotten.contains(&column));
             let count = self.counts.remove(&rows).unwrap_or(0) + weight;
             if count < 0 {
-                return Err(broken_invariant("the number of failing rows of a group is negative"));
+                return Err(DataflowError::Malformed);
             }
             self.counts.extend((count > 0).then_some((rows, count)));
         }
@@ -47,7 +54,7 @@ impl AffectedCounts {
 }
 
 /// Forgets columns until at most `len_max` entries remain, and returns those columns. `merge` joins two entries.
-pub(crate) fn forget_columns<V>(
+pub fn forget_columns<V>(
     entries: &mut BTreeMap<AffectedRows, V>,
     len_max: usize,
     merge: impl Fn(&mut V, V),
@@ -67,12 +74,8 @@ pub(crate) fn forget_columns<V>(
     }
 }
 
-pub(crate) fn merge_into<V>(
-    entries: &mut BTreeMap<AffectedRows, V>,
-    rows: AffectedRows,
-    value: V,
-    merge: impl Fn(&mut V, V),
-) {
+/// Adds an entry, or joins it with the one that has the same `rows`.
+pub fn merge_into<V>(entries: &mut BTreeMap<AffectedRows, V>, rows: AffectedRows, value: V, merge: impl Fn(&mut V, V)) {
     match entries.get_mut(&rows) {
         Some(known) => merge(known, value),
         None => entries.extend([(rows, value)]),

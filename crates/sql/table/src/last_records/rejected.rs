@@ -1,0 +1,167 @@
+//! The invalid records that are now the last of their keys, and the unfit rows that they make (decision 255).
+//!
+//! Each record is stored with the description of its row. Its removal therefore takes from the counts exactly what its
+//! insertion has added, even if the columns have changed in between.
+//!
+//! Invariant: the summary is the sum of the stored entries.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use datafusion::arrow::array::RecordBatch;
+use daybook_dataflow::{AffectedCounts, AffectedRows, DataflowError};
+use daybook_kv::{Table, TablesBatch, TablesError};
+use daybook_types::ColumnId;
+use daybook_types::codec::{Codec, Reader};
+
+use super::marked::{MarkedRecords, RecordPosition};
+use crate::definition::TableDefinition;
+use crate::unfit_rows::{ColumnTags, UnfitRows, WHOLE_ROW};
+
+/// It does not have the length of a position.
+const SUMMARY: &[u8] = b"summary";
+const FORMAT_VERSION: u8 = 1;
+
+pub(super) struct RejectedRecords {
+    entries: MarkedRecords,
+    summary: Summary,
+    table: Option<Table>,
+    tags: ColumnTags,
+    primary_key: Vec<usize>,
+    is_stored: bool,
+    /// Whether the unfit rows can have changed since this was last cleared.
+    pub has_changed: bool,
+}
+
+/// The row of an invalid record.
+pub(super) struct UnfitRow<'r> {
+    pub rows: &'r RecordBatch,
+    /// Its index in `rows`.
+    pub row: usize,
+    /// The columns that have placeholders. `None` if only its primary key is certain, so that it fails every reader.
+    pub columns: Option<&'r [usize]>,
+}
+
+#[derive(Default, Codec)]
+struct Summary {
+    /// The number of entries without a row.
+    omitted_rows: u64,
+    unfit: BTreeMap<ColumnId, AffectedCounts>,
+}
+
+#[derive(Default, Codec)]
+struct Entry {
+    reason: String,
+    has_row: bool,
+    unfit_columns: Vec<ColumnId>,
+    /// By the tags of their columns, with the placeholders.
+    values: AffectedRows,
+}
+
+impl RejectedRecords {
+    /// `table` has `count` entries.
+    pub fn open(definition: &TableDefinition, table: Option<Table>, count: u64) -> Result<Self, DataflowError> {
+        let stored = table.as_ref().map(|table| table.get(SUMMARY)).transpose().map_err(DataflowError::State)?;
+        Ok(Self {
+            entries: MarkedRecords::open(table.clone(), count).map_err(DataflowError::State)?,
+            summary: stored.flatten().map(decode::<Summary>).transpose()?.unwrap_or_default(),
+            table,
+            tags: ColumnTags::of(definition),
+            primary_key: definition.primary_key.clone(),
+            is_stored: true,
+            has_changed: true,
+        })
+    }
+
+    /// Adds the record at `position`, or replaces its entry. Without a `row`, the table omits the record.
+    pub fn insert(
+        &mut self,
+        position: RecordPosition,
+        reason: String,
+        row: Option<UnfitRow<'_>>,
+    ) -> Result<(), DataflowError> {
+        let entry = Entry { reason, ..row.map(|row| self.entry_of(row)).unwrap_or_default() };
+        self.count_entry(&entry, 1)?;
+        self.set(position, Some(daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(&entry))))
+    }
+
+    /// Removes the record at `position`, if it was added.
+    pub fn remove(&mut self, position: RecordPosition) -> Result<(), DataflowError> {
+        self.set(position, None)
+    }
+
+    pub fn count(&self) -> u64 {
+        self.entries.count()
+    }
+
+    pub fn omitted_rows(&self) -> u64 {
+        self.summary.omitted_rows
+    }
+
+    pub fn unfit_rows(&self) -> UnfitRows {
+        self.summary.unfit.iter().map(|(column, counts)| (*column, counts.rows())).collect()
+    }
+
+    /// The first record and its reason. It is valid after [`Self::find_first`].
+    pub fn first(&self) -> Option<(RecordPosition, String)> {
+        let (position, entry) = self.entries.first()?;
+        Some((*position, decode::<Entry>(entry.clone()).map_or_else(|error| error.to_string(), |entry| entry.reason)))
+    }
+
+    pub fn find_first(&mut self) -> Result<(), TablesError> {
+        self.entries.find_first()
+    }
+
+    pub fn dirty_bytes(&self) -> usize {
+        self.entries.dirty_bytes()
+    }
+
+    pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), TablesError> {
+        if let Some(table) = self.table.as_ref().filter(|_| !self.is_stored) {
+            batch.put(table, SUMMARY, daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(&self.summary)))?;
+        }
+        self.is_stored = true;
+        self.entries.commit_into(batch)
+    }
+
+    fn entry_of(&self, UnfitRow { rows, row, columns }: UnfitRow<'_>) -> Entry {
+        let unfit_columns = match columns {
+            Some([]) => return Entry { has_row: true, ..Entry::default() },
+            Some(columns) => columns.iter().map(|column| ColumnTags::id_in(self.tags.tag(*column))).collect(),
+            None => vec![WHOLE_ROW],
+        };
+
+        let is_known = |column: usize| columns.is_some() || self.primary_key.contains(&column);
+        let values = AffectedRows::equal_to(&rows.slice(row, 1)).without_long_values();
+        let values = values.renumbered(|column| is_known(column).then(|| self.tags.tag(column)));
+        Entry { reason: String::new(), has_row: true, unfit_columns, values }
+    }
+
+    fn set(&mut self, position: RecordPosition, entry: Option<Bytes>) -> Result<(), DataflowError> {
+        match self.entries.set(position, entry).map_err(DataflowError::State)? {
+            Some(previous) => self.count_entry(&decode::<Entry>(previous)?, -1),
+            None => Ok(()),
+        }
+    }
+
+    fn count_entry(&mut self, entry: &Entry, weight: i64) -> Result<(), DataflowError> {
+        let Summary { omitted_rows, unfit } = &mut self.summary;
+        self.is_stored = false;
+        self.has_changed = true;
+        if !entry.has_row {
+            *omitted_rows = omitted_rows.checked_add_signed(weight).ok_or(DataflowError::Malformed)?;
+        }
+
+        for column in &entry.unfit_columns {
+            let is_known = |other: ColumnId| other == *column || !entry.unfit_columns.contains(&other);
+            let rows = entry.values.with_columns(|tag| is_known(ColumnTags::id_in(tag)));
+            unfit.entry(*column).or_default().add(&[rows], weight)?;
+        }
+        unfit.retain(|_, counts| !counts.is_empty());
+        Ok(())
+    }
+}
+
+fn decode<T: Codec>(bytes: Bytes) -> Result<T, DataflowError> {
+    daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<T>).map_err(|_| DataflowError::Malformed)
+}
