@@ -17,6 +17,9 @@ impl Inner {
             std::fs::remove_dir_all(&temporary).map_err(fail("remove", &temporary))?;
         }
         std::fs::create_dir_all(&self.dir).map_err(fail("make", &self.dir))?;
+        // A table can have the only copy of its rows, so the name of this directory must survive a power failure.
+        let parent = self.dir.join("..");
+        std::fs::File::open(&parent).and_then(|parent| parent.sync_all()).map_err(fail("sync", &parent))?;
         finish_interrupted_rewrites(&self.dir).map_err(fail("restore a table in", &self.dir))
     }
 
