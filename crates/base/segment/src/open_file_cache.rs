@@ -40,6 +40,8 @@ struct Open {
     files: HashMap<Key, Used>,
     /// Grows with each use.
     clock: u64,
+    /// The clock at the last call of [`Handles::close_unused`].
+    checked: u64,
 }
 
 #[derive(Debug)]
@@ -80,6 +82,16 @@ impl Handles {
     pub(crate) fn forget(&self, which: impl Fn(&Key) -> bool) {
         let mut open = self.open.lock();
         let closed: Vec<_> = open.files.extract_if(|key, _| which(key)).collect();
+        drop(open);
+        drop(closed);
+    }
+
+    /// Closes the files that were not used since the last call.
+    pub(crate) fn close_unused(&self) {
+        let mut open = self.open.lock();
+        let checked = open.checked;
+        open.checked = open.clock;
+        let closed: Vec<_> = open.files.extract_if(|_, used| used.last <= checked).collect();
         drop(open);
         drop(closed);
     }

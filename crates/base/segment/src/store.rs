@@ -45,6 +45,11 @@ impl PartitionStore {
         self.shared.index_blocks.limit(bytes_max);
     }
 
+    /// Closes the files that were not used since the last call, so that idle partitions need no descriptors.
+    pub fn close_unused_files(&self) {
+        self.shared.handles.close_unused();
+    }
+
     /// Restores the files of `id` to the `ends` of the last checkpoint: truncates longer files and removes unlisted
     /// ones. Fails if data is missing. The index must also have its recorded length, although reads could work without
     /// it.

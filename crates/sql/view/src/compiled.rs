@@ -1,7 +1,7 @@
 //! A view's query compiled for maintenance: its plan, inputs and dataflow.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::cast;
@@ -21,7 +21,7 @@ use daybook_sql_catalog::{Binding, InputTopics, SqlCatalog};
 use daybook_table::{ColumnOrigin, Relation, TableDefinition};
 use daybook_types::ColumnId;
 
-use crate::names::{DefinedNames, Input, InputColumns};
+use crate::names::{DefinedNames, Input, InputColumns, NoNames};
 use crate::read_columns::ReadTable;
 use crate::row_codec::RowCodec;
 use crate::view_input::{ViewInput, scanned_columns};
@@ -169,12 +169,15 @@ impl Compiled {
     }
 
     /// Plans a table with keys. Its state follows changes of the definition by itself, so the hash is constant.
-    pub fn of_table(relation: &Arc<Relation>, names: DefinedNames) -> Result<Self, SqlError> {
+    pub fn of_table(relation: &Arc<Relation>) -> Result<Self, SqlError> {
+        // A context has all functions, and would be most of the memory of a small table.
+        static CONTEXT: LazyLock<QueryContext> = LazyLock::new(|| QueryContext::new(Arc::new(NoNames)));
+
         let source = provider_as_source(Arc::new(Input { relation: Arc::clone(relation) }));
         let plan = LogicalPlanBuilder::scan(TableReference::bare("rows"), source, None).and_then(|scan| scan.build());
         Ok(Self {
             plan: plan.map_err(to_sql_error)?,
-            context: QueryContext::new(Arc::new(names)),
+            context: CONTEXT.clone(),
             inputs: vec![Arc::clone(relation)],
             views: Vec::new(),
             all_inputs: vec![Arc::clone(relation)],

@@ -71,6 +71,24 @@ pub(crate) struct Input {
     pub relation: Arc<Relation>,
 }
 
+/// For a plan that is not made from a query, and so resolves no names.
+#[derive(Debug)]
+pub(crate) struct NoNames;
+
+impl Names for NoNames {
+    fn known(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn relation(&self, _schema: Option<&str>, _name: &str) -> Result<Option<Named>, SqlError> {
+        Ok(None)
+    }
+
+    fn events(&self, _topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {
+        Err(SqlError::unknown_relation("events"))
+    }
+}
+
 impl DefinedNames {
     pub fn current(planner: Planner) -> Self {
         Self {

@@ -191,7 +191,7 @@ impl LocalMember {
         let files = ShardFiles { data: Arc::downgrade(&data), shard, index: engine.index(), wal: engine.wal() };
         tasks.spawn(StaleReadLimit::new(&local, settings).enforce());
         tasks.spawn(async move { local.watch_leader(&addresses, election_timeout).await });
-        tasks.spawn(files.scrub_repeatedly(settings.scrub.clone()));
+        tasks.spawn(files.maintain(settings.scrub.clone()));
         tasks.spawn(run_background(Arc::clone(&cluster), ending_sender));
 
         let settings = settings.clone();

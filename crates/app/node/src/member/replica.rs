@@ -228,7 +228,7 @@ impl Replica<'_> {
                 write_first_checkpoint(local),
                 avoid_leading_without_main(all.local.main.shard.clone(), local.control.clone()),
                 local.exchange_replica_reports(),
-                files.scrub_repeatedly(all.settings.scrub.clone()),
+                files.maintain(all.settings.scrub.clone()),
             )
         };
         let ending = tokio::select! {

@@ -3,7 +3,7 @@
 //! It only reads. Each store records what is found, and is repaired as if a client's read had found it.
 
 use std::path::Path;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use daybook::{DataDir, MEMBER_FILE, NODE_FILE, SHARD};
@@ -20,6 +20,8 @@ use tokio::task::spawn_blocking;
 /// A server that has just started needs its disk for clients.
 const FIRST_PAUSE_MAX: Duration = Duration::from_secs(60);
 const WAL_READ_BYTES: usize = 1024 * 1024;
+/// A segment file stays open for at least this long after its last use, and for at most twice as long.
+const UNUSED_FILE_KEPT: Duration = Duration::from_secs(5);
 
 /// Receives the bytes that were read, waits as the rate requires, and returns whether to continue.
 type Worked<'a> = &'a mut dyn FnMut(u64) -> bool;
@@ -73,7 +75,8 @@ pub(crate) fn repair_text_files(data: &Path) {
 }
 
 impl ShardFiles {
-    pub async fn scrub_repeatedly(self, settings: ScrubSettings) {
+    /// Scrubs the files, and closes the unused ones, until the future is dropped.
+    pub async fn maintain(self, settings: ScrubSettings) {
         // Damage that the index store finds while it merges tables shows only as a failed checkpoint.
         let mut status = self.shard.status();
         let index = self.index.clone();
@@ -85,7 +88,15 @@ impl ShardFiles {
             }
         };
 
-        tokio::join!(after_failure, repeat_scrub(settings, move |worked| self.scrub(worked)));
+        let segments = Arc::clone(self.shard.files());
+        let close_unused = async move {
+            loop {
+                tokio::time::sleep(UNUSED_FILE_KEPT).await;
+                segments.close_unused_files();
+            }
+        };
+
+        tokio::join!(after_failure, close_unused, repeat_scrub(settings, move |worked| self.scrub(worked)));
     }
 
     fn scrub(&self, paced: Worked<'_>) {

@@ -39,4 +39,9 @@ fn the_files_used_last_stay_open() {
     assert_eq!(get(1).1, 2_001);
     handles.forget(|key| key.partition.index == PartitionIndex(0));
     assert_eq!(handles.len(), FILES_OPEN_MAX - 1);
+
+    handles.close_unused();
+    get(1);
+    handles.close_unused();
+    assert_eq!(handles.len(), 1);
 }

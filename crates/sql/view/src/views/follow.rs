@@ -21,7 +21,6 @@ use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
 use crate::index::IndexKey;
 use crate::links::{Links, REPLACED_KEPT, Role, UpstreamLink};
-use crate::names::DefinedNames;
 use crate::placement::Placement;
 use crate::planner::Planner;
 use crate::read_columns::{PresentColumns, ReadTable};
@@ -370,7 +369,7 @@ impl Inner {
                 is_table: true,
                 ..Default::default()
             };
-            (table, Compiled::of_table(view.relation()?, DefinedNames::current(planner))?)
+            (table, Compiled::of_table(view.relation()?)?)
         } else {
             let options = ViewDefinition::of(view.view()?, self.options.retain)?;
             let has_outbox = sink_of_outbox(view.future_name().unwrap_or(&view.name), definitions).is_some();
