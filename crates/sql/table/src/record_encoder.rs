@@ -25,7 +25,7 @@ type MayRegister<'a> = &'a (dyn Fn(&str) -> Result<(), SqlError> + Sync);
 /// Replaces the cause of an error that can name the fields of a schema.
 const HIDDEN_CAUSE: &str = "compare the columns with the subject that the config daybook.value.schema.subject names";
 
-/// Encodes values. The default leaves them as JSON. Keys are never encoded, so that no new schema changes their bytes.
+/// Encodes values. The default leaves them as JSON.
 #[derive(Clone, Debug, Default, SendSync)]
 pub struct RecordEncoder {
     codec: Option<Arc<Codec>>,
@@ -41,6 +41,11 @@ impl RecordEncoder {
         may_register: MayRegister<'_>,
     ) -> Result<Self, SqlError> {
         refuse_other_subject(table, shard)?;
+match table.key_format.as_deref() {
+Some(Format::Registry(format)) => register_key_schema(shard, table, format, may_register).await?,
+_ => allow_unregistered(shard, &table.topic, Part::Key)?,
+}
+
         let in_value =
             table.columns.iter().enumerate().filter(|(_, column)| matches!(column.origin, ColumnOrigin::Value(_)));
         let fields = in_value
@@ -94,6 +99,7 @@ impl RecordEncoder {
         follows_database: bool,
     ) -> Result<Self, SqlError> {
         shard.catalog().topic(topic).map_or(Ok(()), |topic| refuse_validating_topic(topic))?;
+allow_unregistered(shard, topic, Part::Key)?;
 
         let registry =
             |schema_type| Format::Registry(RegistryFormat { schema_type, subject: None, reader: None, message: None });
@@ -163,9 +169,8 @@ struct Target<'a> {
 
 impl Target<'_> {
     async fn encoder(&self, format: &Format) -> Result<RecordEncoder, SqlError> {
-        self.allow_unregistered(Part::Key)?;
         if !matches!(format, Format::Registry(_)) {
-            self.allow_unregistered(Part::Value)?;
+            allow_unregistered(self.shard, self.topic, Part::Value)?;
         }
 
         let settings = Part::Value.settings(self.shard, self.topic);
@@ -178,18 +183,6 @@ impl Target<'_> {
             Format::Json | Format::Text | Format::Bytes => None,
         };
         Ok(RecordEncoder { codec: codec.map(Arc::new), hides_fields })
-    }
-
-    fn allow_unregistered(&self, part: Part) -> Result<(), SqlError> {
-        let SchemaSettings { part: name, validates: true, .. } = part.settings(self.shard, self.topic) else {
-            return Ok(());
-        };
-
-        let remedy =
-            if part == Part::Key { "write with a serializer" } else { "choose a format that uses the registry" };
-        let message = format!("topic \"{}\" accepts only {name}s with a registered schema", self.topic);
-        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_hint(format!("{remedy}, or remove the config daybook.{name}.schema.validation")))
     }
 
     /// A schema that a user has registered is never replaced.
@@ -239,7 +232,44 @@ impl Target<'_> {
         (self.may_register)(&subject)?;
         let request =
             Registration { schema: schema.into(), ignores_default_level: self.follows_database, ..Default::default() };
-        let registered = Registry::new(self.shard.clone()).register_with(&subject, request).await.map_err(|cause| {
+let id = register(self.shard, &subject, request).await?;
+        codec_of(&schema_of(id, self.shard)?, format, None)
+    }
+}
+
+    fn allow_unregistered(shard: &ShardClient, topic: &str, part: Part) -> Result<(), SqlError> {
+        let SchemaSettings { part: name, validates: true, .. } = part.settings(shard, topic) else {
+            return Ok(());
+        };
+
+        let remedy =
+            if part == Part::Key { "write with a serializer" } else { "choose a format that uses the registry" };
+        let message = format!("topic \"{topic}\" accepts only {name}s with a registered schema");
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint(format!("{remedy}, or remove the config daybook.{name}.schema.validation")))
+    }
+
+/// Derives the first schema for the keys of `table`, if their subject has none. `write/key_format.rs` encodes the keys.
+async fn register_key_schema(shard: &ShardClient, table: &TableDefinition, format: &RegistryFormat, may_register: MayRegister<'_>) -> Result<(), SqlError> {
+let subject = table.subject_of(Part::Key);
+if Part::Key.settings(shard, &table.topic).subject_of(&table.topic) != subject {
+allow_unregistered(shard, &table.topic, Part::Key)?;
+}
+
+let key = table.primary_key.iter().map(|at| &table.columns[*at]);
+let fields: Option<Vec<_>> = key.map(|column| Some((column.field_name()?.to_owned(), shape_of_column(column)))).collect();
+let is_chosen = format.reader.is_some() || format.subject.is_some() || format.message.is_some();
+let Some(fields) = fields.filter(|fields| !fields.is_empty() && !is_chosen) else { return Ok(()) };
+if shard.subject(subject.clone()).versions.is_empty() {
+may_register(&subject)?;
+let schema = derive_schema(format.schema_type, &subject, &fields, None);
+register(shard, &subject, Registration { schema: schema.into(), ..Default::default() }).await?;
+}
+Ok(())
+}
+
+async fn register(shard: &ShardClient, subject: &str, request: Registration) -> Result<SchemaId, SqlError> {
+        let registered = Registry::new(shard.clone()).register_with(subject, request).await.map_err(|cause| {
             let message = format!("cannot register a schema in the subject \"{subject}\": {cause}");
             match cause.is_temporary() {
                 true => SqlError::new(sqlstate::SERIALIZATION_FAILURE, message),
@@ -248,8 +278,7 @@ impl Target<'_> {
                 ),
             }
         })?;
-        codec_of(&schema_of(registered.id, self.shard)?, format, None)
-    }
+Ok(registered.id)
 }
 
 /// If the topic's config has chosen another subject since the table was created, no record can suit both.

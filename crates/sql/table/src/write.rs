@@ -19,6 +19,7 @@ mod commit;
 mod destination;
 mod error;
 mod input;
+mod key_format;
 mod key_map;
 mod reads;
 mod removals;

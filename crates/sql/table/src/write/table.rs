@@ -1,12 +1,13 @@
 //! Encodes the rows of a table as records (decision 86).
 //!
-//! A value is a JSON object. A key is the text of its only column, or a JSON object. Equal keys have equal bytes, and
+//! A value is a JSON object. A key is the text of its only column, or a JSON object, unless the table has a
+//! `KEY FORMAT`. Equal keys have equal bytes, and
 //! those bytes must never change between releases. An update changes the stored value instead (decision 140).
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, StringArray};
@@ -21,6 +22,7 @@ use daybook_value::{Cells, EncodeError, Numeric, Zone, write_json, write_json_st
 
 use crate::write::assignment_casts::{assign, assigned_text, type_name};
 use crate::write::error::{RowError, internal, unreadable};
+use crate::write::key_format::KeyEncoder;
 use crate::write::key_map::KeyHash;
 use crate::{
     Assignment, Column, ColumnOrigin, Decoded, Envelope, Format, JsonPath, REMOVAL_HEADER, RecordEncoder,
@@ -40,6 +42,8 @@ pub struct Table {
     /// The columns in the key of a record.
     pub key: Vec<usize>,
     is_key_object: bool,
+/// For a `KEY FORMAT`. The first write to a table can register its schema, so this is made when it is needed.
+key_encoder: OnceLock<KeyEncoder>,
     /// `,"field":` for each column.
     labels: Vec<String>,
 }
@@ -86,6 +90,7 @@ impl Table {
             shard: shard.clone(),
             is_key_object: has_key_path || key.len() > 1,
             key,
+key_encoder: OnceLock::new(),
             labels: columns.iter().map(label).collect(),
         })
     }
@@ -201,7 +206,7 @@ impl Table {
         let is_complex = |column: &Column| {
             column.data_type.is_nested() || column.unit.is_some() || matches!(column.pg_type, Some("json" | "jsonb"))
         };
-        if self.definition.format != Format::Json || columns.iter().any(is_complex) {
+        if self.definition.format != Format::Json || self.definition.key_format.is_some() || columns.iter().any(is_complex) {
             self.verify(rows, &encoded)?;
         }
         Ok(encoded)
@@ -277,6 +282,15 @@ impl Table {
         let cells = cells.collect::<Result<Vec<_>, SqlError>>()?;
 
         let keys = Pieces::build(values.first().map_or(0, |values| values.len()), |out, row| {
+if let Some(encoder) = self.key_encoder()? {
+let mut json = BytesMut::new();
+match encoder.is_object {
+true => self.write_object(&mut json, &cells, row).map_err(internal)?,
+false => write_field(&mut json, &cells[0].1, row).map_err(internal)?,
+}
+out.extend_from_slice(&encoder.encode(&json)?);
+return Ok(());
+}
             match &cells[0].1 {
                 _ if self.is_key_object => self.write_object(out, &cells, row).map_err(internal)?,
                 only if only.is_null(row) => {
@@ -292,8 +306,22 @@ impl Table {
         })?;
 
         let hashes = keys.ranges.iter().map(|range| KeyHash::of(&keys.bytes[range.clone()])).collect();
-        Ok(Encoded { hashes, keys, ..Encoded::default() })
-    }
+let encoded = Encoded { hashes, keys, ..Encoded::default() };
+
+let is_shared_text = self.definition.own_topic.is_none() && !self.is_key_object;
+let is_decoded = is_shared_text && encoded.keys.bytes.iter().any(|byte| matches!(byte, 0 | b'{'));
+if self.definition.replaces_by_key() && (self.definition.key_format.is_some() || is_decoded) {
+self.verify_keys(&encoded.keys(), values)?;
+}
+Ok(encoded)
+}
+
+fn key_encoder(&self) -> Result<Option<&KeyEncoder>, SqlError> {
+if let (Some(format), None) = (&self.definition.key_format, self.key_encoder.get()) {
+_ = self.key_encoder.set(KeyEncoder::new(self, format)?);
+}
+Ok(self.key_encoder.get())
+}
 
     pub fn constraint_name(&self) -> String {
         format!("{}_pkey", self.definition.name.rsplit('.').next().unwrap_or_default())
@@ -325,7 +353,7 @@ impl Table {
         self.relation.decoder(&self.shard).map_err(unreadable)?.decode(records, self.partition()).map_err(unreadable)
     }
 
-    fn partition(&self) -> PartitionId {
+    pub(super) fn partition(&self) -> PartitionId {
         let topic =
             self.shard.catalog().topic(&self.definition.topic).map_or(TopicId(uuid::Uuid::nil()), |topic| topic.id);
         PartitionId { topic, index: PartitionIndex(0) }
@@ -539,7 +567,6 @@ fn obstacle(table: &TableDefinition, key: &[usize]) -> Option<String> {
 
     let is_primary = key.len() == table.primary_key.len() && key.iter().all(|at| table.primary_key.contains(at));
     let cause = match table.envelope {
-        _ if table.key_format.is_some() => "it has a KEY FORMAT",
         Envelope::Debezium => "its records are the change events of another database",
         Envelope::Upsert if key.is_empty() || !is_primary => {
             "the key of its records is not declared as its PRIMARY KEY"

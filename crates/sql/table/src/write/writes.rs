@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 use crate::write::buffer::Buffer;
 use crate::write::error::{RowError, conflict, internal};
+use crate::write::key_format::WrittenIdentities;
 use crate::write::key_map::KeyMap;
 use crate::write::removals::RemovedRows;
 use crate::write::unique::UniqueValues;
@@ -57,6 +58,7 @@ pub(crate) struct TopicWrites {
     pub is_contested: bool,
     /// Whether the transaction has validated a constraint for the stored rows. Any concurrent write is then a conflict.
     pub is_validated: bool,
+pub identities: WrittenIdentities,
     pub unique: UniqueValues,
     pub removed: RemovedRows,
 }
@@ -181,6 +183,7 @@ impl Writes {
             by_partition.entry(partition).or_default().push((*row, time));
         }
 
+writes.identities.add(table, rows.iter().filter_map(|row| records.key(*row)).map(Bytes::copy_from_slice))?;
         writes.is_contested |= table.definition.replaces_by_key();
         for (partition, rows) in by_partition {
             let mut rest = &rows[..];
@@ -320,6 +323,7 @@ impl Writes {
             destinations: KeyMap::default(),
             is_contested: false,
             is_validated: false,
+identities: WrittenIdentities::default(),
             unique: UniqueValues::default(),
             removed: RemovedRows::default(),
         });

@@ -1,0 +1,115 @@
+//! Writes the keys of a table that has a `KEY FORMAT`, and compares them with those of producers (decision 254).
+//!
+//! Apply finds conflicts between SQL transactions by the bytes of their keys. So SQL always writes the keys of one table
+//! with one schema: that of its definition, or else the first version of its subject.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use datafusion::arrow::array::ArrayRef;
+use daybook_format::{Codec, Format, Shape};
+use daybook_handle::ShardClient;
+use daybook_record::Record;
+use daybook_text::{SqlError, sqlstate};
+use daybook_types::PartitionId;
+
+use crate::reader::payload_of;
+use crate::subject::{Part, codec_of, schema_of};
+use crate::write::error::{conflict, internal};
+use crate::write::key_map::KeyMap;
+use crate::write::{KeyHash, Table};
+use crate::{ColumnOrigin, KeyDecoder, PrimaryKeyFormat, TableDefinition};
+
+/// Converts the JSON of a key into its format.
+#[derive(Debug)]
+pub(super) struct KeyEncoder {
+    /// `None` for plain JSON.
+    codec: Option<Codec>,
+    /// Otherwise the key is the value of its only column.
+    pub is_object: bool,
+}
+
+/// The identities of the rows that a transaction has written, for each table whose keys producers can spell differently.
+#[derive(Debug, Default)]
+pub(crate) struct WrittenIdentities(Vec<(TableDefinition, KeyMap<()>)>);
+
+impl KeyEncoder {
+    pub fn new(table: &Table, format: &Format) -> Result<Self, SqlError> {
+        let Table { definition, shard, key, .. } = table;
+        let codec = match format {
+            Format::Registry(format) => {
+                let subject = definition.subject_of(Part::Key);
+                let first = || Some(shard.subject(subject.clone()).versions.first()?.id);
+                let id = format.reader.or_else(first).ok_or_else(|| {
+                    SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("the subject \"{subject}\" has no schema"))
+                        .with_hint("register one with: daybook schema register")
+                })?;
+                Some(codec_of(&schema_of(id, shard)?, format, None)?)
+            }
+            Format::Avro { id, .. } | Format::Protobuf { id, .. } => Some(Codec::of_payload(*id, payload_of(format)?)),
+            Format::Json | Format::Text | Format::Bytes => None,
+        };
+
+        let has_fields = codec.as_ref().is_none_or(|codec| matches!(codec.shape(), Shape::Record(_) | Shape::Json));
+        let is_whole = key.iter().any(|at| definition.columns[*at].origin == ColumnOrigin::Key(None));
+        Ok(Self { codec, is_object: key.len() > 1 || (has_fields && !is_whole) })
+    }
+
+    pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>, SqlError> {
+        let Some(codec) = &self.codec else { return Ok(json.to_vec()) };
+        codec.encode(json).map_err(|cause| {
+            SqlError::new(sqlstate::DATA_EXCEPTION, format!("the key does not fit its schema: {cause}"))
+        })
+    }
+}
+
+impl Table {
+    /// Fails if one of `keys` would change another row than that with these `values`. A schema can round a value, and the
+    /// text `{"id":"a"}` is a spelling of the key `a`.
+    pub(super) fn verify_keys(&self, keys: &[Bytes], values: &[ArrayRef]) -> Result<(), SqlError> {
+        let definition = &self.definition;
+        let of_column = |at: &usize| Some(Arc::clone(&values[self.key.iter().position(|column| column == at)?]));
+        let values = Vec::from_iter(definition.primary_key.iter().filter_map(of_column));
+        let expected = PrimaryKeyFormat::of_table(definition).and_then(|format| format.encode(&values)).map_err(internal)?;
+
+        let found = KeyDecoder::new(definition, &self.shard)?.identities_of_keys(keys, self.partition()).map_err(internal)?;
+        if expected.iter().zip(&found).all(|(expected, found)| expected.data() == &found[..]) {
+            return Ok(());
+        }
+        let message = format!("table \"{}\" would read another primary key from the key of the record", definition.name);
+        Err(SqlError::new(sqlstate::DATA_EXCEPTION, message)
+            .with_hint("declare a KEY FORMAT whose fields have the names and the types of the primary key"))
+    }
+}
+
+impl WrittenIdentities {
+    pub fn add(&mut self, table: &Table, keys: impl Iterator<Item = Bytes>) -> Result<(), SqlError> {
+        let definition = &table.definition;
+        // In the topic of any other table, a record with another spelling stops all later writes until it is corrected.
+        if !definition.replaces_by_key() || (definition.own_topic.is_some() && definition.key_format.is_none()) {
+            return Ok(());
+        }
+
+        let at = self.0.iter().position(|(known, _)| known == definition).unwrap_or(self.0.len());
+        if at == self.0.len() {
+            self.0.push((definition.clone(), KeyMap::default()));
+        }
+        let mut decoder = KeyDecoder::new(definition, &table.shard)?;
+        for identity in decoder.identities_of_keys(&Vec::from_iter(keys), table.partition()).map_err(internal)? {
+            self.0[at].1.insert(KeyHash::of(&identity), ());
+        }
+        Ok(())
+    }
+
+    /// Fails with SQLSTATE 40001 if one of `records` changes a written row.
+    pub fn check(&self, records: &[Record], partition: PartitionId, shard: &ShardClient) -> Result<(), SqlError> {
+        for (table, written) in &self.0 {
+            let keyed = records.iter().filter(|record| record.key.is_some());
+            let identities = KeyDecoder::new(table, shard)?.identities(keyed, partition).map_err(internal)?;
+            if identities.iter().any(|identity| written.get(&KeyHash::of(identity)).is_some()) {
+                return Err(conflict());
+            }
+        }
+        Ok(())
+    }
+}
