@@ -148,12 +148,30 @@ impl ErasureApi {
         request.translate_fields(&Vec::from_iter((0..table.columns.len()).filter_map(with_field).chain(dropped)));
     }
 
+    /// Adds the other spellings of the selected keys as selectors. Returns these, and the selectors that have any.
+    async fn add_key_spellings(&self, request: &mut Request) -> Result<Vec<Selector>, Problem> {
+        let key = |selector: &Selector| if let Selector::Key(key) = selector { Some(key.clone()) } else { None };
+        let keys = Vec::from_iter(request.selectors.iter().filter_map(key));
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        self.catch_up().await?;
+        let spellings =
+            self.sql.key_spellings(request.topic.clone(), keys.clone()).await.map_err(Problem::unavailable)?;
+        request.selectors.extend(spellings.iter().map(|(_, spelling)| Selector::Key(spelling.clone())));
+        Ok(spellings.into_iter().flat_map(|(at, spelling)| [keys[at].clone(), spelling]).map(Selector::Key).collect())
+    }
+
     async fn erase(&self, user: &str, request: EraseRequest) -> Result<EraseAnswer, Problem> {
         let selectors = request.selectors()?;
         let EraseRequest { topic, fields, rebuild, keep, now, dry_run, .. } = request;
         let mut request = Request { topic, selectors, fields };
         self.translate_columns(&mut request);
+        let respelled = self.add_key_spellings(&mut request).await?;
         let mut plan = daybook_upkeep::erasure::plan(&self.shard, request).await.map_err(problem)?;
+        let used = respelled.iter().filter_map(|key| plan.erasure.rules.first()?.position_of(key)).collect();
+        plan.add_stored(0, used, BTreeSet::new(), None).map_err(problem)?;
 
         let topics = plan.erasure.rules.iter().map(|rule| rule.topic).collect();
         let fields = plan.erasure.rules.iter().flat_map(|rule| rule.fields.clone()).collect();

@@ -20,6 +20,7 @@ use daybook_queues::share_group::{ShareDelivery, ShareService};
 use daybook_sampler::{Sampler, SamplerParts};
 use daybook_settings::{GroupMigration, Settings, WalSync};
 use daybook_sql_catalog::CatalogReader;
+use daybook_table::KeyDecoder;
 use daybook_upkeep::{Cleaner, TransactionTimeout};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
@@ -409,9 +410,21 @@ fn cleaner_options(settings: &Settings, holds: ClusterHolds) -> daybook_upkeep::
         bytes_per_second_max: cleaner.bytes_per_second_max.0,
         key_map_bytes_max: cleaner.key_map_bytes_max.0,
         has_keyed_table: daybook_session::has_keyed_table,
+        row_identities,
         holds: Arc::new(holds),
         next_retention_ms: Arc::default(),
     }
+}
+
+fn row_identities(shard: &ShardHandle, topic: &str) -> Result<Vec<daybook_upkeep::IdentifyRows>, String> {
+    let definitions = daybook_view::SqlCatalog::new(shard.definitions());
+    let decoders = KeyDecoder::all_of_topic(topic, definitions.tables(), &shard.clone().into());
+    let boxed = |mut decoder: KeyDecoder| -> daybook_upkeep::IdentifyRows {
+        Box::new(move |records, partition| {
+            decoder.identities(records.iter(), partition).map_err(|error| error.to_string())
+        })
+    };
+    Ok(decoders.map_err(|error| error.message)?.into_iter().map(boxed).collect())
 }
 
 fn coordinator_settings(settings: &Settings) -> daybook_groups::Settings {

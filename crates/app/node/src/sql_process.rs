@@ -186,6 +186,14 @@ impl ViewStates for SqlProcess {
         spawn_blocking(begin).await.map_err(|error| unavailable(&error.into()))?
     }
 
+    async fn key_spellings(
+        &self,
+        topic: String,
+        keys: Vec<bytes::Bytes>,
+    ) -> Result<daybook_view::KeySpellings, String> {
+        self.call(ToChild::key_spellings(topic, keys)).await?
+    }
+
     async fn plan_erasure(&self, request: ErasureRequest) -> Result<ErasurePlan, String> {
         self.call(ToChild::plan_erasure(request)).await?
     }

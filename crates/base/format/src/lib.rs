@@ -9,6 +9,7 @@
 //! - `json.rs`, `avro.rs`, `protobuf.rs`: one format each; the logical types of Avro are in `avro/schema.rs`.
 //! - `path.rs`, `extract.rs`, `input.rs`: paths into a value, the output of decoders, and the input of encoders.
 //! - `patch.rs`: which bytes of a record an `UPDATE` changes.
+//! - `placeholder.rs`: what Debezium writes instead of an unchanged value.
 //! - `shape.rs`, `json_schema.rs`, `schema_for_rows.rs`: the types that a schema describes, and the schema for a list of
 //!   columns.
 //! - `value.rs`, `text.rs`, `typed.rs`: parsing and printing numbers and times.
@@ -26,6 +27,7 @@ mod json_schema;
 mod patch;
 mod path;
 mod payload;
+mod placeholder;
 mod protobuf;
 mod schema_for_rows;
 mod shape;
@@ -37,6 +39,7 @@ pub use codec::{Codec, schema_type_of_option, split_prefix};
 pub use error::{Mismatch, SchemaError};
 pub use path::{JsonPath, Step};
 pub use payload::{Format, Payload, RegistryFormat};
+pub use placeholder::Placeholder;
 pub use schema_for_rows::{derive_schema, is_derived};
 pub use shape::{NamedShape, Shape};
 pub use typed::Typed;

@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 
 use crate::error::CleanerError;
 use crate::holds::{HeldRecords, Holds};
+use crate::needed_tombstones::IdentifyRows;
 use crate::rewrite::Stop;
 use crate::small_batches::SmallBatches;
 
@@ -28,6 +29,8 @@ pub struct Options {
     pub key_map_bytes_max: u64,
     /// Whether a table reads the last row of each key from the named topic. The caller provides this, because it needs the SQL parser.
     pub has_keyed_table: fn(&Definitions, &str) -> bool,
+    /// How the tables of the named topic identify rows, if not by the bytes of keys. The caller provides this too.
+    pub row_identities: fn(&ShardHandle, &str) -> Result<Vec<IdentifyRows>, String>,
     pub holds: Arc<dyn Holds>,
     /// Receives the time of the next retention check, as a value of [`Clock::elapsed_ms`].
     pub next_retention_ms: Arc<AtomicI64>,
@@ -41,6 +44,7 @@ impl Default for Options {
             bytes_per_second_max: 64 * 1024 * 1024,
             key_map_bytes_max: 128 * 1024 * 1024,
             has_keyed_table: |_, _| false,
+            row_identities: |_, _| Ok(Vec::new()),
             holds: Arc::new(HeldRecords::default()),
             next_retention_ms: Arc::default(),
         }

@@ -25,7 +25,7 @@ use crate::early_compaction::fills_segment;
 use crate::error::CleanerError;
 use crate::holds::HeldRecords;
 use crate::key_map::KeyMap;
-use crate::omitted_values::omitted_values;
+use crate::omitted_values::OmittedValues;
 use crate::rewrite::{Pace, Stop, Takeover};
 
 /// Bytes per read while the key map is built.
@@ -189,7 +189,8 @@ impl Worker {
             takeover.wait()?;
         }
 
-        let (keys, to) = self.learn(&files, &log, plan.dirty, &mut pace)?;
+        let omitted = OmittedValues::new(&topic.settings);
+        let (keys, to) = self.learn(&files, &log, plan.dirty, &omitted, &mut pace)?;
         let Some(decided) = self.decide(holder, partition, to, files.compacted_to(), &stop)? else { return Ok(gone) };
         let expired = files.compacted_to().min(decided.tombstones_below);
         let (needed_tombstones, tombstones_below) =
@@ -204,7 +205,8 @@ impl Worker {
 
         let mut done = Compacted { partition, to, keys: keys.len(), ..Compacted::default() };
         for bases in groups(&files.segments(), to, topic.settings.segment_bytes) {
-            let mut filter = CompactionFilter { settings: &topic.settings, keys: &keys, bounds, pace: &mut pace };
+            let mut filter =
+                CompactionFilter { settings: &topic.settings, keys: &keys, omitted: &omitted, bounds, pace: &mut pace };
             let Some(rewritten) = self.rewrite(&files, bases, &topic.settings, &mut filter)? else { continue };
             done.bytes_before += rewritten.bytes_before;
             done.bytes_after += rewritten.bytes_after;
@@ -221,6 +223,9 @@ impl Worker {
         files.note_compacted(to);
         takeover.add(&files, 0);
         takeover.wait()?;
+        if done.records_removed > 0 {
+            self.forget_appends(holder, partition, to, &mut pace)?;
+        }
         Ok(done)
     }
 
@@ -231,6 +236,7 @@ impl Worker {
         files: &PartitionFiles,
         log: &PartitionLog,
         dirty: Dirty,
+        omitted: &OmittedValues,
         pace: &mut Pace,
     ) -> Result<(KeyMap, Offset), CleanerError> {
         let mut keys = KeyMap::new(self.options.key_map_bytes_max);
@@ -255,7 +261,7 @@ impl Worker {
                     for record in decoded.records {
                         let is_dirty = (dirty.from..dirty.to).contains(&record.offset);
                         let Some(key) = record.key.as_ref().filter(|_| is_dirty) else { continue };
-                        let added = match omitted_values(&record) {
+                        let added = match omitted.of(&record) {
                             Some(omitted) => keys.put_partial(key, &omitted, record.offset),
                             None => keys.put(key, record.offset),
                         };

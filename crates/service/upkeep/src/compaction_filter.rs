@@ -10,13 +10,14 @@ use daybook_types::Offset;
 
 use crate::error::CleanerError;
 use crate::key_map::KeyMap;
-use crate::omitted_values::omitted_values;
+use crate::omitted_values::OmittedValues;
 use crate::rewrite::Pace;
 
 /// Filters the records of one partition.
 pub(crate) struct CompactionFilter<'a> {
     pub settings: &'a TopicSettings,
     pub keys: &'a KeyMap,
+    pub omitted: &'a OmittedValues,
     pub bounds: Bounds<'a>,
     pub pace: &'a mut Pace,
 }
@@ -50,7 +51,7 @@ impl RewriteFilter for CompactionFilter<'_> {
 
         // No record supersedes one without a key. Kafka removes it, but here it can be the only copy of a row of a table.
         let Some(key) = &record.key else { return Ok(true) };
-        let latest_partial = omitted_values(record).and_then(|omitted| self.keys.latest_partial(key, &omitted));
+        let latest_partial = self.omitted.of(record).and_then(|omitted| self.keys.latest_partial(key, &omitted));
         let is_latest = self.keys.latest(key).max(latest_partial).is_none_or(|latest| record.offset >= latest);
         let is_needed = || needed_tombstones.binary_search(&record.offset).is_ok();
         Ok(is_latest && (record.value.is_some() || record.offset >= tombstones_below || is_needed()))

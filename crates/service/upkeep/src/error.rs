@@ -20,6 +20,10 @@ pub enum CleanerError {
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error(transparent)]
+    Query(#[from] daybook_handle::QueryError),
+    #[error("the keys of a table can't be decoded: {cause}")]
+    Keys { cause: String },
+    #[error(transparent)]
     Segment(#[from] daybook_segment::ReadError),
     #[error(transparent)]
     Disk(#[from] DiskError),

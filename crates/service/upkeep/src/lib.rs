@@ -12,7 +12,7 @@
 //!
 //! - The thread: `cleaner.rs`.
 //! - Retention: `retention.rs`, `propose_trims.rs`.
-//! - Compaction: `compaction_plan.rs`, `compaction_filter.rs`, `compact.rs`.
+//! - Compaction: `compaction_plan.rs`, `compaction_filter.rs`, `compact.rs`, `forget_appends.rs`.
 //! - Keeping the topics of tables small: `early_compaction.rs`, `small_batches.rs`.
 //! - Records that tables and views still need: `holds.rs`, `needed_tombstones.rs`, `removal_guard.rs`.
 //! - Rewriting segments, also for scavenges and erasures: `rewrite/`.
@@ -27,6 +27,7 @@ mod compaction_filter;
 mod compaction_plan;
 mod early_compaction;
 mod error;
+mod forget_appends;
 mod holds;
 mod key_map;
 mod needed_tombstones;
@@ -44,6 +45,7 @@ pub use compaction_plan::{Compactable, Dirty, Plan, groups, plan};
 pub use error::CleanerError;
 pub use holds::{HeldRecords, Holds};
 pub use key_map::{BYTES_PER_KEY_MAX, KeyMap};
+pub use needed_tombstones::IdentifyRows;
 pub use removal_guard::{NotOnVoters, Removal, RemovalGuard, VoterCopies};
 pub use retention::{Limits, start_kept};
 pub use transaction_timeout::TransactionTimeout;

@@ -1,7 +1,12 @@
-//! Finds the expired tombstones that a table still needs, because they delete a row in another partition (decision 23).
+//! Finds the expired tombstones that a table still needs (decisions 253 and 254).
+//!
+//! As in Kafka, a tombstone removes only the records of its own partition whose keys have the same bytes. For a table, it
+//! also deletes a row in another partition, or with another spelling of the key. That record stays, so the tombstone must
+//! stay too. Otherwise a table that reads the topic again would get the deleted row.
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use daybook_catalog::Topic;
 use daybook_handle::{ReadError, ShardHandle};
 use daybook_record::{Record, batches, decode};
@@ -12,6 +17,9 @@ use crate::compact::READ_BYTES;
 use crate::error::CleanerError;
 use crate::key_map::KeyMap;
 use crate::rewrite::Pace;
+
+/// Returns bytes for each record, which are equal for the records that change the same row of a table.
+pub type IdentifyRows = Box<dyn FnMut(&[Record], PartitionId) -> Result<Vec<Bytes>, String>>;
 
 impl Worker {
     /// Returns the ascending offsets of the tombstones that must be kept, and the offset up to which tombstones were
@@ -28,33 +36,47 @@ impl Worker {
         if holder.is_data_shard() {
             self.runtime.block_on(self.shard.catch_up())?;
         }
-        if topic.partitions == 1 || !(self.options.has_keyed_table)(&self.shard.definitions(), topic.name.as_str()) {
-            return Ok((Vec::new(), below));
+        let name = topic.name.as_str();
+        let failed = |cause| CleanerError::Keys { cause };
+        let mut tables = (self.options.row_identities)(&self.shard, name).map_err(failed)?;
+        if tables.is_empty() && topic.partitions > 1 && (self.options.has_keyed_table)(&self.shard.definitions(), name)
+        {
+            tables.push(Box::new(|records, _| {
+                Ok(records.iter().map(|record| record.key.clone().unwrap_or_default()).collect())
+            }));
         }
 
-        let mut tombstones = KeyMap::new(self.options.key_map_bytes_max);
-        let mut checked = below;
-        Self::for_each_record(holder, partition, Offset(0)..below, pace, |record| {
-            if let (Some(key), None) = (&record.key, &record.value)
-                && record.offset < checked
-                && tombstones.put(key, record.offset).is_err()
-            {
-                checked = record.offset;
-            }
-        })?;
-
         let mut needed = Vec::new();
-        for other in topic.partition_ids().filter(|other| *other != partition) {
-            let Some(ends) = self.shard.partition(other).filter(|_| !tombstones.is_empty()) else { break };
-            let searched =
-                Self::for_each_record(&self.shard, other, ends.start_offset..ends.end_offset, pace, |record| {
-                    if let (Some(key), Some(_)) = (&record.key, &record.value) {
-                        needed.extend(tombstones.remove(key));
+        let mut checked = below;
+        for mut identify in tables {
+            let mut tombstones = KeyMap::new(self.options.key_map_bytes_max);
+            Self::for_each_batch(holder, partition, Offset(0)..checked, pace, |mut records| {
+                records.retain(|record| record.key.is_some() && record.value.is_none());
+                for (row, record) in identify(&records, partition).map_err(failed)?.iter().zip(&records) {
+                    if record.offset < checked && tombstones.put(row, record.offset).is_err() {
+                        checked = record.offset;
                     }
+                }
+                Ok(())
+            })?;
+
+            for searched in topic.partition_ids() {
+                let Some(ends) = self.shard.partition(searched).filter(|_| !tombstones.is_empty()) else { break };
+                let (shard, end) =
+                    if searched == partition { (holder, checked) } else { (&self.shard, ends.end_offset) };
+                let result = Self::for_each_batch(shard, searched, ends.start_offset..end, pace, |mut records| {
+                    records.retain(|record| record.key.is_some() && record.value.is_some());
+                    for (row, record) in identify(&records, searched).map_err(failed)?.iter().zip(&records) {
+                        if searched != partition || tombstones.latest(row) > Some(record.offset) {
+                            needed.extend(tombstones.remove(row));
+                        }
+                    }
+                    Ok(())
                 });
-            match searched {
-                Err(CleanerError::Read(ReadError::Unavailable { .. })) => return Ok((Vec::new(), Offset(0))),
-                searched => searched?,
+                match result {
+                    Err(CleanerError::Read(ReadError::Unavailable { .. })) => return Ok((Vec::new(), Offset(0))),
+                    result => result?,
+                }
             }
         }
 
@@ -63,12 +85,12 @@ impl Worker {
     }
 
     /// Includes the records of open transactions, which can still commit, and can continue beyond `offsets`.
-    fn for_each_record(
+    pub(crate) fn for_each_batch(
         shard: &ShardHandle,
         partition: PartitionId,
         offsets: Range<Offset>,
         pace: &mut Pace,
-        mut each: impl FnMut(&Record),
+        mut each: impl FnMut(Vec<Record>) -> Result<(), CleanerError>,
     ) -> Result<(), CleanerError> {
         let mut next = offsets.start;
         while next < offsets.end {
@@ -86,7 +108,7 @@ impl Worker {
                 pace.worked(header.batch_bytes as u64)?;
                 if !header.is_control() {
                     // Invalid records are not rows of any table.
-                    decode(&batch)?.records.iter().for_each(&mut each);
+                    each(decode(&batch)?.records)?;
                 }
             }
             next = fetched.next_offset;

@@ -2,39 +2,54 @@
 
 use std::borrow::Cow;
 
+use daybook_catalog::TopicSettings;
+use daybook_format::Placeholder;
 use daybook_record::Record;
 
-/// What Debezium writes instead of a large value that an update did not change.
-const PLACEHOLDER: &[u8] = b"__debezium_unavailable_value";
-/// The same as JSON strings: for a text column, and in Base64 for a binary column.
-const JSON_PLACEHOLDERS: [&str; 2] =
-    ["\"__debezium_unavailable_value\"", "\"X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==\""];
-
-/// Returns bytes that are equal for two records only if they omit the same values, or `None` if the record is whole.
-///
-/// Daybook's sources name the omitted values in a header. Debezium does not, so the value is searched for its placeholder.
-pub(crate) fn omitted_values(record: &Record) -> Option<Cow<'_, [u8]>> {
-    if let Some(names) = record.omitted() {
-        return Some(Cow::Borrowed(names));
-    }
-
-    let value = record.value.as_deref()?;
-    if value.starts_with(b"{")
-        && let Ok(json) = std::str::from_utf8(value)
-    {
-        return omitted_fields(json).map(Cow::Owned);
-    }
-
-    // In Avro and Protobuf, only the schema shows which field has the placeholder. Compaction does not read schemas, so
-    // such a record supersedes only records with exactly the same value.
-    value.windows(PLACEHOLDER.len()).any(|bytes| bytes == PLACEHOLDER).then_some(Cow::Borrowed(value))
+/// Searches the records of one topic for the placeholders of Debezium.
+pub(crate) struct OmittedValues {
+    placeholders: Vec<Placeholder>,
+    /// The same as JSON strings with their quotes.
+    in_json: Vec<String>,
 }
 
-fn omitted_fields(json: &str) -> Option<Vec<u8>> {
-    let present = JSON_PLACEHOLDERS.into_iter().filter(|placeholder| json.contains(*placeholder));
-    let matches = present.flat_map(|placeholder| json.match_indices(placeholder));
+impl OmittedValues {
+    pub fn new(settings: &TopicSettings) -> Self {
+        let placeholders = Placeholder::all(settings.debezium_placeholder.as_deref());
+        let texts = placeholders.iter().flat_map(|placeholder| [&placeholder.text, &placeholder.base64]);
+        let in_json = texts.map(|text| serde_json::Value::from(text.as_str()).to_string()).collect();
+        Self { placeholders, in_json }
+    }
 
-    // The last string before a placeholder is the name of its field, also if the placeholder is in an array.
-    let fields = Vec::from_iter(matches.filter_map(|(at, _)| json[..at].rsplit('"').nth(1)));
-    (!fields.is_empty()).then(|| fields.join("\"").into_bytes())
+    /// Returns bytes that are equal for two records only if they omit the same values, or `None` if the record is whole.
+    ///
+    /// Daybook's sources name the omitted values in a header. Debezium does not, so the value is searched.
+    pub fn of<'r>(&self, record: &'r Record) -> Option<Cow<'r, [u8]>> {
+        if let Some(names) = record.omitted() {
+            return Some(Cow::Borrowed(names));
+        }
+
+        let value = record.value.as_deref()?;
+        if value.starts_with(b"{")
+            && let Ok(json) = std::str::from_utf8(value)
+        {
+            return self.omitted_fields(json).map(Cow::Owned);
+        }
+
+        // In Avro and Protobuf, only the schema shows which field has the placeholder. Compaction does not decode values, so
+        // such a record supersedes only records with exactly the same value.
+        let is_present = |Placeholder { bytes, .. }: &Placeholder| {
+            value.windows(bytes.len()).any(|window| window[0] == bytes[0] && window == &bytes[..])
+        };
+        self.placeholders.iter().any(is_present).then_some(Cow::Borrowed(value))
+    }
+
+    fn omitted_fields(&self, json: &str) -> Option<Vec<u8>> {
+        let present = self.in_json.iter().map(String::as_str).filter(|placeholder| json.contains(*placeholder));
+        let matches = present.flat_map(|placeholder| json.match_indices(placeholder));
+
+        // The last string before a placeholder is the name of its field, also if the placeholder is in an array.
+        let fields = Vec::from_iter(matches.filter_map(|(at, _)| json[..at].rsplit('"').nth(1)));
+        (!fields.is_empty()).then(|| fields.join("\"").into_bytes())
+    }
 }

@@ -4,9 +4,10 @@
 //! tables: a time in the unit of its column, and a decimal by its digits.
 
 use daybook_format::json::{self, Kind, Slot, WantedPaths};
-use daybook_format::{JsonPath, Step};
+use daybook_format::{JsonPath, Placeholder, Step};
 
 use crate::columns::{Cell, Mismatch};
+use crate::definition::{ColumnOrigin, TableDefinition};
 
 /// The slots besides the columns: the operation, the presence of the old and new row, and the schema.
 const OPERATION: usize = 0;
@@ -16,11 +17,6 @@ const SCHEMA: usize = 3;
 /// Filled if the new row has a field with which a longer path begins.
 const PARENT: usize = 4;
 const OTHERS: usize = 5;
-
-/// The placeholder for a large value that an update did not change.
-const UNAVAILABLE: &str = "__debezium_unavailable_value";
-/// The same in a binary field of Avro or Protobuf, as their decoders show it.
-const UNAVAILABLE_BYTES: &str = "\\x5f5f646562657a69756d5f756e617661696c61626c655f76616c7565";
 
 #[derive(Debug)]
 pub(crate) struct Debezium {
@@ -34,6 +30,10 @@ pub(crate) struct Debezium {
     schema: String,
     types: Vec<Option<Semantic>>,
 }
+
+/// The strings that stand for a large value which an update did not change.
+#[derive(Debug)]
+pub(crate) struct Placeholders(Vec<String>);
 
 /// The operation on a row, and the index of its first column slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,17 +130,6 @@ impl Debezium {
         read.all(|slot| slot.kind == Kind::Missing) && self.are_absent.contains(&false)
     }
 
-    /// Whether an update omits a large unchanged value: it is missing or replaced by Debezium's placeholder.
-    pub fn is_unchanged(text: &str, slot: Slot) -> bool {
-        match slot.kind {
-            Kind::Missing => true,
-            Kind::Plain => [UNAVAILABLE, UNAVAILABLE_BYTES].contains(&slot.of(text)),
-            // An array has the placeholder as its only element.
-            Kind::Array => slot.of(text).trim_matches(['[', ']', ' ', '"']) == UNAVAILABLE,
-            _ => false,
-        }
-    }
-
     /// Parses the event's schema if it differs from the last one.
     pub fn learn_schema(&mut self, text: &str, slots: &[Slot]) {
         let slot = slots[2 * self.columns + SCHEMA];
@@ -168,6 +157,34 @@ impl Debezium {
             _ => None,
         };
         converted.unwrap_or(plain)
+    }
+}
+
+impl Placeholders {
+    pub fn of(table: &TableDefinition) -> Self {
+        // A source of Daybook never writes a placeholder in Base64, so such a text is a real value there.
+        let is_captured = table.columns.iter().any(|column| matches!(column.origin, ColumnOrigin::Captured(_)));
+        let forms = |Placeholder { text, hexadecimal, base64, .. }| {
+            [text, hexadecimal].into_iter().chain((!is_captured).then_some(base64))
+        };
+        Self(Placeholder::all(table.placeholder.as_deref()).into_iter().flat_map(forms).collect())
+    }
+
+    /// Whether an update omits the value in `slot`: it is missing or replaced by a placeholder.
+    pub fn is_unchanged(&self, text: &str, slot: Slot) -> bool {
+        let is_placeholder = |value: &str| self.0.iter().any(|placeholder| placeholder == value);
+        match slot.kind {
+            Kind::Missing => true,
+            Kind::Plain => is_placeholder(slot.of(text)),
+            // A source escapes a real value that equals a placeholder, so only necessary escapes count.
+            Kind::Escaped => self.0.iter().any(|placeholder| {
+                placeholder.contains(|character: char| character == '"' || character.is_control())
+                    && *placeholder == json::unescaped(slot.of(text))
+            }),
+            // An array has the placeholder as its only element.
+            Kind::Array => is_placeholder(slot.of(text).trim_matches(['[', ']', ' ', '"'])),
+            _ => false,
+        }
     }
 }
 

@@ -27,9 +27,11 @@ pub struct TableDefinition {
     /// The fields of the columns that were dropped. Old records still have them, so no new column reads one by default.
     pub dropped_fields: Vec<String>,
     pub format: Format,
-    /// Without it, a key is text or bytes, and JSON for the columns that have a path.
+    /// Without it, a column reads a key as text or bytes, or as JSON if it has a path.
     pub key_format: Option<Box<Format>>,
     pub envelope: Envelope,
+    /// What Debezium writes instead of an unchanged large value, if that is not its default.
+    pub placeholder: Option<String>,
     pub watermark: Option<Watermark>,
     /// The entry that created the table; 0 if it is not in the log.
     pub created: Lsn,

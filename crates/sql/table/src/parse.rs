@@ -95,6 +95,7 @@ impl TableDefinition {
         let mut format = None;
         let mut envelope = None;
         let mut key_format = None;
+        let mut placeholder = None;
         loop {
             let at = cursor.position();
             let start = cursor.byte();
@@ -106,6 +107,9 @@ impl TableDefinition {
                 Some(Part::Key)
             } else if envelope.is_none() && cursor.accept(&["ENVELOPE"]) {
                 envelope = Some((read_envelope(&mut cursor)?, at));
+                if matches!(envelope, Some((Envelope::Debezium, _))) && cursor.accept(&["PLACEHOLDER"]) {
+                    placeholder = Some(cursor.string()?);
+                }
                 parts.envelope = Some(parts.clauses.len());
                 None
             } else if parts.on_commit.is_none() && cursor.accept(&["ON", "COMMIT"]) {
@@ -143,6 +147,7 @@ impl TableDefinition {
             format: format.as_ref().map_or(Format::Json, |(format, _)| format.clone()),
             envelope: envelope.map_or(implied, |(envelope, _)| envelope),
             key_format: key_format.filter(|format| !format.is_whole()).map(Box::new),
+            placeholder,
             created: Lsn(0),
             converted: Lsn(0),
             is_late_rows: false,

@@ -41,10 +41,10 @@ impl RecordEncoder {
         may_register: MayRegister<'_>,
     ) -> Result<Self, SqlError> {
         refuse_other_subject(table, shard)?;
-match table.key_format.as_deref() {
-Some(Format::Registry(format)) => register_key_schema(shard, table, format, may_register).await?,
-_ => allow_unregistered(shard, &table.topic, Part::Key)?,
-}
+        match table.key_format.as_deref() {
+            Some(Format::Registry(format)) => register_key_schema(shard, table, format, may_register).await?,
+            _ => allow_unregistered(shard, &table.topic, Part::Key)?,
+        }
 
         let in_value =
             table.columns.iter().enumerate().filter(|(_, column)| matches!(column.origin, ColumnOrigin::Value(_)));
@@ -99,7 +99,7 @@ _ => allow_unregistered(shard, &table.topic, Part::Key)?,
         follows_database: bool,
     ) -> Result<Self, SqlError> {
         shard.catalog().topic(topic).map_or(Ok(()), |topic| refuse_validating_topic(topic))?;
-allow_unregistered(shard, topic, Part::Key)?;
+        allow_unregistered(shard, topic, Part::Key)?;
 
         let registry =
             |schema_type| Format::Registry(RegistryFormat { schema_type, subject: None, reader: None, message: None });
@@ -232,53 +232,57 @@ impl Target<'_> {
         (self.may_register)(&subject)?;
         let request =
             Registration { schema: schema.into(), ignores_default_level: self.follows_database, ..Default::default() };
-let id = register(self.shard, &subject, request).await?;
+        let id = register(self.shard, &subject, request).await?;
         codec_of(&schema_of(id, self.shard)?, format, None)
     }
 }
 
-    fn allow_unregistered(shard: &ShardClient, topic: &str, part: Part) -> Result<(), SqlError> {
-        let SchemaSettings { part: name, validates: true, .. } = part.settings(shard, topic) else {
-            return Ok(());
-        };
+fn allow_unregistered(shard: &ShardClient, topic: &str, part: Part) -> Result<(), SqlError> {
+    let SchemaSettings { part: name, validates: true, .. } = part.settings(shard, topic) else {
+        return Ok(());
+    };
 
-        let remedy =
-            if part == Part::Key { "write with a serializer" } else { "choose a format that uses the registry" };
-        let message = format!("topic \"{topic}\" accepts only {name}s with a registered schema");
-        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_hint(format!("{remedy}, or remove the config daybook.{name}.schema.validation")))
-    }
+    let remedy = if part == Part::Key { "write with a serializer" } else { "choose a format that uses the registry" };
+    let message = format!("topic \"{topic}\" accepts only {name}s with a registered schema");
+    Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_hint(format!("{remedy}, or remove the config daybook.{name}.schema.validation")))
+}
 
 /// Derives the first schema for the keys of `table`, if their subject has none. `write/key_format.rs` encodes the keys.
-async fn register_key_schema(shard: &ShardClient, table: &TableDefinition, format: &RegistryFormat, may_register: MayRegister<'_>) -> Result<(), SqlError> {
-let subject = table.subject_of(Part::Key);
-if Part::Key.settings(shard, &table.topic).subject_of(&table.topic) != subject {
-allow_unregistered(shard, &table.topic, Part::Key)?;
-}
+async fn register_key_schema(
+    shard: &ShardClient,
+    table: &TableDefinition,
+    format: &RegistryFormat,
+    may_register: MayRegister<'_>,
+) -> Result<(), SqlError> {
+    let subject = table.subject_of(Part::Key);
+    if Part::Key.settings(shard, &table.topic).subject_of(&table.topic) != subject {
+        allow_unregistered(shard, &table.topic, Part::Key)?;
+    }
 
-let key = table.primary_key.iter().map(|at| &table.columns[*at]);
-let fields: Option<Vec<_>> = key.map(|column| Some((column.field_name()?.to_owned(), shape_of_column(column)))).collect();
-let is_chosen = format.reader.is_some() || format.subject.is_some() || format.message.is_some();
-let Some(fields) = fields.filter(|fields| !fields.is_empty() && !is_chosen) else { return Ok(()) };
-if shard.subject(subject.clone()).versions.is_empty() {
-may_register(&subject)?;
-let schema = derive_schema(format.schema_type, &subject, &fields, None);
-register(shard, &subject, Registration { schema: schema.into(), ..Default::default() }).await?;
-}
-Ok(())
+    let key = table.primary_key.iter().map(|at| &table.columns[*at]);
+    let fields: Option<Vec<_>> =
+        key.map(|column| Some((column.field_name()?.to_owned(), shape_of_column(column)))).collect();
+    let is_chosen = format.reader.is_some() || format.subject.is_some() || format.message.is_some();
+    let Some(fields) = fields.filter(|fields| !fields.is_empty() && !is_chosen) else { return Ok(()) };
+    if shard.subject(subject.clone()).versions.is_empty() {
+        may_register(&subject)?;
+        let schema = derive_schema(format.schema_type, &subject, &fields, None);
+        register(shard, &subject, Registration { schema: schema.into(), ..Default::default() }).await?;
+    }
+    Ok(())
 }
 
 async fn register(shard: &ShardClient, subject: &str, request: Registration) -> Result<SchemaId, SqlError> {
-        let registered = Registry::new(shard.clone()).register_with(subject, request).await.map_err(|cause| {
-            let message = format!("cannot register a schema in the subject \"{subject}\": {cause}");
-            match cause.is_temporary() {
-                true => SqlError::new(sqlstate::SERIALIZATION_FAILURE, message),
-                false => SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
-                    "change the subject's level or mode, or delete its versions with: daybook schema delete",
-                ),
-            }
-        })?;
-Ok(registered.id)
+    let registered = Registry::new(shard.clone()).register_with(subject, request).await.map_err(|cause| {
+        let message = format!("cannot register a schema in the subject \"{subject}\": {cause}");
+        match cause.is_temporary() {
+            true => SqlError::new(sqlstate::SERIALIZATION_FAILURE, message),
+            false => SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("change the subject's level or mode, or delete its versions with: daybook schema delete"),
+        }
+    })?;
+    Ok(registered.id)
 }
 
 /// If the topic's config has chosen another subject since the table was created, no record can suit both.

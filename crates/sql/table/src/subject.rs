@@ -8,7 +8,7 @@ use daybook_handle::ShardClient;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{RegisteredSchema, SchemaId, SchemaKey};
 
-use crate::definition::TableDefinition;
+use crate::definition::{ColumnOrigin, Envelope, TableDefinition};
 use crate::parse::CreateTable;
 use crate::reader::invalid_schema;
 use crate::renamed_fields::refuse_renamed_fields;
@@ -69,19 +69,20 @@ impl TableDefinition {
 
 /// Adds to a `CREATE TABLE` statement the subjects that its topic's configs name, and the ids of their latest schemas, so
 /// that later changes of these cannot change its rows. A statement without columns also takes its format from the subject,
-/// instead of plain JSON. `may_read` is called for each subject before it is read.
+/// instead of plain JSON. So does a key whose format is not declared. `may_read` is called for each subject before it is read.
 pub fn with_schema_ids(
     written: &CreateTable,
     shard: &ShardClient,
     may_read: &dyn Fn(&str) -> Result<(), SqlError>,
 ) -> Result<CreateTable, SqlError> {
     let table = &written.definition;
-    let mut create = written.clone();
+    let mut create = with_placeholder(written, shard)?;
 
     for part in [Part::Key, Part::Value] {
         let declared = match table.format_of(part) {
             Some(Format::Registry(format)) => Some(format),
             Some(Format::Json) if table.columns.is_empty() => None,
+            None if has_registered_keys(table, shard) => None,
             _ => continue,
         };
         let settings = match &table.own_topic {
@@ -112,6 +113,34 @@ pub fn with_schema_ids(
 
     refuse_renamed_fields(&create.definition, &create.definition.columns, shard)?;
     Ok(create)
+}
+
+/// Whether the keys of records identify the rows of `table` and have a schema, and no column reads them in another way.
+fn has_registered_keys(table: &TableDefinition, shard: &ShardClient) -> bool {
+    let subject = || Part::Key.settings(shard, &table.topic).subject_of(&table.topic);
+    table.key_columns().is_some()
+        && !table.columns.iter().any(|column| matches!(column.origin, ColumnOrigin::Key(_) | ColumnOrigin::Captured(_)))
+        && table.own_topic.is_none()
+        && shard.schema(SchemaKey::Latest(subject())).is_some()
+}
+
+/// Compaction takes Debezium's placeholder from the config of the topic, so the table must have the same one.
+fn with_placeholder(written: &CreateTable, shard: &ShardClient) -> Result<CreateTable, SqlError> {
+    let table = &written.definition;
+    let catalog = shard.catalog();
+    let Some(topic) = catalog.topic(&table.topic).filter(|_| table.envelope == Envelope::Debezium) else {
+        return Ok(written.clone());
+    };
+
+    match (&table.placeholder, &topic.settings.debezium_placeholder) {
+        (None, Some(configured)) => written.with_placeholder(configured),
+        (Some(declared), configured) if configured.as_ref() != Some(declared) => {
+            let message = format!("topic \"{}\" does not have the placeholder \"{declared}\"", table.topic);
+            Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("set its config daybook.debezium.placeholder, so that compaction keeps the omitted values"))
+        }
+        _ => Ok(written.clone()),
+    }
 }
 
 /// The right to read a topic includes only its own subjects.

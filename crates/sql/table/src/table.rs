@@ -31,7 +31,7 @@ pub(crate) use self::schema_versions::MissingValue;
 use self::schema_versions::SchemaVersions;
 use crate::PrimaryKeyFormat;
 use crate::columns::{Builder, Cell, Mismatch};
-use crate::debezium::Debezium;
+use crate::debezium::{Debezium, Placeholders};
 use crate::decode::{Change, Decoded, Rejected};
 use crate::definition::{Column, ColumnOrigin, Envelope, RecordPart, TableDefinition, VersionRows};
 use crate::error::RelationError;
@@ -53,6 +53,7 @@ pub(crate) struct TableDecoder {
     pub value_reader: Reader,
     key_reader: Option<Reader>,
     envelope: Enveloped,
+    placeholders: Placeholders,
     schema_versions: Option<Box<SchemaVersions>>,
     /// `None` if the keys of records identify no rows, or if their bytes do.
     pub key_decoder: Option<KeyDecoder>,
@@ -227,6 +228,7 @@ impl TableDecoder {
             value_reader: reader(&definition.format, Part::Value)?,
             key_reader: definition.key_format.as_deref().map(|format| reader(format, Part::Key)).transpose()?,
             envelope,
+            placeholders: Placeholders::of(definition),
             schema_versions: SchemaVersions::of(values.iter().map(|(index, _)| &definition.columns[*index]), shard),
             value,
             value_slots: vec![Slot::default(); slots],
@@ -363,7 +365,7 @@ impl TableDecoder {
                 }
                 Source::Value(index) => match (text, self.value_slots.get(first + index)) {
                     (Some(text), Some(slot)) => match typed {
-                        Some(_) if Debezium::is_unchanged(text, *slot) => Cell::Null,
+                        Some(_) if self.placeholders.is_unchanged(text, *slot) => Cell::Null,
                         Some(debezium) => debezium.cell(*index, text, *slot),
                         None if column.builder.push_directly(text, slot) => continue,
                         None => Cell::of(text, *slot),

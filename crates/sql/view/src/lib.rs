@@ -141,7 +141,9 @@ pub use status::{ViewState, ViewStatus};
 pub use subscription::{ChangeFilter, RowSelection, SelectedRows, Subscription, SubscriptionEvent};
 pub use table::{RowVersions, TableHandle};
 pub use view_states::ViewStates;
-pub use views::{Checked, ErasurePlan, ErasureRequest, FollowUps, Location, StoredMatches, Views, required_columns};
+pub use views::{
+    Checked, ErasurePlan, ErasureRequest, FollowUps, KeySpellings, Location, StoredMatches, Views, required_columns,
+};
 
 #[cfg(test)]
 mod tests;

@@ -31,7 +31,7 @@ use daybook_types::{Lsn, NodeId, SendSync};
 use parking_lot::Mutex;
 
 pub use self::check::Checked;
-pub use self::erasure::{ErasurePlan, ErasureRequest, FollowUps, StoredMatches, required_columns};
+pub use self::erasure::{ErasurePlan, ErasureRequest, FollowUps, KeySpellings, StoredMatches, required_columns};
 use self::follow::Planned;
 pub use self::location::Location;
 use crate::handle::ViewHandle;

@@ -44,6 +44,8 @@ daybook_net::ipc::requests! {
     LabeledCopies fn labeled_copies() -> Vec<PlacedCopy> = child.labeled_copies()?;
     StoreViews fn store_views(lsn: Lsn) -> bool = child.store_views(lsn)?;
     PlanErasure fn plan_erasure(request: ErasureRequest) -> Result<ErasurePlan, String> = child.plan_erasure(request)?;
+    FindKeySpellings fn key_spellings(topic: String, keys: Vec<bytes::Bytes>) -> Result<daybook_view::KeySpellings, String> =
+        child.key_spellings(topic, keys)?;
 
     /// The first page is empty. It is sent once the checkpoints are fixed.
     Dump fn dump(only: Option<String>) -> Option<Page> as stream receiving () = child.dump(only.as_deref(), stream);
@@ -99,6 +101,16 @@ impl ChildServices {
         let views = self.views.clone();
         let plan = self.runtime.block_on(self.runtime.spawn_blocking(move || views.plan_erasure(&request)))?;
         Ok(plan.map_err(|error| error.message))
+    }
+
+    fn key_spellings(
+        &self,
+        topic: String,
+        keys: Vec<bytes::Bytes>,
+    ) -> io::Result<Result<daybook_view::KeySpellings, String>> {
+        let views = self.views.clone();
+        let found = self.runtime.block_on(self.runtime.spawn_blocking(move || views.key_spellings(&topic, &keys)))?;
+        Ok(found.map_err(|error| error.message))
     }
 
     fn labeled_copies(&self) -> io::Result<Vec<PlacedCopy>> {

@@ -219,6 +219,14 @@ impl CreateTable {
         self.with_parts(&Parts { columns, ..self.parts.clone() })
     }
 
+    /// The table must have `ENVELOPE DEBEZIUM`.
+    pub(crate) fn with_placeholder(&self, placeholder: &str) -> Result<Self, SqlError> {
+        let mut parts = self.parts.clone();
+        let at = parts.envelope.expect("this envelope is never implied");
+        parts.clauses[at].1 = format!("ENVELOPE DEBEZIUM PLACEHOLDER '{}'", placeholder.replace('\'', "''"));
+        self.with_parts(&parts)
+    }
+
     pub(crate) fn with_format(&self, part: Part, format: &RegistryFormat) -> Result<Self, SqlError> {
         let mut parts = self.parts.clone();
         let clause = (Some(part), printed_format(part, format));

@@ -6,7 +6,7 @@ use daybook_types::PartitionId;
 
 use super::{ColumnBuilder, Enveloped, KeyFrom, LATE, Output, PendingChange, Source, TableDecoder};
 use crate::columns::Mismatch;
-use crate::debezium::{Debezium, Operation};
+use crate::debezium::Operation;
 
 impl TableDecoder {
     pub(super) fn take_debezium(
@@ -86,7 +86,7 @@ impl TableDecoder {
         let Enveloped::Debezium { debezium, .. } = &self.envelope else { return Vec::new() };
         let is_unchanged = |column: &ColumnBuilder| match column.source {
             Source::Value(index) => {
-                !debezium.lacks(index) && Debezium::is_unchanged(text, self.value_slots[first + index])
+                !debezium.lacks(index) && self.placeholders.is_unchanged(text, self.value_slots[first + index])
             }
             _ => false,
         };

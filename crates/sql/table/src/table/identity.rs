@@ -76,11 +76,6 @@ struct PrimaryKeyReader {
 }
 
 impl TableDefinition {
-    /// Whether records whose keys have different bytes can change the same row. A source has one spelling for each key.
-    pub fn has_key_spellings(&self) -> bool {
-        self.replaces_by_key() && !self.has_captured_key()
-    }
-
     pub(crate) fn has_captured_key(&self) -> bool {
         self.primary_key.iter().any(|at| matches!(self.columns[*at].origin, ColumnOrigin::Captured(_)))
     }
@@ -110,15 +105,25 @@ impl KeyDecoder {
         Ok(Self { formats, primary: PrimaryKeyReader::of(table), has_primary_key: !table.primary_key.is_empty() })
     }
 
-    /// Compares the fields of keys, as a table without a primary key would. `None` unless the keys of `topic` have
-    /// several schemas.
-    pub fn of_topic(topic: &str, shard: &ShardClient) -> Option<Self> {
+    /// A decoder for each of `tables` that can take two spellings in `topic` for one key. A source has only one spelling.
+    ///
+    /// If there is no such table yet, but the keys have several schemas, the result is a decoder that compares their fields.
+    pub fn all_of_topic<'t>(
+        topic: &str,
+        tables: impl Iterator<Item = &'t TableDefinition>,
+        shard: &ShardClient,
+    ) -> Result<Vec<Self>, SqlError> {
+        let tables =
+            tables.filter(|table| table.topic == topic && table.replaces_by_key() && !table.has_captured_key());
+        let mut decoders = tables.map(|table| Self::new(table, shard)).collect::<Result<Vec<_>, _>>()?;
+
         let subject = Part::Key.settings(shard, topic).subject_of(topic);
-        (shard.subject(subject.clone()).versions.len() > 1).then(|| Self {
-            formats: KeyFormats::Detected { shard: shard.clone(), subject, created: Lsn(0), readers: BTreeMap::new() },
-            primary: None,
-            has_primary_key: false,
-        })
+        if decoders.is_empty() && shard.subject(subject.clone()).versions.len() > 1 {
+            let formats =
+                KeyFormats::Detected { shard: shard.clone(), subject, created: Lsn(0), readers: BTreeMap::new() };
+            decoders.push(Self { formats, primary: None, has_primary_key: false });
+        }
+        Ok(decoders)
     }
 
     /// The identity of each of `records`. A record without a key is treated like one with an empty key.

@@ -70,13 +70,16 @@ impl Table {
         let definition = &self.definition;
         let of_column = |at: &usize| Some(Arc::clone(&values[self.key.iter().position(|column| column == at)?]));
         let values = Vec::from_iter(definition.primary_key.iter().filter_map(of_column));
-        let expected = PrimaryKeyFormat::of_table(definition).and_then(|format| format.encode(&values)).map_err(internal)?;
+        let expected =
+            PrimaryKeyFormat::of_table(definition).and_then(|format| format.encode(&values)).map_err(internal)?;
 
-        let found = KeyDecoder::new(definition, &self.shard)?.identities_of_keys(keys, self.partition()).map_err(internal)?;
+        let found =
+            KeyDecoder::new(definition, &self.shard)?.identities_of_keys(keys, self.partition()).map_err(internal)?;
         if expected.iter().zip(&found).all(|(expected, found)| expected.data() == &found[..]) {
             return Ok(());
         }
-        let message = format!("table \"{}\" would read another primary key from the key of the record", definition.name);
+        let message =
+            format!("table \"{}\" would read another primary key from the key of the record", definition.name);
         Err(SqlError::new(sqlstate::DATA_EXCEPTION, message)
             .with_hint("declare a KEY FORMAT whose fields have the names and the types of the primary key"))
     }

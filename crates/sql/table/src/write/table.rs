@@ -42,8 +42,8 @@ pub struct Table {
     /// The columns in the key of a record.
     pub key: Vec<usize>,
     is_key_object: bool,
-/// For a `KEY FORMAT`. The first write to a table can register its schema, so this is made when it is needed.
-key_encoder: OnceLock<KeyEncoder>,
+    /// For a `KEY FORMAT`. The first write to a table can register its schema, so this is made when it is needed.
+    key_encoder: OnceLock<KeyEncoder>,
     /// `,"field":` for each column.
     labels: Vec<String>,
 }
@@ -90,7 +90,7 @@ impl Table {
             shard: shard.clone(),
             is_key_object: has_key_path || key.len() > 1,
             key,
-key_encoder: OnceLock::new(),
+            key_encoder: OnceLock::new(),
             labels: columns.iter().map(label).collect(),
         })
     }
@@ -206,7 +206,10 @@ key_encoder: OnceLock::new(),
         let is_complex = |column: &Column| {
             column.data_type.is_nested() || column.unit.is_some() || matches!(column.pg_type, Some("json" | "jsonb"))
         };
-        if self.definition.format != Format::Json || self.definition.key_format.is_some() || columns.iter().any(is_complex) {
+        if self.definition.format != Format::Json
+            || self.definition.key_format.is_some()
+            || columns.iter().any(is_complex)
+        {
             self.verify(rows, &encoded)?;
         }
         Ok(encoded)
@@ -282,15 +285,15 @@ key_encoder: OnceLock::new(),
         let cells = cells.collect::<Result<Vec<_>, SqlError>>()?;
 
         let keys = Pieces::build(values.first().map_or(0, |values| values.len()), |out, row| {
-if let Some(encoder) = self.key_encoder()? {
-let mut json = BytesMut::new();
-match encoder.is_object {
-true => self.write_object(&mut json, &cells, row).map_err(internal)?,
-false => write_field(&mut json, &cells[0].1, row).map_err(internal)?,
-}
-out.extend_from_slice(&encoder.encode(&json)?);
-return Ok(());
-}
+            if let Some(encoder) = self.key_encoder()? {
+                let mut json = BytesMut::new();
+                match encoder.is_object {
+                    true => self.write_object(&mut json, &cells, row).map_err(internal)?,
+                    false => write_field(&mut json, &cells[0].1, row).map_err(internal)?,
+                }
+                out.extend_from_slice(&encoder.encode(&json)?);
+                return Ok(());
+            }
             match &cells[0].1 {
                 _ if self.is_key_object => self.write_object(out, &cells, row).map_err(internal)?,
                 only if only.is_null(row) => {
@@ -306,22 +309,22 @@ return Ok(());
         })?;
 
         let hashes = keys.ranges.iter().map(|range| KeyHash::of(&keys.bytes[range.clone()])).collect();
-let encoded = Encoded { hashes, keys, ..Encoded::default() };
+        let encoded = Encoded { hashes, keys, ..Encoded::default() };
 
-let is_shared_text = self.definition.own_topic.is_none() && !self.is_key_object;
-let is_decoded = is_shared_text && encoded.keys.bytes.iter().any(|byte| matches!(byte, 0 | b'{'));
-if self.definition.replaces_by_key() && (self.definition.key_format.is_some() || is_decoded) {
-self.verify_keys(&encoded.keys(), values)?;
-}
-Ok(encoded)
-}
+        let is_shared_text = self.definition.own_topic.is_none() && !self.is_key_object;
+        let is_decoded = is_shared_text && encoded.keys.bytes.iter().any(|byte| matches!(byte, 0 | b'{'));
+        if self.definition.replaces_by_key() && (self.definition.key_format.is_some() || is_decoded) {
+            self.verify_keys(&encoded.keys(), values)?;
+        }
+        Ok(encoded)
+    }
 
-fn key_encoder(&self) -> Result<Option<&KeyEncoder>, SqlError> {
-if let (Some(format), None) = (&self.definition.key_format, self.key_encoder.get()) {
-_ = self.key_encoder.set(KeyEncoder::new(self, format)?);
-}
-Ok(self.key_encoder.get())
-}
+    fn key_encoder(&self) -> Result<Option<&KeyEncoder>, SqlError> {
+        if let (Some(format), None) = (&self.definition.key_format, self.key_encoder.get()) {
+            _ = self.key_encoder.set(KeyEncoder::new(self, format)?);
+        }
+        Ok(self.key_encoder.get())
+    }
 
     pub fn constraint_name(&self) -> String {
         format!("{}_pkey", self.definition.name.rsplit('.').next().unwrap_or_default())

@@ -58,7 +58,7 @@ pub(crate) struct TopicWrites {
     pub is_contested: bool,
     /// Whether the transaction has validated a constraint for the stored rows. Any concurrent write is then a conflict.
     pub is_validated: bool,
-pub identities: WrittenIdentities,
+    pub identities: WrittenIdentities,
     pub unique: UniqueValues,
     pub removed: RemovedRows,
 }
@@ -183,7 +183,7 @@ impl Writes {
             by_partition.entry(partition).or_default().push((*row, time));
         }
 
-writes.identities.add(table, rows.iter().filter_map(|row| records.key(*row)).map(Bytes::copy_from_slice))?;
+        writes.identities.add(table, rows.iter().filter_map(|row| records.key(*row)).map(Bytes::copy_from_slice))?;
         writes.is_contested |= table.definition.replaces_by_key();
         for (partition, rows) in by_partition {
             let mut rest = &rows[..];
@@ -323,7 +323,7 @@ writes.identities.add(table, rows.iter().filter_map(|row| records.key(*row)).map
             destinations: KeyMap::default(),
             is_contested: false,
             is_validated: false,
-identities: WrittenIdentities::default(),
+            identities: WrittenIdentities::default(),
             unique: UniqueValues::default(),
             removed: RemovedRows::default(),
         });

@@ -5,6 +5,7 @@
 
 mod affected;
 mod follow_ups;
+mod key_spellings;
 mod outputs;
 mod plan;
 mod rebuilds;
@@ -25,6 +26,7 @@ use uuid::Uuid;
 
 use self::affected::{Condition, Survey, SurveyedView, before, location_report};
 pub use self::follow_ups::FollowUps;
+pub use self::key_spellings::KeySpellings;
 pub use self::plan::{ErasurePlan, ErasureRequest, required_columns};
 pub use self::stored_records::StoredMatches;
 use super::{Inner, Views};

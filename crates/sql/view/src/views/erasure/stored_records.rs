@@ -105,7 +105,7 @@ impl StoredMatches {
 }
 
 /// `None` if the table is stalled. The erasure then waits for it, and must not be refused because of it.
-fn records_of(table: &SharedView) -> Result<Option<Arc<Mutex<LastRecords>>>, SqlError> {
+pub(super) fn records_of(table: &SharedView) -> Result<Option<Arc<Mutex<LastRecords>>>, SqlError> {
     let began = Instant::now();
     while !table.is_stopped() {
         let kept = table.kept.read();

@@ -1,0 +1,59 @@
+//! Finds the appends of which compaction has left no record, so that the log can forget their LSNs (decision 253).
+//!
+//! Without this, the LSNs of a compacted topic would grow with all its writes, and not with its keys.
+
+use std::ops::Range;
+
+use daybook_command::ForgetAppends;
+use daybook_handle::{ShardClient, ShardHandle};
+use daybook_types::{Offset, PartitionId};
+
+use crate::cleaner::Worker;
+use crate::error::CleanerError;
+use crate::rewrite::Pace;
+
+/// The LSNs of fewer appends take a few kilobytes, which is not worth reading their records.
+const APPENDS_MIN: usize = 1024;
+
+impl Worker {
+    /// Call it after the files of `holder` are compacted up to `to`. Does nothing on a follower.
+    pub(crate) fn forget_appends(
+        &self,
+        holder: &ShardHandle,
+        partition: PartitionId,
+        to: Offset,
+        pace: &mut Pace,
+    ) -> Result<(), CleanerError> {
+        let Some(leader) = self.leader(holder) else { return Ok(()) };
+        let main = ShardClient::from(self.shard.clone());
+
+        let mut from = Offset(0);
+        loop {
+            // The last append only shows where the one before it ends.
+            let appends = main.append_lsns(partition, from..to)?;
+            let Some(&(end, _)) = appends.last().filter(|_| appends.len() >= APPENDS_MIN) else { return Ok(()) };
+
+            let mut has_records = vec![false; appends.len()];
+            Self::for_each_batch(holder, partition, appends[0].0..end, pace, |records| {
+                for record in records {
+                    if let Some(at) = appends.partition_point(|(first, _)| *first <= record.offset).checked_sub(1) {
+                        has_records[at] = true;
+                    }
+                }
+                Ok(())
+            })?;
+
+            let mut offsets: Vec<Range<Offset>> = Vec::new();
+            for (pair, _) in appends.windows(2).zip(has_records).filter(|(_, has_records)| !has_records) {
+                match offsets.last_mut() {
+                    Some(last) if last.end == pair[0].0 => last.end = pair[1].0,
+                    _ => offsets.push(pair[0].0..pair[1].0),
+                }
+            }
+            if !offsets.is_empty() {
+                self.runtime.block_on(leader.propose(ForgetAppends { partition, offsets }))?;
+            }
+            from = end;
+        }
+    }
+}
