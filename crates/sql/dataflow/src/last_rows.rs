@@ -93,6 +93,11 @@ impl LastRows {
         self.set(&change, key, &mut GivenRow(row.unwrap_or_default())).map(drop)
     }
 
+    /// Gives the row that `key` has in a partition other bytes with the same meaning. That row must exist.
+    pub fn replace_row(&mut self, key: &[u8], partition: i32, row: Box<[u8]>) -> Result<(), DataflowError> {
+        Ok(self.last.rewrite(key, |last| last.replace_row(partition, row))?)
+    }
+
     /// The last change of `key` in each partition. The last of them determines the row.
     pub fn versions(&self, key: &[u8]) -> Result<Vec<RowVersion>, DataflowError> {
         Ok(self.last.peek(key, |last| last.versions().cloned().collect())?)

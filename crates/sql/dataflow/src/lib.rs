@@ -48,7 +48,7 @@ mod state_layout;
 mod state_tables;
 mod step_memory;
 mod time;
-mod varint;
+pub mod varint;
 
 #[cfg(test)]
 mod tests;

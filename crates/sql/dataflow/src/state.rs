@@ -33,6 +33,10 @@ const SLOT_BYTES: usize = 64;
 
 /// The value stored under a key. A key that was never changed has the default value.
 pub(crate) trait Entry: Default {
+    /// Whether another thread can look up an entry after its save, and before that batch is committed. An empty entry
+    /// must then stay in memory, or the lookup would find its old value in the table.
+    const IS_READ_DURING_COMMIT: bool = false;
+
     fn load(table: &Table, key: &[u8]) -> Result<Self, StateError>;
     /// Writes the changes since the last save to `batch`.
     fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError>;
@@ -240,6 +244,17 @@ impl<E: Entry> Cache<E> {
         Ok(result)
     }
 
+    /// Like [`Self::update`], for an entry that has just changed. The bytes that it loses are never written, so they
+    /// no longer count as dirty.
+    pub fn rewrite(&mut self, key: &[u8], change: impl FnOnce(&mut E)) -> Result<(), StateError> {
+        let before = self.size;
+        self.update(key, change)?;
+        if let Some(freed) = before.bytes.checked_sub(self.size.bytes) {
+            self.size.dirty_bytes = before.dirty_bytes.saturating_sub(freed);
+        }
+        Ok(())
+    }
+
     /// Loads all entries into memory and returns them.
     pub fn all(&mut self) -> Result<impl Iterator<Item = (&[u8], &E)>, StateError> {
         if !self.complete {
@@ -304,9 +319,9 @@ impl<E: Entry> OperatorState for Cache<E> {
                 slot.entry.save(&table, key, batch)?;
             }
             slot.dirty = false;
-            slot.in_table = true;
+            slot.in_table = !slot.entry.is_empty();
             self.size.bytes = self.size.bytes + slot.entry.bytes() - bytes;
-            if slot.entry.is_empty() {
+            if slot.entry.is_empty() && (self.complete || !E::IS_READ_DURING_COMMIT) {
                 self.forget(index);
             }
         }

@@ -1,6 +1,7 @@
 //! Variable-length integers: seven bits per byte, least significant first. Signed integers use zigzag encoding.
 
-pub(crate) fn put_unsigned(out: &mut Vec<u8>, mut value: u128) {
+/// Appends an integer.
+pub fn put_unsigned(out: &mut Vec<u8>, mut value: u128) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
@@ -8,12 +9,13 @@ pub(crate) fn put_unsigned(out: &mut Vec<u8>, mut value: u128) {
     out.push(value as u8);
 }
 
-pub(crate) fn put_signed(out: &mut Vec<u8>, value: i128) {
+/// Appends an integer that can be negative.
+pub fn put_signed(out: &mut Vec<u8>, value: i128) {
     put_unsigned(out, ((value << 1) ^ (value >> 127)) as u128);
 }
 
 /// Reads an integer from the front of `bytes`. Returns `None` if it is malformed.
-pub(crate) fn take_unsigned(bytes: &mut &[u8]) -> Option<u128> {
+pub fn take_unsigned(bytes: &mut &[u8]) -> Option<u128> {
     let mut value = 0u128;
     for shift in (0..128).step_by(7) {
         let (first, rest) = bytes.split_first()?;
@@ -26,24 +28,27 @@ pub(crate) fn take_unsigned(bytes: &mut &[u8]) -> Option<u128> {
     None
 }
 
-pub(crate) fn take_signed(bytes: &mut &[u8]) -> Option<i128> {
+/// Like [`take_unsigned`], for an integer that can be negative.
+pub fn take_signed(bytes: &mut &[u8]) -> Option<i128> {
     let value = take_unsigned(bytes)?;
     Some((value >> 1) as i128 ^ -((value & 1) as i128))
 }
 
-pub(crate) fn take_i64(bytes: &mut &[u8]) -> Option<i64> {
+/// Like [`take_signed`], but also `None` if the integer needs more than 64 bits.
+pub fn take_i64(bytes: &mut &[u8]) -> Option<i64> {
     take_signed(bytes)?.try_into().ok()
 }
 
 /// Reads length-prefixed bytes.
-pub(crate) fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::try_from(take_unsigned(bytes)?).ok()?;
     let (front, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;
     Some(front)
 }
 
-pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+/// Appends bytes with their length.
+pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_unsigned(out, bytes.len() as u128);
     out.extend_from_slice(bytes);
 }

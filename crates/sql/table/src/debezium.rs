@@ -16,7 +16,9 @@ const AFTER: usize = 2;
 const SCHEMA: usize = 3;
 /// Filled if the new row has a field with which a longer path begins.
 const PARENT: usize = 4;
-const OTHERS: usize = 5;
+/// The wrapper of Kafka Connect.
+const PAYLOAD: usize = 5;
+const OTHERS: usize = 6;
 
 #[derive(Debug)]
 pub(crate) struct Debezium {
@@ -83,6 +85,7 @@ impl Debezium {
             wanted.add_kind(&parent.below("after"), 2 * columns + PARENT);
         }
         wanted.add(&JsonPath::field("schema"), 2 * columns + SCHEMA);
+        wanted.add_kind(&JsonPath::field("payload"), 2 * columns + PAYLOAD);
         let field = |paths: &&[JsonPath]| match &paths.first()?.steps[..] {
             [Step::Field(name)] => Some(name.clone()),
             _ => None,
@@ -122,6 +125,31 @@ impl Debezium {
     /// The first column slot of the previous row, if the event contains that row.
     pub fn before(&self, slots: &[Slot]) -> Option<usize> {
         (slots[2 * self.columns + BEFORE].kind == Kind::Object).then_some(self.columns)
+    }
+
+    /// The new row.
+    pub fn after(&self, slots: &[Slot]) -> Slot {
+        slots[2 * self.columns + AFTER]
+    }
+
+    /// Writes what precedes the new row in the shortest JSON event from which any table reads the same row, at the same
+    /// path. Returns what follows the row.
+    pub fn write_opening(&self, text: &str, slots: &[Slot], is_update: bool, out: &mut Vec<u8>) -> &'static [u8] {
+        out.push(b'{');
+        let schema = slots[2 * self.columns + SCHEMA];
+        if schema.kind == Kind::Object {
+            out.extend_from_slice(b"\"schema\":");
+            out.extend_from_slice(schema.of(text).as_bytes());
+            out.push(b',');
+        }
+
+        let payload = slots[2 * self.columns + PAYLOAD];
+        let is_wrapped = (payload.start..payload.end).contains(&self.after(slots).start);
+        if is_wrapped {
+            out.extend_from_slice(b"\"payload\":{");
+        }
+        out.extend_from_slice(if is_update { br#""op":"u","after":"# } else { br#""op":"c","after":"# });
+        if is_wrapped { b"}}" } else { b"}" }
     }
 
     /// Whether the new row has none of the fields that the columns read.

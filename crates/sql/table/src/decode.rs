@@ -91,6 +91,12 @@ impl Decoder {
         Ok(Self(Kind::Table(Box::new(TableDecoder::new(definition, shard)?))))
     }
 
+    /// For a decoder that [`Self::table`] has made.
+    pub(crate) fn of_table(&mut self) -> &mut TableDecoder {
+        let Kind::Table(table) = &mut self.0 else { unreachable!("the decoder belongs to a table") };
+        table
+    }
+
     pub(crate) fn with_lateness(mut self, lateness: Option<Lateness>) -> Self {
         if let Kind::Table(table) = &mut self.0 {
             table.lateness = lateness;

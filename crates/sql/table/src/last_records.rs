@@ -4,30 +4,50 @@
 //! not applied yet, keep it in memory. A row is only a function of its records, so another definition or an erasure can
 //! decode it again when the log no longer has them.
 //!
+//! The records are not stored as they were written, because the row has most of their content (decision 246). Only what
+//! the row cannot reproduce is stored with the key, and the records are restored for the few callers that need them.
+//!
+//! Files:
+//! - `effects`, `replacements`, `rows`: applying new records, and decoding them into the changes of rows.
+//! - `key_records`, `packing`, `templates`, `notation`, `shared_rows`, `key_list`: the stored form.
+//! - `reading`: the rows and the restored records of many keys.
+//! - `omitted`, `rejected`, `marked`, `hashed_deletions`: what is known about invalid and deleted keys.
+//!
 //! Invariant: the sum of all returned changes is the rows of the records that are stored now.
 
+mod effects;
 mod hashed_deletions;
+mod key_list;
 mod key_records;
 mod marked;
+mod notation;
 mod omitted;
+mod packing;
+mod reading;
 mod rejected;
+mod replacements;
 mod rows;
+mod shared_rows;
+mod templates;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
-use daybook_dataflow::{DataflowError, KeyedChange, Keys, LastRows, RowChanges, RowVersion, ZBatch};
+use daybook_dataflow::{DataflowError, KeyedChange, Keys, LastRows, RowVersion, ZBatch};
 use daybook_handle::{Cut, Erasures, ShardClient};
 use daybook_kv::{Tables, TablesBatch};
 use daybook_record::{DecodedRecords, Record};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
+use self::effects::Effects;
 use self::key_records::KeyRecords;
 use self::omitted::Omitted;
-use self::rejected::UnfitRow;
-use self::rows::Outcome;
+use self::packing::Packing;
+use self::reading::KeyVersions;
+pub use self::shared_rows::CommittedRows;
+use crate::PrimaryKeyFormat;
 use crate::decode::{Change, Decoded, Decoder, Rejected};
 use crate::definition::TableDefinition;
 use crate::error::RelationError;
@@ -57,6 +77,8 @@ pub struct LastRecords {
     /// For records that were accepted before, and so are not late.
     stored_decoder: Decoder,
     rows: LastRows,
+    packing: Packing,
+    primary_key: Option<PrimaryKeyFormat>,
     omitted: Omitted,
     keys_of_rows: Option<KeysOfRows>,
     /// The changes since [`Self::take_outranked`] that have lost against another partition.
@@ -95,7 +117,8 @@ pub struct FoundKeys {
     pub forgotten_at: Lsn,
     /// A record whose key is not the one that SQL gives to its row.
     pub misplaced: Option<(PartitionIndex, Offset)>,
-    keys: Vec<(Bytes, Vec<RowVersion>)>,
+    /// Their records are restored, so they depend on no definition.
+    keys: Vec<KeyVersions>,
 }
 
 impl LastRecords {
@@ -108,6 +131,7 @@ impl LastRecords {
     ) -> Result<Self, RelationError> {
         let relation = Arc::new(Relation::table(table.clone()));
         let (omitted, is_empty) = Omitted::open(table, tables)?;
+        let primary_key = table.key_columns().map(|_| PrimaryKeyFormat::of_table(table)).transpose();
         Ok(Self {
             position: Cut::empty(),
             forgotten_at: Lsn(0),
@@ -116,6 +140,8 @@ impl LastRecords {
             relation,
             topic,
             rows: LastRows::open(tables, is_empty)?,
+            packing: Packing::open(table, tables)?,
+            primary_key: primary_key.map_err(DataflowError::from)?,
             omitted,
             keys_of_rows: None,
             outranked: Vec::new(),
@@ -126,6 +152,16 @@ impl LastRecords {
     #[must_use]
     pub fn checking_keys(self, keys_of_rows: Option<KeysOfRows>) -> Self {
         Self { keys_of_rows, ..self }
+    }
+
+    /// Leaves the rows to the caller, instead of storing them with their keys. `statement` is the definition of the table.
+    ///
+    /// Each batch that the caller passes to [`Self::commit_into`] must also store all changes that were returned until
+    /// then, in the table's [`crate::RowFormat`]. Such a state can be read only after this call, and only with columns
+    /// that keep the values of the stored rows.
+    pub fn sharing_rows(mut self, statement: &str, rows: CommittedRows) -> Result<Self, RelationError> {
+        self.packing.share(statement, rows)?;
+        Ok(self)
     }
 
     pub fn topic(&self) -> TopicId {
@@ -146,13 +182,16 @@ impl LastRecords {
     /// Applies the next changes of `batch`, and returns how the rows change. `None` when all are applied.
     pub fn apply_part(&mut self, batch: &mut RecordBatchChanges) -> Result<Option<ZBatch>, RelationError> {
         let Some(first) = batch.changes.front() else { return Ok(None) };
-        let mut effects = Effects { records: &batch.records, replaced: Vec::new(), bytes: 0 };
+        for change in batch.changes.iter().take_while(|change| !change.clears) {
+            self.recall_deletions(&change.key)?;
+        }
 
+        let mut effects = Effects::new(&batch.records, self.topic, &self.packing, self.stored_decoder.of_table());
         batch.is_in_truncation = first.clears;
         if first.clears {
             let keys = batch.clearing.get_or_insert_with(|| self.rows.keys());
             let mut has_ended = false;
-            while !has_ended && effects.replaced.len() < PART_KEYS_MAX && effects.bytes < PART_BYTES_MAX {
+            while !has_ended && effects.key_count() < PART_KEYS_MAX && effects.bytes < PART_BYTES_MAX {
                 match keys.next() {
                     Some(key) => self.rows.clear(first, &key?, &mut effects)?,
                     None => has_ended = true,
@@ -165,7 +204,6 @@ impl LastRecords {
             }
         } else {
             while let Some(change) = batch.changes.pop_front_if(|change| !change.clears) {
-                self.recall_deletions(&change.key)?;
                 if self.rows.apply(&change, &mut effects)? {
                     self.outranked.push(change);
                 }
@@ -173,9 +211,8 @@ impl LastRecords {
         }
 
         self.omitted.superseded += self.rows.take_superseded();
-        let replaced = effects.replaced.into_iter().map(|(records, weight)| Ok((records?, weight)));
-        let replaced = replaced.collect::<Result<Vec<_>, DataflowError>>()?;
-        self.changed_rows(&replaced, Some((batch.partition, &batch.decoded))).map(Some)
+        let replacements = effects.finish()?;
+        self.changed_rows(replacements, Some((batch.partition, &batch.decoded))).map(Some)
     }
 
     /// Applies the next records of a partition, for a caller that does not need the changes of the rows.
@@ -191,63 +228,47 @@ impl LastRecords {
     pub fn take_outranked(&mut self) -> Result<Vec<KeyedChange>, RelationError> {
         let mut outranked = Vec::new();
         for change in std::mem::take(&mut self.outranked) {
-            let mut versions = versions_of(self.rows.versions(&change.key)?)?;
-            let value = |version: &KeyVersion| version.record.as_ref().map(|record| record.value.clone());
-            let current = versions.pop().as_ref().and_then(value);
-            let differs = |version: &KeyVersion| version.partition.0 == change.partition && value(version) != current;
+            let mut found = [self.read_key(change.key[..].into())?];
+            self.unpack(&mut found)?;
+            let [KeyVersions { mut versions, .. }] = found;
+
+            let value = |records: &Option<KeyRecords>| records.as_ref().map(|records| records.last().value.clone());
+            let current = versions.pop().and_then(|(_, records)| value(&records));
+            let differs = |(version, records): &(RowVersion, Option<KeyRecords>)| {
+                version.partition == change.partition && value(records) != current
+            };
             outranked.extend(versions.iter().any(differs).then(|| change.clone()));
         }
         Ok(outranked)
     }
 
-    /// The rows, in batches, without those of the keys that `newer` has changed.
-    pub fn into_rows(mut self, newer: Option<&Self>) -> impl Iterator<Item = Result<RecordBatch, RelationError>> {
-        let mut keys = self.rows.keys();
-        std::iter::from_fn(move || self.next_rows(&mut keys, newer).transpose())
-    }
-
-    /// One batch of [`Self::into_rows`]. `None` after the last of its `keys`.
-    pub fn next_rows(&mut self, keys: &mut Keys, newer: Option<&Self>) -> Result<Option<RecordBatch>, RelationError> {
-        let mut current = Vec::new();
-        let mut bytes = 0;
-        while current.len() < PART_KEYS_MAX
-            && bytes < PART_BYTES_MAX
-            && let Some(key) = keys.next().transpose()?
-        {
-            let is_replaced = newer.map(|newer| newer.rows.versions(&key)).transpose()?;
-            let row = self.rows.versions(&key)?.pop().and_then(|version| version.row);
-            if let Some(row) = row.filter(|_| is_replaced.is_none_or(|versions| versions.is_empty())) {
-                bytes += row.len();
-                current.push(KeyRecords::decode(row)?);
-            }
-        }
-        let rows = (!current.is_empty()).then(|| self.rows_of(current.iter(), None)).transpose()?;
-        Ok(rows.map(|rows| rows.rows))
-    }
-
     /// Looks up the keys that records with these `keys` would change.
     pub fn find(&mut self, keys: &[Bytes]) -> Result<FoundKeys, RelationError> {
         let partition = self.partition(PartitionIndex(0));
-        let keys = self.stored_decoder.identities(keys, partition)?;
-        let with_versions = |key: Bytes| -> Result<_, DataflowError> {
-            let mut versions = self.rows.versions(&key)?;
-            versions.extend(self.hashed_deletions(&key)?);
-            Ok((key, versions))
-        };
+        let mut found = Vec::with_capacity(keys.len());
+        for key in self.stored_decoder.identities(keys, partition)? {
+            let mut of_key = self.read_key(key[..].into())?;
+            of_key.versions.extend(self.hashed_deletions(&key)?.into_iter().map(|deletion| (deletion, None)));
+            found.push(of_key);
+        }
+        self.unpack(&mut found)?;
 
         Ok(FoundKeys {
             topic: self.topic,
             position: self.position.clone(),
             forgotten_at: self.forgotten_at,
             misplaced: self.omitted.misplaced.first().map(|(position, _)| *position),
-            keys: keys.into_iter().map(with_versions).collect::<Result<_, _>>()?,
+            keys: found,
         })
     }
 
     /// Loads the records that [`Self::find`] has returned from another instance, so that later changes apply to them.
+    /// They have no rows here, so they serve only another call of [`Self::find`].
     pub fn restore(&mut self, found: FoundKeys) -> Result<(), RelationError> {
-        for (key, versions) in found.keys {
-            versions.into_iter().try_for_each(|version| self.rows.restore(&key, version))?;
+        for KeyVersions { key, versions } in found.keys {
+            for (version, records) in versions {
+                self.rows.restore(&key, RowVersion { row: records.as_ref().map(KeyRecords::encode), ..version })?;
+            }
         }
         Ok(())
     }
@@ -257,17 +278,6 @@ impl LastRecords {
         self.rows.keys()
     }
 
-    /// Reads the records of the next few of `keys`. `None` after the last key.
-    pub fn next_records(&self, keys: &mut Keys) -> Result<Option<Vec<(PartitionIndex, Record)>>, RelationError> {
-        let Some(key) = keys.next().transpose()? else { return Ok(None) };
-        let mut found = Vec::new();
-        for row in self.rows.versions(&key)?.into_iter().filter_map(|version| version.row) {
-            let KeyRecords { partition, records } = KeyRecords::decode(row)?;
-            found.extend(records.into_iter().map(|(record, _)| (partition, record)));
-        }
-        Ok(Some(found))
-    }
-
     /// Applies the records that `old` has for the next of its `keys`, as `erasures` leave them. `None` after the last key.
     pub fn copy_keys(
         &mut self,
@@ -275,28 +285,23 @@ impl LastRecords {
         keys: &mut Keys,
         erasures: Option<&Erasures>,
     ) -> Result<Option<Copied>, RelationError> {
+        let Some(mut part) = old.next_keys(keys, PART_KEYS_MAX)? else { return Ok(None) };
+        old.unpack(&mut part)?;
+
         let mut by_partition = BTreeMap::<PartitionIndex, BTreeMap<Offset, Record>>::new();
         let mut lsns = BTreeMap::new();
         let mut deletions = Vec::new();
-        let mut count = 0;
-        let mut bytes = 0;
-        while count < PART_KEYS_MAX
-            && bytes < PART_BYTES_MAX
-            && let Some(key) = keys.next().transpose()?
-        {
-            count += 1;
-            let (with_rows, deleted): (Vec<_>, Vec<_>) =
-                old.rows.versions(&key)?.into_iter().partition(|version| version.row.is_some());
-
-            for (lsn, row) in with_rows.into_iter().filter_map(|version| Some((version.lsn, version.row?))) {
-                bytes += row.len();
-                let KeyRecords { partition, records } = KeyRecords::decode(row)?;
-                let mut records = Vec::from_iter(records.into_iter().map(|(record, _)| record));
-                lsns.extend(records.iter().map(|record| ((partition.0, record.offset.0), lsn)));
+        for KeyVersions { key, versions } in part {
+            for (version, records) in versions {
+                let Some(KeyRecords { partition, records, .. }) = records else {
+                    deletions.push((key.clone(), version));
+                    continue;
+                };
+                let mut records = Vec::from_iter(records.into_iter().map(|stored| stored.record));
+                lsns.extend(records.iter().map(|record| ((partition.0, record.offset.0), version.lsn)));
                 erasures.inspect(|erasures| erasures.apply_all(self.partition(partition), &mut records));
                 by_partition.entry(partition).or_default().extend(records.into_iter().map(|each| (each.offset, each)));
             }
-            deletions.extend(deleted.into_iter().map(|version| (key.clone(), version)));
         }
 
         // A deletion comes first, because it can hide the record of another partition.
@@ -318,7 +323,7 @@ impl LastRecords {
             rejected.append(&mut batch.decoded.rejected);
         }
         self.outranked.clear();
-        Ok((count > 0).then_some((changes, rejected)))
+        Ok(Some((changes, rejected)))
     }
 
     /// Takes the counts of `old` that its records do not determine. After an erasure, their reasons must not remain.
@@ -370,24 +375,33 @@ impl LastRecords {
 
     /// The approximate size in memory.
     pub fn bytes(&self) -> usize {
-        self.rows.bytes()
+        self.rows.bytes() + self.packing.bytes()
     }
 
     /// The size of what is not committed.
     pub fn dirty_bytes(&self) -> usize {
-        self.rows.dirty_bytes() + self.omitted.dirty_bytes()
+        self.rows.dirty_bytes() + self.packing.dirty_bytes() + self.omitted.dirty_bytes()
     }
 
     /// Frees about half of the memory, as far as it is committed.
     pub fn evict(&mut self) {
         self.rows.evict();
+        self.committed();
     }
 
     /// Puts the changes since the last commit into `batch`. The caller must commit `batch` before the next change, or
     /// drop this value.
     pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), RelationError> {
         self.rows.commit_into(batch)?;
+        self.packing.commit_into(batch).map_err(DataflowError::State)?;
         Ok(self.omitted.commit_into(batch).map_err(DataflowError::State)?)
+    }
+
+    /// Frees the memory that lookups needed until the batch of [`Self::commit_into`] was committed.
+    pub fn committed(&mut self) {
+        if let Some(shared) = &mut self.packing.shared {
+            shared.free_committed();
+        }
     }
 
     fn partition(&self, index: PartitionIndex) -> PartitionId {
@@ -422,37 +436,6 @@ impl LastRecords {
         }
         RecordBatchChanges { partition, records, decoded, changes, clearing: None, is_in_truncation: false }
     }
-
-    /// Decodes the rows that have come and gone, and notes which of them are invalid.
-    fn changed_rows(
-        &mut self,
-        replaced: &[(KeyRecords, i64)],
-        known: Option<(PartitionIndex, &Decoded)>,
-    ) -> Result<ZBatch, RelationError> {
-        let decoded = self.rows_of(replaced.iter().map(|(records, _)| records), known)?;
-        let expected_keys = self.keys_of_rows.as_ref().map(|keys_of| keys_of(&decoded.rows));
-
-        let mut weights = Vec::with_capacity(decoded.rows.num_rows());
-        for ((records, weight), Outcome { has_row, reason, unfit_columns }) in replaced.iter().zip(decoded.outcomes) {
-            let (last, _) = &records.records[0];
-            let position = (records.partition, last.offset);
-            let expected = expected_keys.as_ref().filter(|_| has_row);
-            let is_misplaced =
-                expected.is_some_and(|keys| keys.as_ref().map(|keys| &keys[weights.len()]) != last.key.as_ref());
-
-            let Omitted { rejected, misplaced, .. } = &mut self.omitted;
-            let row = UnfitRow { rows: &decoded.rows, row: weights.len(), columns: Some(&unfit_columns) };
-            match reason.filter(|_| *weight > 0) {
-                Some(reason) => rejected.insert(position, reason, has_row.then_some(row))?,
-                None => rejected.remove(position)?,
-            }
-            misplaced.set(position, (is_misplaced && *weight > 0).then(Bytes::new)).map_err(DataflowError::State)?;
-            weights.extend(has_row.then_some(*weight));
-        }
-
-        self.omitted.find_first().map_err(DataflowError::State)?;
-        Ok(ZBatch { rows: decoded.rows, weights })
-    }
 }
 
 impl RecordBatchChanges {
@@ -469,49 +452,13 @@ impl RecordBatchChanges {
 
 impl FoundKeys {
     /// For each key, its last record in each partition. The last of them determines the row.
-    pub fn into_versions(self) -> Result<Vec<Vec<KeyVersion>>, RelationError> {
-        self.keys.into_iter().map(|(_, versions)| versions_of(versions)).collect()
-    }
-}
-
-fn versions_of(versions: Vec<RowVersion>) -> Result<Vec<KeyVersion>, RelationError> {
-    let convert = |RowVersion { partition, offset, time_ms, row, .. }| -> Result<KeyVersion, RelationError> {
-        let record = row.map(KeyRecords::decode).transpose()?.map(|mut found| found.records.swap_remove(0).0);
-        Ok(KeyVersion {
-            partition: PartitionIndex(partition),
-            offset: Offset(offset),
-            time: TimestampMs(time_ms),
-            record,
-        })
-    };
-    versions.into_iter().map(convert).collect()
-}
-
-/// The records that one part has made the row of their key (weight 1), or has replaced (weight -1).
-struct Effects<'r> {
-    records: &'r [Record],
-    replaced: Vec<(Result<KeyRecords, DataflowError>, i64)>,
-    bytes: usize,
-}
-
-impl RowChanges for Effects<'_> {
-    fn row(&mut self, change: &KeyedChange, index: usize, previous: Option<&[u8]>) -> Result<Box<[u8]>, DataflowError> {
-        let previous = previous.filter(|_| !change.kept.is_empty()).map(|row| KeyRecords::decode(row.into()));
-        let records = KeyRecords::after(previous.transpose()?, change, self.records[index].clone());
-        Ok(records.encode())
-    }
-
-    fn replaced(&mut self, change: &KeyedChange, _key: &[u8], before: Option<Box<[u8]>>, after: Option<&[u8]>) {
-        self.bytes += before.as_ref().map_or(0, |row| row.len());
-        if let Some(before) = before.map(KeyRecords::decode) {
-            self.replaced.push((before, -1));
-        }
-
-        let Some(after) = after else { return };
-        let records = match change.row.filter(|_| change.kept.is_empty() && KeyRecords::is_of(after, change)) {
-            Some(index) => Ok(KeyRecords::after(None, change, self.records[index].clone())),
-            None => KeyRecords::decode(after.into()),
+    pub fn into_versions(self) -> Vec<Vec<KeyVersion>> {
+        let convert = |(version, records): (RowVersion, Option<KeyRecords>)| KeyVersion {
+            partition: PartitionIndex(version.partition),
+            offset: Offset(version.offset),
+            time: TimestampMs(version.time_ms),
+            record: records.map(|mut found| found.records.swap_remove(0).record),
         };
-        self.replaced.push((records, 1));
+        self.keys.into_iter().map(|found| found.versions.into_iter().map(convert).collect()).collect()
     }
 }

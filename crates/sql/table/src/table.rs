@@ -8,6 +8,7 @@ mod identity;
 mod invalid_records;
 mod removals;
 mod schema_versions;
+mod value_parts;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -29,6 +30,7 @@ pub use self::identity::{KeyDecoder, comparable};
 pub use self::removals::{REMOVAL_HEADER, is_removal};
 pub(crate) use self::schema_versions::MissingValue;
 use self::schema_versions::SchemaVersions;
+pub(crate) use self::value_parts::ValueParts;
 use crate::PrimaryKeyFormat;
 use crate::columns::{Builder, Cell, Mismatch};
 use crate::debezium::{Debezium, Placeholders};

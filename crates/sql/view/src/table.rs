@@ -1,6 +1,6 @@
 //! A table with keys as a stored relation: the view whose query is "the last record of each key" (decision 175).
 //!
-//! It runs like any view. Its input also stores the last records, in the same checkpoint as the rows.
+//! It runs like any view. Its input stores what the last records have beyond the rows, in the same checkpoint.
 //!
 //! Invariant: readers never get its rows while they can contain a record that an applied erasure has changed.
 
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use daybook_handle::ShardClient;
 use daybook_kv::{Table, Tables};
-use daybook_table::{LastRecords, RecordCounts, Rejected, TableDefinition};
+use daybook_table::{CommittedRows, LastRecords, RecordCounts, Rejected, TableDefinition};
 use daybook_types::codec::{Codec, Reader};
 use daybook_types::{Lsn, TopicId};
 use parking_lot::Mutex;
@@ -21,9 +21,11 @@ use parking_lot::Mutex;
 pub use self::handle::TableHandle;
 pub use self::versions::RowVersions;
 use crate::change_history::new_history;
-use crate::checkpoint::IDENTITY;
+use crate::checkpoint::{IDENTITY, RESULT};
 use crate::position::Position;
-use crate::run_error::{RunError, lost, relation_failed};
+use crate::result::decode_rows;
+use crate::row_codec::storage_key_of;
+use crate::run_error::{RunError, lost, relation_failed, state_failed};
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -75,7 +77,7 @@ impl StoredTable {
             return Err(RunError::Rewrite);
         }
 
-        let mut records = open_records(table, topic, shard, tables)?;
+        let mut records = open_records(table, statement, topic, shard, tables)?;
         records.position = position.to_cut();
         records.forgotten_at = shard.applied();
         let counts = records.counts();
@@ -145,12 +147,22 @@ fn decoding_of(table: &TableDefinition) -> u64 {
     xxhash_rust::xxh3::xxh3_64(format!("{columns:?} {:?}", table.primary_key).as_bytes())
 }
 
+/// Opens the last records of `table`, which `statement` defines. They read their rows from the result in `tables`.
 fn open_records(
     table: &TableDefinition,
+    statement: &str,
     topic: TopicId,
     shard: &ShardClient,
     tables: &Tables,
 ) -> Result<LastRecords, RunError> {
+    let result = tables.table(RESULT).map_err(state_failed)?;
+    let committed: CommittedRows = Box::new(move |primary_key| {
+        let storage_key = storage_key_of(primary_key);
+        let rows = result.get(&storage_key)?.map(|value| decode_rows(&storage_key, &value));
+        Ok(rows.into_iter().flatten().map(|(row, _)| row).collect())
+    });
+
     let records = LastRecords::open(table, topic, shard, Some(tables)).map_err(relation_failed)?;
+    let records = records.sharing_rows(statement, committed).map_err(relation_failed)?;
     Ok(records.checking_keys(daybook_table::write::keys_of_rows(table, shard)))
 }

@@ -58,6 +58,12 @@ impl LastRow {
         before
     }
 
+    pub fn replace_row(&mut self, partition: i32, row: Box<[u8]>) {
+        let mut versions = self.current.iter_mut().chain(&mut self.superseded);
+        let known = versions.find(|version| version.partition == partition).and_then(|version| version.row.as_mut());
+        *known.expect("the partition has a row") = row;
+    }
+
     /// Removes the deletion at this offset, unless it has been replaced or hides a row of another partition.
     pub fn forget_deletion(&mut self, partition: i32, offset: i64) {
         let is_deletion =
@@ -102,6 +108,8 @@ impl RowVersion {
 }
 
 impl Entry for LastRow {
+    const IS_READ_DURING_COMMIT: bool = true;
+
     fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
         let storage_key = key_layout::of_key(key);
         let mut last = Self::default();

@@ -1,96 +1,179 @@
 //! The records that make the row of one key in one partition, and their stored form (`docs/formats/views.md`).
 
-use bytes::{Buf, BufMut, Bytes};
-use daybook_dataflow::{DataflowError, KeyedChange};
+use bytes::Bytes;
+use daybook_dataflow::{DataflowError, varint};
 use daybook_record::Record;
-use daybook_types::{Offset, PartitionIndex, TimestampMs};
+use daybook_types::{ColumnId, Offset, PartitionIndex, TimestampMs};
 
-/// In place of a length.
-const NULL: u32 = u32::MAX;
-/// The offset, the time, two counts and two lengths.
-const RECORD_BYTES_MIN: usize = 30;
+/// The flags in the first byte.
+const INLINE: u8 = 1;
+const SHARED: u8 = 2;
+const STRAY: u8 = 4;
+const UNREAD_VALUES: u8 = 8;
+/// Usually enough for the numbers and the lengths of one record.
+const NUMBERS_BYTES: usize = 32;
 
+#[derive(Clone, Debug)]
 pub(super) struct KeyRecords {
     pub partition: PartitionIndex,
-    /// The last record, and then the earlier ones that have values which it omits. Each has the columns that it omits.
-    pub records: Vec<(Record, Vec<usize>)>,
+    /// The last record, and then the earlier ones that have values which it omits.
+    pub records: Vec<StoredRecord>,
+    /// The row against which the records were packed. If they determine the row of their key, it is that row.
+    pub row: RowPlace,
+    /// Whether the primary key of that row differs from the key of the records.
+    pub is_stray: bool,
+    /// Whether the records can have a value that the row lacks, which a new or wider column could then read.
+    pub has_unread_values: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct StoredRecord {
+    pub record: Record,
+    /// Whether the value of `record` is a packed value. Its key and its headers are always the real ones.
+    pub is_packed: bool,
+    /// The columns that keep their earlier values.
+    pub omitted: Vec<ColumnId>,
+}
+
+/// Where the bytes of a row are stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum RowPlace {
+    /// The records make no row, or were not decoded yet.
+    #[default]
+    Absent,
+    Inline(Bytes),
+    /// In the result, under the key of the records.
+    Shared,
 }
 
 impl KeyRecords {
-    /// The records after `change`, which comes from `record`.
-    pub fn after(previous: Option<Self>, change: &KeyedChange, record: Record) -> Self {
-        let mut needed = change.kept.clone();
-        let mut records = vec![(record, change.kept.clone())];
-        for (earlier, omitted) in previous.into_iter().flat_map(|previous| previous.records) {
-            if earlier.offset.0 < change.offset && needed.iter().any(|column| !omitted.contains(column)) {
-                needed.retain(|column| omitted.contains(column));
-                records.push((earlier, omitted));
-            }
+    /// A new record, without any earlier ones.
+    pub fn new(partition: PartitionIndex, record: Record, omitted: Vec<ColumnId>) -> Self {
+        Self {
+            partition,
+            records: vec![StoredRecord { record, is_packed: false, omitted }],
+            row: RowPlace::Absent,
+            is_stray: false,
+            has_unread_values: true,
         }
-        Self { partition: PartitionIndex(change.partition), records }
     }
 
-    /// Whether the last of the `encoded` records is that of `change`.
-    pub fn is_of(mut encoded: &[u8], change: &KeyedChange) -> bool {
-        encoded.try_get_i32().ok() == Some(change.partition) && encoded.try_get_i64().ok() == Some(change.offset)
+    pub fn last(&self) -> &Record {
+        &self.records[0].record
+    }
+
+    /// Where the last record is in the topic.
+    pub fn position(&self) -> (PartitionIndex, Offset) {
+        (self.partition, self.last().offset)
+    }
+
+    /// Whether `encoded` has the flag [`Self::has_unread_values`].
+    pub fn is_marked_unread(encoded: &[u8]) -> bool {
+        encoded.first().is_some_and(|flags| flags & UNREAD_VALUES != 0)
+    }
+
+    /// The approximate size of [`Self::encode`].
+    pub fn bytes(&self) -> usize {
+        let length = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
+        let mut bytes = if let RowPlace::Inline(row) = &self.row { row.len() } else { 0 };
+        for StoredRecord { record, .. } in &self.records {
+            bytes += NUMBERS_BYTES + length(&record.key) + length(&record.value);
+            bytes += record.headers.iter().map(|(name, value)| name.len() + length(value)).sum::<usize>();
+        }
+        bytes
     }
 
     pub fn encode(&self) -> Box<[u8]> {
-        let length = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
-        let sizes =
-            self.records.iter().map(|(record, _)| RECORD_BYTES_MIN + length(&record.key) + length(&record.value));
-        let mut out = Vec::with_capacity(size_of::<i32>() + sizes.sum::<usize>());
-
-        out.put_i32(self.partition.0);
-        for (record, omitted) in &self.records {
-            out.put_i64(record.offset.0);
-            out.put_i64(record.timestamp.0);
-            out.put_u16(omitted.len() as u16);
-            omitted.iter().for_each(|column| out.put_u16(*column as u16));
-            put_part(&mut out, record.key.as_deref());
-            put_part(&mut out, record.value.as_deref());
-            out.put_u32(record.headers.len() as u32);
-            for (name, value) in &record.headers {
-                put_part(&mut out, Some(name));
-                put_part(&mut out, value.as_deref());
+        let flags = (u8::from(self.is_stray) * STRAY) | (u8::from(self.has_unread_values) * UNREAD_VALUES);
+        let mut out = Vec::with_capacity(self.bytes());
+        match &self.row {
+            RowPlace::Absent => out.push(flags),
+            RowPlace::Shared => out.push(flags | SHARED),
+            RowPlace::Inline(row) => {
+                out.push(flags | INLINE);
+                varint::put_bytes(&mut out, row);
             }
         }
+
+        varint::put_signed(&mut out, self.partition.0.into());
+        self.records.iter().for_each(|stored| stored.put(&mut out));
         out.into()
     }
 
     pub fn decode(encoded: Box<[u8]>) -> Result<Self, DataflowError> {
-        let mut bytes = Bytes::from(encoded);
-        let partition = PartitionIndex(bytes.try_get_i32().map_err(|_| DataflowError::Malformed)?);
+        Self::take(&Bytes::from(encoded)).ok_or(DataflowError::Malformed)
+    }
+
+    fn take(whole: &Bytes) -> Option<Self> {
+        let (flags, mut rest) = whole.split_first()?;
+        let row = match flags & (INLINE | SHARED) {
+            INLINE => RowPlace::Inline(whole.slice_ref(varint::take_bytes(&mut rest)?)),
+            SHARED => RowPlace::Shared,
+            _ => RowPlace::Absent,
+        };
+        let partition = PartitionIndex(varint::take_signed(&mut rest)?.try_into().ok()?);
 
         let mut records = Vec::with_capacity(1);
-        while records.is_empty() || !bytes.is_empty() {
-            records.push(take_record(&mut bytes).ok_or(DataflowError::Malformed)?);
+        while records.is_empty() || !rest.is_empty() {
+            records.push(StoredRecord::take(whole, &mut rest)?);
         }
-        Ok(Self { partition, records })
+        Some(Self {
+            partition,
+            records,
+            row,
+            is_stray: flags & STRAY != 0,
+            has_unread_values: flags & UNREAD_VALUES != 0,
+        })
     }
 }
 
-fn put_part(out: &mut Vec<u8>, part: Option<&[u8]>) {
-    out.put_u32(part.map_or(NULL, |part| part.len() as u32));
-    out.put_slice(part.unwrap_or_default());
-}
+impl StoredRecord {
+    /// The parts that most records have in common are next to each other, where the store compresses them best.
+    fn put(&self, out: &mut Vec<u8>) {
+        let Self { record, is_packed, omitted } = self;
+        varint::put_signed(out, record.offset.0.into());
+        varint::put_signed(out, record.timestamp.0.into());
+        varint::put_unsigned(out, 2 * omitted.len() as u128 + u128::from(*is_packed));
+        omitted.iter().for_each(|column| varint::put_unsigned(out, column.0.into()));
 
-fn take_record(bytes: &mut Bytes) -> Option<(Record, Vec<usize>)> {
-    let offset = Offset(bytes.try_get_i64().ok()?);
-    let timestamp = TimestampMs(bytes.try_get_i64().ok()?);
-    let count = bytes.try_get_u16().ok()?;
-    let omitted = (0..count).map(|_| bytes.try_get_u16().ok().map(usize::from)).collect::<Option<_>>()?;
-
-    let key = take_part(bytes)?;
-    let value = take_part(bytes)?;
-    let count = bytes.try_get_u32().ok()?;
-    let headers = (0..count).map(|_| Some((take_part(bytes)??, take_part(bytes)?))).collect::<Option<_>>()?;
-    Some((Record { offset, timestamp, key, value, headers }, omitted))
-}
-
-fn take_part(bytes: &mut Bytes) -> Option<Option<Bytes>> {
-    match bytes.try_get_u32().ok()? {
-        NULL => Some(None),
-        length => (length as usize <= bytes.len()).then(|| Some(bytes.split_to(length as usize))),
+        varint::put_unsigned(out, record.headers.len() as u128);
+        for (name, value) in &record.headers {
+            put_part(out, Some(name));
+            put_part(out, value.as_ref());
+        }
+        put_part(out, record.value.as_ref());
+        put_part(out, record.key.as_ref());
     }
+
+    /// `rest` is the end of `whole`.
+    fn take(whole: &Bytes, rest: &mut &[u8]) -> Option<Self> {
+        let offset = Offset(varint::take_i64(rest)?);
+        let timestamp = TimestampMs(varint::take_i64(rest)?);
+        let count_and_flag = varint::take_unsigned(rest)?;
+        let mut omitted = Vec::new();
+        for _ in 0..count_and_flag / 2 {
+            omitted.push(ColumnId(varint::take_unsigned(rest)?.try_into().ok()?));
+        }
+
+        let mut headers = Vec::new();
+        for _ in 0..varint::take_unsigned(rest)? {
+            headers.push((take_part(whole, rest)??, take_part(whole, rest)?));
+        }
+        let value = take_part(whole, rest)?;
+        let key = take_part(whole, rest)?;
+        let record = Record { offset, timestamp, key, value, headers };
+        Some(Self { record, is_packed: count_and_flag & 1 == 1, omitted })
+    }
+}
+
+/// Writes the length plus one, or 0 for null, and then the bytes.
+fn put_part(out: &mut Vec<u8>, part: Option<&Bytes>) {
+    let Some(part) = part else { return out.push(0) };
+    varint::put_unsigned(out, part.len() as u128 + 1);
+    out.extend_from_slice(part);
+}
+
+fn take_part(whole: &Bytes, rest: &mut &[u8]) -> Option<Option<Bytes>> {
+    let Some(length) = usize::try_from(varint::take_unsigned(rest)?).ok()?.checked_sub(1) else { return Some(None) };
+    Some(Some(whole.slice_ref(rest.split_off(..length)?)))
 }

@@ -7,14 +7,14 @@ use datafusion::arrow::array::{Array, RecordBatch};
 use datafusion::arrow::compute::interleave;
 use daybook_dataflow::DataflowError;
 use daybook_record::Record;
-use daybook_types::{ColumnId, Offset, PartitionId, PartitionIndex};
+use daybook_types::{Offset, PartitionId, PartitionIndex};
 
 use super::LastRecords;
-use super::key_records::KeyRecords;
+use super::effects::omitted_ids;
+use super::key_records::{KeyRecords, StoredRecord};
 use crate::decode::{Decoded, Rejected};
 use crate::definition::{Column, ColumnOrigin};
 use crate::error::RelationError;
-use crate::relation::Relation;
 
 /// The rows of some keys.
 pub(super) struct KeyRows {
@@ -42,33 +42,37 @@ struct DecodedParts<'d> {
 }
 
 impl LastRecords {
-    /// `known` has decoded some of the records already.
-    pub(super) fn rows_of<'k>(
+    /// The records must be restored. `known` has decoded some of them already. The others can be older than some columns,
+    /// so this notes again which columns they omit.
+    pub(super) fn rows_of(
         &mut self,
-        keys: impl Iterator<Item = &'k KeyRecords> + Clone,
+        mut keys: Vec<&mut KeyRecords>,
         known: Option<(PartitionIndex, &Decoded)>,
     ) -> Result<KeyRows, RelationError> {
         let known_parts = DecodedParts::new(Vec::from_iter(known));
         let mut unknown = BTreeMap::<PartitionIndex, BTreeMap<Offset, Record>>::new();
-        for KeyRecords { partition, records } in keys.clone() {
-            for (record, _) in records.iter().filter(|(record, _)| known_parts.row(*partition, record).is_none()) {
-                unknown.entry(*partition).or_default().insert(record.offset, record.clone());
+        for key in &keys {
+            for StoredRecord { record, .. } in &key.records {
+                if known_parts.row(key.partition, record).is_none() {
+                    unknown.entry(key.partition).or_default().insert(record.offset, record.clone());
+                }
             }
         }
 
+        let table_columns = &self.packing.present.columns;
         let mut decoded = Vec::new();
         for (index, records) in unknown {
             let records = Vec::from_iter(records.into_values());
-            decoded.push((index, self.stored_decoder.decode(&records, PartitionId { topic: self.topic, index })?));
+            let part = self.stored_decoder.decode(&records, PartitionId { topic: self.topic, index })?;
+            for key in keys.iter_mut().filter(|key| key.partition == index) {
+                key.records.iter_mut().for_each(|stored| note_omitted(stored, &part, table_columns));
+            }
+            decoded.push((index, part));
         }
         let parts =
             DecodedParts::new(known.into_iter().chain(decoded.iter().map(|(index, part)| (*index, part))).collect());
 
         let schema = self.relation.schema();
-        let table_columns = match &*self.relation {
-            Relation::Table { definition, .. } => &definition.columns[..],
-            Relation::Events { .. } => &[],
-        };
         let mut inherited = vec![Vec::new(); schema.fields().len()];
         let primary_key = self.relation.key_columns().unwrap_or_default();
         let mut locations = Vec::new();
@@ -77,7 +81,7 @@ impl LastRecords {
             let mut taken = Vec::new();
             let (reason, unfit_columns) = parts.inherit(records, table_columns, &mut taken);
             let has_key = !unfit_columns.iter().any(|column| primary_key.contains(column));
-            let location = parts.row(records.partition, &records.records[0].0).filter(|_| has_key);
+            let location = parts.row(records.partition, records.last()).filter(|_| has_key);
             if let Some(location) = location {
                 taken.into_iter().for_each(|(column, from)| inherited[column].push((locations.len(), from)));
                 locations.push(location);
@@ -120,14 +124,15 @@ impl<'d> DecodedParts<'d> {
         taken: &mut Vec<(usize, RowLocation)>,
     ) -> (Option<String>, Vec<usize>) {
         let rejection = |record: &Record| self.rejected.get(&(key.partition, record.offset)).copied();
-        let (last, omitted) = &key.records[0];
+        let StoredRecord { record: last, omitted, .. } = &key.records[0];
         let mut reason = rejection(last).map(|rejected| rejected.reason.clone());
         let mut unfit = rejection(last).map(|rejected| rejected.unfit_columns.clone()).unwrap_or_default();
-        unfit.retain(|column| !omitted.contains(column));
+        unfit.retain(|column| !omitted.contains(&columns[*column].id));
 
-        let mut needed = omitted.clone();
-        for (earlier, omitted) in &key.records[1..] {
-            for column in needed.extract_if(.., |column| !omitted.contains(column)) {
+        let mut needed =
+            Vec::from_iter(omitted.iter().filter_map(|id| columns.iter().position(|column| column.id == *id)));
+        for StoredRecord { record: earlier, omitted, .. } in &key.records[1..] {
+            for column in needed.extract_if(.., |column| !omitted.contains(&columns[*column].id)) {
                 let has_lost = |rejected: &&Rejected| !rejected.has_row || rejected.unfit_columns.contains(&column);
                 if let Some(rejected) = rejection(earlier).filter(has_lost) {
                     reason.get_or_insert_with(|| rejected.reason.clone());
@@ -147,10 +152,20 @@ impl<'d> DecodedParts<'d> {
     }
 }
 
+/// Sets the columns that a record omits, if `decoded` has that record.
+fn note_omitted(stored: &mut StoredRecord, decoded: &Decoded, columns: &[Column]) {
+    let offset = stored.record.offset;
+    let changes = decoded.changes.as_deref().unwrap_or_default();
+    let end = changes.partition_point(|change| change.offset <= offset);
+    if let Some(change) = changes[..end].last().filter(|change| change.offset == offset) {
+        stored.omitted = change.kept.iter().map(|column| columns[*column].id).collect();
+    }
+}
+
 /// The reason for a column that no stored record has, if the record says that it has a value. A record also lacks the
 /// columns that were added after it. A table that reads by name cannot distinguish these, and reports both.
 fn unavailable(record: &Record, Column { name, origin, nullable, .. }: &Column) -> Option<String> {
-    let omitted: Vec<ColumnId> = record.omitted().and_then(|ids| serde_json::from_slice(ids).ok()).unwrap_or_default();
+    let omitted = omitted_ids(record);
     let has_value = if let ColumnOrigin::Captured(id) = origin { omitted.contains(id) } else { !omitted.is_empty() };
     (has_value || !nullable)
         .then(|| format!("column \"{name}\": an update has omitted its large value, and no earlier record has it"))

@@ -25,6 +25,8 @@ pub(super) struct SchemaVersions {
     successors: BTreeMap<ColumnId, Vec<ColumnId>>,
     /// The version whose paths the decoder has now.
     selected: Option<(TopicId, TableVersion)>,
+    /// Whether the table has all columns of that version.
+    pub has_all_columns: bool,
     others: BTreeMap<(TopicId, TableVersion), (WantedPaths, Box<Debezium>)>,
 }
 
@@ -57,6 +59,10 @@ impl TableDecoder {
         std::mem::swap(&mut self.value, &mut paths.0);
         std::mem::swap(debezium, &mut paths.1);
         versions.others.extend(versions.selected.replace((topic, version)).zip(Some(paths)));
+
+        let is_read = |id| versions.columns.iter().any(|column| column.origin == ColumnOrigin::Captured(id));
+        let of_version = versions.history.columns(version);
+        versions.has_all_columns = of_version.is_some_and(|columns| columns.iter().all(|column| is_read(column.id)));
         Ok(())
     }
 }
@@ -71,6 +77,7 @@ impl SchemaVersions {
             history: Arc::default(),
             successors: BTreeMap::new(),
             selected: None,
+            has_all_columns: false,
             others: BTreeMap::new(),
         }))
     }

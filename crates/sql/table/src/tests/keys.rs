@@ -313,7 +313,7 @@ fn deletions_outlast_erasures_without_their_keys() {
         while last.copy_keys(&old, &mut keys, erasures).unwrap().is_some() {}
         assert!(last.keys().all(|key| !key.unwrap().ends_with(b"ann")));
     }
-    let found = last.find(&[Bytes::from_static(b"ann")]).unwrap().into_versions().unwrap();
+    let found = last.find(&[Bytes::from_static(b"ann")]).unwrap().into_versions();
     assert_eq!(found[0][0].offset, Offset(5));
 
     // A transaction that was open since before the deletion, a new row, and an older record in another partition.

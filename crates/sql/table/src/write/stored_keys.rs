@@ -55,7 +55,7 @@ impl StoredKeys {
             return Err(misplaced(&table.definition, partition, offset));
         }
 
-        let versions = found.into_versions().map_err(unreadable)?;
+        let versions = found.into_versions();
         if !versions.iter().flatten().all(|version| is_visible(version, topic, snapshot, &table.shard)) {
             return Err(conflict());
         }

@@ -234,6 +234,7 @@ impl<'a> LiveState<'a> {
     /// Makes a checkpoint durable.
     pub fn commit(&mut self, batch: TablesBatch) -> Result<(), RunError> {
         self.tables.commit(batch, true).map_err(state_failed)?;
+        self.records.iter().for_each(|records| records.lock().committed());
         mark_checkpointed(&self.context.dir);
         self.unstored = Unstored::Nothing;
         self.checkpointed = Instant::now();

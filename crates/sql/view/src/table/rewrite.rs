@@ -92,7 +92,7 @@ impl RunContext {
         let mut new = Rewritten {
             context: self,
             codec: self.compiled.codec(&self.shared.schema, self.shared.key.clone()).map_err(cannot_encode)?,
-            records: open_records(table, identity.topic, &self.shard, &tables)?,
+            records: open_records(table, &self.definition.select, identity.topic, &self.shard, &tables)?,
             result: ResultRows::open(tables.table(RESULT).map_err(state_failed)?, 0, 0, 0).map_err(state_failed)?,
             tables,
         };
@@ -102,7 +102,9 @@ impl RunContext {
             TableDefinition::parse(&identity.statement).ok().filter(|_| progress.phase.was_exact() && !is_erased);
         let mut common = earlier.map(|earlier| CommonColumns::new(&earlier, table, &self.shared.schema)).transpose()?;
 
-        let old_records = LastRecords::open(table, identity.topic, &self.shard, Some(&old)).map_err(relation_failed)?;
+        // The records are restored from the old rows, so they need the columns that those rows have.
+        let old_table = TableDefinition::parse(&identity.statement).map_err(|error| relation_failed(error.into()))?;
+        let old_records = open_records(&old_table, &identity.statement, identity.topic, &self.shard, &old)?;
         let mut keys = old_records.keys();
         let erasures = is_erased.then_some(&*erasures);
         while let Some((changes, rejected)) =

@@ -1,0 +1,186 @@
+//! Collects the keys whose records one part of a batch replaces, and decides which of their earlier records remain.
+//!
+//! An update of Debezium omits a large value that has not changed. The record that last had this value therefore stays
+//! with its key. This also applies to a field that no column reads, because such a column can be added later.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use daybook_dataflow::{DataflowError, KeyedChange, RowChanges};
+use daybook_record::Record;
+use daybook_types::{ColumnId, PartitionId, PartitionIndex, TopicId};
+use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
+
+use super::key_records::{KeyRecords, StoredRecord};
+use super::packing::Packing;
+use crate::table::TableDecoder;
+
+/// Above this number, the records of a key remain only for declared columns. Each needs a field of its own, so only a
+/// producer that invents names can reach it.
+const RECORDS_OF_KEY_MAX: usize = 256;
+
+/// How a part has changed the records that determine the row of one key.
+pub(super) struct Replacement {
+    pub key: Bytes,
+    /// As they were stored at the beginning of the part.
+    pub before: Option<KeyRecords>,
+    /// The row that those records had.
+    pub old_row: Option<Bytes>,
+    pub after: Option<KeyRecords>,
+}
+
+pub(super) struct Effects<'e> {
+    /// The field `row` of a change is an index into these.
+    records: &'e [Record],
+    topic: TopicId,
+    packing: &'e Packing,
+    decoder: &'e mut TableDecoder,
+    replacements: Vec<Replacement>,
+    /// The index of each key in `replacements`.
+    indexes: HashMap<Bytes, usize>,
+    /// The size of the replaced records and rows.
+    pub bytes: usize,
+    error: Option<DataflowError>,
+}
+
+/// The values that the later records of a key lack, whether or not a column reads them.
+enum Lacking {
+    Nothing,
+    /// The records of a source list them, by their ids in the topic.
+    Columns(Vec<ColumnId>),
+    AllFieldsExcept(HashSet<String>),
+}
+
+impl<'e> Effects<'e> {
+    pub fn new(records: &'e [Record], topic: TopicId, packing: &'e Packing, decoder: &'e mut TableDecoder) -> Self {
+        Self {
+            records,
+            topic,
+            packing,
+            decoder,
+            replacements: Vec::with_capacity(records.len()),
+            indexes: HashMap::with_capacity(records.len()),
+            bytes: 0,
+            error: None,
+        }
+    }
+
+    pub fn key_count(&self) -> usize {
+        self.replacements.len()
+    }
+
+    /// Each key occurs once.
+    pub fn finish(self) -> Result<Vec<Replacement>, DataflowError> {
+        self.error.map_or(Ok(self.replacements), Err)
+    }
+
+    fn replace(&mut self, key: &[u8], before: Option<Box<[u8]>>, after: Option<&[u8]>) -> Result<(), DataflowError> {
+        let after = after.map(|after| KeyRecords::decode(after.into())).transpose()?;
+        let vacant = match self.indexes.entry(Bytes::copy_from_slice(key)) {
+            Entry::Vacant(vacant) => vacant,
+            Entry::Occupied(known) => {
+                self.replacements[*known.get()].after = after;
+                return Ok(());
+            }
+        };
+
+        self.bytes += before.as_ref().map_or(0, |before| before.len());
+        let before = before.map(KeyRecords::decode).transpose()?;
+        let old_row = before.as_ref().map(|before| self.packing.row(key, &before.row)).transpose()?.flatten();
+        self.bytes += old_row.as_ref().map_or(0, Bytes::len);
+
+        self.replacements.push(Replacement { key: vacant.key().clone(), before, old_row, after });
+        vacant.insert(self.replacements.len() - 1);
+        Ok(())
+    }
+
+    /// Appends to `new`, which has one record, those of `previous` that have a value which all later ones omit.
+    fn keep_earlier(&mut self, new: &mut KeyRecords, previous: &[u8]) -> Result<(), DataflowError> {
+        let partition = PartitionId { topic: self.topic, index: new.partition };
+        let mut needed = new.records[0].omitted.clone();
+        let has_unread_values = KeyRecords::is_marked_unread(previous);
+        let mut lacking = if has_unread_values { self.lacking_in(new.last(), partition) } else { Lacking::Nothing };
+        if needed.is_empty() && matches!(lacking, Lacking::Nothing) {
+            return Ok(());
+        }
+
+        let previous = KeyRecords::decode(previous.into())?;
+        let offset = new.last().offset;
+        for earlier in previous.records.into_iter().filter(|earlier| earlier.record.offset < offset) {
+            let has_column = take_given(&mut needed, &earlier.omitted);
+            let has_field = self.supplies(&earlier, partition, &mut lacking)?;
+            if has_column || has_field && new.records.len() < RECORDS_OF_KEY_MAX {
+                new.records.push(earlier);
+            }
+        }
+
+        if new.records.iter().any(|stored| stored.is_packed) {
+            new.row = previous.row;
+        }
+        Ok(())
+    }
+
+    fn lacking_in(&mut self, record: &Record, partition: PartitionId) -> Lacking {
+        if self.decoder.is_captured() {
+            return record.omitted().map_or(Lacking::Nothing, |_| Lacking::Columns(omitted_ids(record)));
+        }
+        match self.decoder.given_fields(record, partition) {
+            Some((true, names)) => Lacking::AllFieldsExcept(names.into_iter().collect()),
+            _ => Lacking::Nothing,
+        }
+    }
+
+    /// Returns whether `earlier` has some of the `lacking` values, and removes these.
+    fn supplies(
+        &mut self,
+        earlier: &StoredRecord,
+        partition: PartitionId,
+        lacking: &mut Lacking,
+    ) -> Result<bool, DataflowError> {
+        let given = match lacking {
+            Lacking::Nothing => return Ok(false),
+            Lacking::Columns(ids) => return Ok(take_given(ids, &omitted_ids(&earlier.record))),
+            Lacking::AllFieldsExcept(given) => given,
+        };
+
+        // Only the names matter, so the value is restored without its row.
+        let mut record = earlier.record.clone();
+        if earlier.is_packed {
+            record.value = Some(self.packing.templates.unpack(record.value.as_deref().unwrap_or_default(), &[], 0)?);
+        }
+
+        let count = given.len();
+        given.extend(self.decoder.given_fields(&record, partition).into_iter().flat_map(|(_, names)| names));
+        Ok(given.len() > count)
+    }
+}
+
+impl RowChanges for Effects<'_> {
+    fn row(&mut self, change: &KeyedChange, index: usize, previous: Option<&[u8]>) -> Result<Box<[u8]>, DataflowError> {
+        let omitted = change.kept.iter().map(|column| self.packing.present.columns[*column].id).collect();
+        let mut records = KeyRecords::new(PartitionIndex(change.partition), self.records[index].clone(), omitted);
+        if let Some(previous) = previous {
+            self.keep_earlier(&mut records, previous)?;
+        }
+        Ok(records.encode())
+    }
+
+    fn replaced(&mut self, _: &KeyedChange, key: &[u8], before: Option<Box<[u8]>>, after: Option<&[u8]>) {
+        if let Err(error) = self.replace(key, before, after) {
+            self.error.get_or_insert(error);
+        }
+    }
+}
+
+/// The columns that the record of a source omits, by their ids in the topic.
+pub(super) fn omitted_ids(record: &Record) -> Vec<ColumnId> {
+    record.omitted().and_then(|ids| serde_json::from_slice(ids).ok()).unwrap_or_default()
+}
+
+/// Removes from `needed` the columns that a record does not omit. Returns whether there were any.
+fn take_given(needed: &mut Vec<ColumnId>, omitted: &[ColumnId]) -> bool {
+    let count = needed.len();
+    needed.retain(|column| omitted.contains(column));
+    needed.len() < count
+}

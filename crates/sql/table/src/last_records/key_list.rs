@@ -1,0 +1,64 @@
+//! A stored set of keys that can be listed without reading the other keys of the table.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use daybook_dataflow::{DataflowError, Keys};
+use daybook_kv::{Table, TablesBatch, TablesError};
+use xxhash_rust::xxh3::xxh3_128;
+
+/// A longer key is stored as a value, under its first bytes and its hash.
+const KEY_BYTES_MAX: usize = 1024;
+/// The approximate memory of a changed entry, without its key.
+const ENTRY_BYTES: usize = 48;
+
+pub(super) struct KeyList {
+    table: Option<Table>,
+    /// For each key that has changed since the last commit, whether it is in the set.
+    changed: HashMap<Bytes, bool>,
+    dirty_bytes: usize,
+}
+
+impl KeyList {
+    /// Without a table, the set stays empty.
+    pub fn open(table: Option<Table>) -> Self {
+        Self { table, changed: HashMap::new(), dirty_bytes: 0 }
+    }
+
+    pub fn set(&mut self, key: &Bytes, is_listed: bool) {
+        if self.table.is_some() && self.changed.insert(key.clone(), is_listed).is_none() {
+            self.dirty_bytes += ENTRY_BYTES + key.len();
+        }
+    }
+
+    /// The keys as of this moment, each once.
+    pub fn keys(&self) -> Keys {
+        let changed = self.changed.clone();
+        let added = changed.iter().filter(|(_, is_listed)| **is_listed);
+        let added = Vec::from_iter(added.map(|(key, _)| Ok(key.clone())));
+
+        let entries = self.table.as_ref().map(|table| table.scan(&[])).into_iter().flatten();
+        let stored = entries.map(|entry| entry.map(|(key, long_key)| if long_key.is_empty() { key } else { long_key }));
+        let unchanged = stored.filter(move |key| !key.as_ref().is_ok_and(|key| changed.contains_key(key)));
+        Box::new(unchanged.chain(added).map(|key| key.map(|key| key[..].into()).map_err(DataflowError::State)))
+    }
+
+    pub fn dirty_bytes(&self) -> usize {
+        self.dirty_bytes
+    }
+
+    pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), TablesError> {
+        let Some(table) = &self.table else { return Ok(()) };
+        self.dirty_bytes = 0;
+        for (key, is_listed) in std::mem::take(&mut self.changed) {
+            let (storage_key, value): (Cow<'_, [u8]>, &[u8]) = if key.len() > KEY_BYTES_MAX {
+                ([&key[..KEY_BYTES_MAX], &xxh3_128(&key).to_be_bytes()].concat().into(), &key[..])
+            } else {
+                (key[..].into(), &[])
+            };
+            if is_listed { batch.put(table, &storage_key, value)? } else { batch.remove(table, &storage_key)? }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,127 @@
+//! Reads the stored rows of many keys, or their restored records.
+
+use bytes::Bytes;
+use datafusion::arrow::array::RecordBatch;
+use daybook_dataflow::{DataflowError, Keys, RowVersion};
+use daybook_record::Record;
+use daybook_types::PartitionIndex;
+
+use super::key_records::{KeyRecords, RowPlace};
+use super::{LastRecords, PART_BYTES_MAX, PART_KEYS_MAX};
+use crate::error::RelationError;
+
+/// Writes wait while a search reads this many keys.
+const SEARCHED_KEYS_MAX: usize = 256;
+
+/// The last change of one key in each partition. The last of them determines the row.
+#[derive(Debug)]
+pub(super) struct KeyVersions {
+    pub key: Box<[u8]>,
+    /// The field `row` of each version is taken out and decoded. `None` is a deletion.
+    pub versions: Vec<(RowVersion, Option<KeyRecords>)>,
+}
+
+impl LastRecords {
+    /// The rows, in batches, without those of the keys that `newer` has changed.
+    pub fn into_rows(self, newer: Option<&Self>) -> impl Iterator<Item = Result<RecordBatch, RelationError>> {
+        let mut keys = self.rows.keys();
+        std::iter::from_fn(move || self.next_rows(&mut keys, newer).transpose())
+    }
+
+    /// One batch of [`Self::into_rows`]. `None` after the last of its `keys`.
+    pub fn next_rows(&self, keys: &mut Keys, newer: Option<&Self>) -> Result<Option<RecordBatch>, RelationError> {
+        let mut rows = Vec::new();
+        while rows.is_empty() {
+            let Some(part) = self.next_keys(keys, PART_KEYS_MAX)? else { return Ok(None) };
+            for found in part {
+                let newer = newer.map(|newer| newer.rows.versions(&found.key)).transpose()?;
+                rows.extend(found.row().filter(|_| newer.is_none_or(|versions| versions.is_empty())));
+            }
+        }
+        Ok(Some(self.batch_of(&rows)?))
+    }
+
+    /// Restores the records of the next few of `keys`. `None` after the last key.
+    pub fn next_records(&self, keys: &mut Keys) -> Result<Option<Vec<(PartitionIndex, Record)>>, RelationError> {
+        let Some(mut part) = self.next_keys(keys, SEARCHED_KEYS_MAX)? else { return Ok(None) };
+        self.unpack(&mut part)?;
+
+        let mut found = Vec::new();
+        let versions = part.into_iter().flat_map(|found| found.versions);
+        for KeyRecords { partition, records, .. } in versions.filter_map(|(_, records)| records) {
+            found.extend(records.into_iter().map(|stored| (partition, stored.record)));
+        }
+        Ok(Some(found))
+    }
+
+    /// The keys whose rows can change if the table gets a wider column, or a column for a new field at the top of the
+    /// value. Their records have fields that no column has read, or values that did not fit.
+    pub fn keys_to_decode_again(&self) -> Keys {
+        self.packing.unread.keys()
+    }
+
+    /// Decodes the records of the next few of `keys` with the present columns. Returns whether all are valid and give
+    /// the stored rows, or `None` after the last key. It changes nothing.
+    pub fn gives_stored_rows(&mut self, keys: &mut Keys) -> Result<Option<bool>, RelationError> {
+        let Some(mut part) = self.next_keys(keys, PART_KEYS_MAX)? else { return Ok(None) };
+        let stored = Vec::from_iter(part.iter().filter_map(KeyVersions::row));
+        self.unpack(&mut part)?;
+
+        let current = part.iter_mut().filter_map(|found| found.versions.last_mut()?.1.as_mut());
+        let decoded = self.rows_of(current.collect(), None)?;
+        let is_valid = decoded.outcomes.iter().all(|outcome| outcome.has_row && outcome.reason.is_none());
+        if !is_valid || decoded.rows.num_rows() != stored.len() {
+            return Ok(Some(false));
+        }
+
+        let format = &self.packing.present.format;
+        let rows = format.encode(decoded.rows.columns(), stored.len()).map_err(DataflowError::from)?;
+        Ok(Some(stored.iter().enumerate().all(|(at, stored)| *format.without_dropped(stored) == *rows.row(at))))
+    }
+
+    /// Reads up to `count_max` of `keys`. `None` after the last key.
+    pub(super) fn next_keys(
+        &self,
+        keys: &mut Keys,
+        count_max: usize,
+    ) -> Result<Option<Vec<KeyVersions>>, DataflowError> {
+        let mut part = Vec::new();
+        let mut bytes = 0;
+        while part.len() < count_max
+            && bytes < PART_BYTES_MAX
+            && let Some(key) = keys.next().transpose()?
+        {
+            let found = self.read_key(key)?;
+            bytes += found.versions.iter().flat_map(|(_, records)| records).map(KeyRecords::bytes).sum::<usize>();
+            part.push(found);
+        }
+        Ok((!part.is_empty()).then_some(part))
+    }
+
+    /// The records are still packed, and have their rows inline.
+    pub(super) fn read_key(&self, key: Box<[u8]>) -> Result<KeyVersions, DataflowError> {
+        let mut versions = Vec::with_capacity(1);
+        for mut version in self.rows.versions(&key)? {
+            let mut records = version.row.take().map(KeyRecords::decode).transpose()?;
+            records.iter_mut().try_for_each(|records| self.packing.load_row(&key, records))?;
+            versions.push((version, records));
+        }
+        Ok(KeyVersions { key, versions })
+    }
+
+    /// Restores the records of all versions.
+    pub(super) fn unpack(&self, keys: &mut [KeyVersions]) -> Result<(), RelationError> {
+        self.packing.unpack(keys.iter_mut().flat_map(|KeyVersions { key, versions }| {
+            let key = &**key;
+            versions.iter_mut().filter_map(move |(_, records)| Some((key, records.as_mut()?)))
+        }))
+    }
+}
+
+impl KeyVersions {
+    /// The row of the key. Call it before the records are restored.
+    fn row(&self) -> Option<Bytes> {
+        let RowPlace::Inline(row) = &self.versions.last()?.1.as_ref()?.row else { return None };
+        Some(row.clone())
+    }
+}

@@ -1,0 +1,191 @@
+//! Turns the replaced records of keys into changes of rows, and stores the new records by value.
+//!
+//! 1. The old row of each key leaves. It is the stored one, so no old record is decoded.
+//! 2. The new records are decoded, unless their batch has done that. Earlier records among them are restored first.
+//! 3. They are packed against their new row. That row stays with them only if it cannot be shared with the result.
+//!
+//! Invariant: between two parts, only the records that determine the row of their key refer to a shared row.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::row::Rows;
+use daybook_dataflow::{DataflowError, ZBatch};
+use daybook_types::PartitionIndex;
+
+use super::LastRecords;
+use super::effects::Replacement;
+use super::key_records::{KeyRecords, RowPlace};
+use super::rejected::UnfitRow;
+use super::rows::{KeyRows, Outcome};
+use crate::decode::Decoded;
+use crate::error::RelationError;
+
+/// The records that determine the row of a key from now on.
+struct NewRecords {
+    key: Bytes,
+    records: KeyRecords,
+    /// About the records that they replace.
+    was_shared: bool,
+    was_listed: bool,
+}
+
+impl LastRecords {
+    /// Returns the rows that have gone and come. `known` has decoded some of the new records already.
+    pub(super) fn changed_rows(
+        &mut self,
+        replacements: Vec<Replacement>,
+        known: Option<(PartitionIndex, &Decoded)>,
+    ) -> Result<ZBatch, RelationError> {
+        let mut old_rows = Vec::new();
+        let mut new = Vec::with_capacity(replacements.len());
+        for replacement in replacements {
+            self.retire(&replacement)?;
+            let Replacement { key, before, old_row, after } = replacement;
+            old_rows.extend(old_row);
+
+            let was_shared = before.as_ref().is_some_and(|before| before.row == RowPlace::Shared);
+            let was_listed = before.is_some_and(|before| before.has_unread_values);
+            match after {
+                Some(records) => new.push(NewRecords { key, records, was_shared, was_listed }),
+                None if was_listed => self.packing.unread.set(&key, false),
+                None => {}
+            }
+        }
+
+        let mut parts = Vec::new();
+        if !old_rows.is_empty() {
+            parts.push(ZBatch { rows: self.batch_of(&old_rows)?, weights: vec![-1; old_rows.len()] });
+        }
+        if !new.is_empty() {
+            self.packing.unpack(new.iter_mut().map(|new| (&new.key[..], &mut new.records)))?;
+            let decoded = self.rows_of(new.iter_mut().map(|new| &mut new.records).collect(), known)?;
+            self.mark_invalid(&new, &decoded)?;
+            self.store(new, &decoded)?;
+            parts.push(ZBatch { weights: vec![1; decoded.rows.num_rows()], rows: decoded.rows });
+        }
+
+        self.omitted.find_first().map_err(DataflowError::State)?;
+        Ok(ZBatch::concat(self.relation.schema(), parts).map_err(DataflowError::from)?)
+    }
+
+    /// Decodes stored rows.
+    pub(super) fn batch_of(&self, rows: &[Bytes]) -> Result<RecordBatch, DataflowError> {
+        Ok(RecordBatch::try_new(Arc::clone(self.relation.schema()), self.packing.present.decode(rows)?)?)
+    }
+
+    /// Forgets what was noted about the replaced records.
+    fn retire(&mut self, Replacement { key, before, after, .. }: &Replacement) -> Result<(), RelationError> {
+        let Some(before) = before else { return Ok(()) };
+        self.omitted.rejected.remove(before.position())?;
+        self.omitted.misplaced.set(before.position(), None).map_err(DataflowError::State)?;
+        self.packing.counts.stray -= u64::from(before.is_stray);
+
+        // If another partition now determines the row, the records are still stored, but the result loses their row.
+        if before.row == RowPlace::Shared && after.as_ref().is_none_or(|after| after.partition != before.partition) {
+            self.stop_sharing(key)?;
+        }
+        Ok(())
+    }
+
+    /// Notes which of the new records are rejected, and which have another key than SQL would write.
+    fn mark_invalid(&mut self, new: &[NewRecords], decoded: &KeyRows) -> Result<(), RelationError> {
+        let expected_keys = self.keys_of_rows.as_ref().map(|keys_of| keys_of(&decoded.rows));
+        let mut row = 0;
+        for (NewRecords { records, .. }, Outcome { has_row, reason, unfit_columns }) in
+            new.iter().zip(&decoded.outcomes)
+        {
+            if let Some(reason) = reason {
+                let unfit = UnfitRow { rows: &decoded.rows, row, columns: Some(unfit_columns) };
+                self.omitted.rejected.insert(records.position(), reason.clone(), has_row.then_some(unfit))?;
+            }
+
+            let expected = expected_keys.as_ref().filter(|_| *has_row);
+            if expected.is_some_and(|keys| keys.as_ref().map(|keys| &keys[row]) != records.last().key.as_ref()) {
+                self.omitted.misplaced.set(records.position(), Some(Bytes::new())).map_err(DataflowError::State)?;
+            }
+            row += usize::from(*has_row);
+        }
+        Ok(())
+    }
+
+    /// Replaces the new records by their packed form.
+    fn store(&mut self, mut new: Vec<NewRecords>, decoded: &KeyRows) -> Result<(), RelationError> {
+        let KeyRows { rows, outcomes } = decoded;
+        let encoded = self.packing.present.format.encode(rows.columns(), rows.num_rows());
+        let encoded = encoded.map_err(DataflowError::from)?;
+        let cells = self.packing.present.cells(rows.columns())?;
+
+        let primary_keys = self.primary_keys_of(rows)?;
+        let with_rows = new.iter_mut().zip(outcomes).filter(|(_, outcome)| outcome.has_row);
+        for ((new, _), primary_key) in with_rows.zip(primary_keys.iter().flatten()) {
+            new.records.is_stray = primary_key.data() != &new.key[..];
+            if new.records.is_stray {
+                self.note_stray(primary_key.data())?;
+            }
+        }
+
+        let mut row = 0;
+        for (NewRecords { key, mut records, was_shared, was_listed }, outcome) in new.into_iter().zip(outcomes) {
+            records.has_unread_values = outcome.reason.is_some() || !outcome.has_row;
+            if outcome.has_row {
+                let decoder = self.stored_decoder.of_table();
+                let has_other_fields = self.packing.pack(&mut records, decoder, self.topic, (&cells, row))?;
+                records.has_unread_values |= has_other_fields;
+
+                let has_own_key = primary_keys.is_some() && !records.is_stray;
+                records.row = if has_own_key && self.try_to_share(&key, encoded.row(row), was_shared)? {
+                    RowPlace::Shared
+                } else {
+                    RowPlace::Inline(Bytes::copy_from_slice(encoded.row(row)))
+                };
+                row += 1;
+            }
+
+            if records.has_unread_values != was_listed {
+                self.packing.unread.set(&key, records.has_unread_values);
+            }
+            self.rows.replace_row(&key, records.partition.0, records.encode())?;
+        }
+        Ok(())
+    }
+
+    /// `None` if the table has no primary key.
+    fn primary_keys_of(&self, rows: &RecordBatch) -> Result<Option<Rows>, DataflowError> {
+        let Some((format, columns)) = self.primary_key.as_ref().zip(self.relation.key_columns()) else {
+            return Ok(None);
+        };
+        Ok(Some(format.encode(&Vec::from_iter(columns.iter().map(|at| Arc::clone(rows.column(*at)))))?))
+    }
+
+    fn note_stray(&mut self, primary_key: &[u8]) -> Result<(), DataflowError> {
+        self.packing.counts.stray += 1;
+        self.packing.shared.iter_mut().for_each(|shared| shared.contest(primary_key));
+        if self.packing.counts.has_shared { self.stop_sharing(primary_key) } else { Ok(()) }
+    }
+
+    /// Returns false if the result can have a second row under `key`, or if there is no result.
+    fn try_to_share(&mut self, key: &Bytes, row: &[u8], was_shared: bool) -> Result<bool, DataflowError> {
+        let Some(shared) = &mut self.packing.shared else { return Ok(false) };
+        if self.packing.counts.stray > 0 && !shared.is_uncontested(key, was_shared)? {
+            return Ok(false);
+        }
+
+        shared.insert(key.clone(), row);
+        self.packing.counts.has_shared = true;
+        Ok(true)
+    }
+
+    /// Copies the row of `key` from the result to the records that refer to it, if there are any.
+    fn stop_sharing(&mut self, key: &[u8]) -> Result<(), DataflowError> {
+        for encoded in self.rows.versions(key)?.into_iter().filter_map(|version| version.row) {
+            let mut records = KeyRecords::decode(encoded)?;
+            if records.row == RowPlace::Shared {
+                self.packing.load_row(key, &mut records)?;
+                self.rows.replace_row(key, records.partition.0, records.encode())?;
+            }
+        }
+        Ok(())
+    }
+}
