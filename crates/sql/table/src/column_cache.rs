@@ -33,7 +33,7 @@ mod worker;
 mod writer;
 
 pub use cache::{CacheUsage, ColumnCache};
-pub use chunk::{Batches, Chunk};
+pub use chunk::{Batches, Chunk, ColumnSource};
 pub use error::CacheError;
 pub use options::CacheOptions;
 pub use scan::{ChunkScan, Part};

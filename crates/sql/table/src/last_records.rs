@@ -20,6 +20,7 @@ mod hashed_deletions;
 mod key_list;
 mod key_records;
 mod marked;
+mod migration;
 mod notation;
 mod omitted;
 mod packing;

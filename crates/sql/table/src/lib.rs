@@ -18,7 +18,7 @@
 //! - Which schema reads a record: `reader`, `subject` and `renamed_fields`.
 //! - From rows to records: `record_encoder`, and `record_patcher` for the bytes that an `UPDATE` changes.
 //! - The current row of a key: `last_records`. `table/identity` decides which keys are equal.
-//! - The bytes of a stored row: `row_format`.
+//! - The bytes of a stored row: `row_format`. `column_changes` decides which migrations keep them.
 //! - Scans: `scan`, `scan_report` and `uncommitted`. `scan/conditions` chooses the offsets to read.
 //! - Copies of rows in Parquet files: `column_cache`. `chunks` decides which offsets they cover, and when they are current.
 //! - Comparing the rows of two scans: `range_checksums`.
@@ -29,6 +29,7 @@ pub mod range_checksums;
 pub mod write;
 
 mod chunks;
+mod column_changes;
 mod columns;
 mod debezium;
 mod decode;
@@ -58,6 +59,7 @@ mod versions;
 mod watermark;
 
 pub use chunks::{ChunkBuilder, ChunkReader, ChunkRows, ScannedRanges, TopicChunks};
+pub use column_changes::ColumnChanges;
 pub use daybook_format::{JsonPath, Step, schema_type_of_option};
 pub use decode::{Change, Decoded, Decoder, Rejected};
 pub use definition::{

@@ -18,7 +18,6 @@ use datafusion::arrow::array::{BooleanArray, RecordBatch, RecordBatchOptions};
 use datafusion::arrow::compute::filter_record_batch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::error::ArrowError;
-use datafusion::arrow::row::{RowConverter, SortField};
 use daybook_format::JsonPath;
 use daybook_format::json::{self, Slot, WantedPaths};
 use daybook_handle::ShardClient;
@@ -31,7 +30,7 @@ pub use self::removals::{REMOVAL_HEADER, is_removal};
 pub(crate) use self::schema_versions::MissingValue;
 use self::schema_versions::SchemaVersions;
 pub(crate) use self::value_parts::ValueParts;
-use crate::PrimaryKeyFormat;
+use crate::{PrimaryKeyFormat, RowFormat};
 use crate::columns::{Builder, Cell, Mismatch};
 use crate::debezium::{Debezium, Placeholders};
 use crate::decode::{Change, Decoded, Rejected};
@@ -116,7 +115,8 @@ struct Keys {
     /// Set if they are the primary key. Otherwise they are all columns of the value, and rows can be equal.
     primary: Option<PrimaryKeyFormat>,
     indexes: Vec<usize>,
-    converter: RowConverter,
+    /// For those columns. A row keeps these bytes when the table gets a further or a wider column.
+    whole_row: RowFormat,
 }
 
 /// The output for the records decoded so far.
@@ -196,12 +196,12 @@ impl TableDecoder {
             Envelope::Append => Enveloped::Append,
             Envelope::Upsert => Enveloped::Upsert,
             Envelope::Changes => {
-                Enveloped::Changes { keys: Keys::new(definition, &Vec::from_iter(0..columns.len()), &schema)? }
+                Enveloped::Changes { keys: Keys::new(definition, &Vec::from_iter(0..columns.len()))? }
             }
             Envelope::Debezium => {
                 let (indexes, paths): (Vec<_>, Vec<_>) = values.iter().copied().unzip();
                 let debezium = Box::new(Debezium::new(&paths, &mut value));
-                Enveloped::Debezium { debezium, keys: Keys::new(definition, &indexes, &schema)? }
+                Enveloped::Debezium { debezium, keys: Keys::new(definition, &indexes)? }
             }
         };
         let mut slots = values.len();
@@ -429,7 +429,7 @@ impl TableDecoder {
             Enveloped::Debezium { keys, .. } | Enveloped::Changes { keys } => {
                 let made = keys.of_rows(&built, &changes)?;
                 Some(resolve(changes, records, |row| {
-                    made.as_ref().map(|keys| Bytes::copy_from_slice(keys.row(row).as_ref()))
+                    made.get(row).cloned()
                 }))
             }
         };
@@ -472,28 +472,33 @@ impl Output {
 }
 
 impl Keys {
-    fn new(definition: &TableDefinition, of_value: &[usize], schema: &SchemaRef) -> Result<Self, SqlError> {
+    fn new(definition: &TableDefinition, of_value: &[usize]) -> Result<Self, SqlError> {
         let indexes = definition.key_columns().unwrap_or(of_value);
-        let fields = indexes.iter().map(|index| SortField::new(schema.field(*index).data_type().clone())).collect();
-        let converter = RowConverter::new(fields).map_err(|error| SqlError::syntax(error.to_string()))?;
+        let columns = indexes.iter().map(|index| definition.columns[*index].clone()).collect();
+        let whole_row = RowFormat::of_table(&TableDefinition { columns, ..definition.clone() });
+        let whole_row = whole_row.map_err(|error| SqlError::syntax(error.to_string()))?;
         let primary = definition.key_columns().map(|_| PrimaryKeyFormat::of_table(definition)).transpose();
         let primary = primary.map_err(|error| SqlError::syntax(error.to_string()))?;
-        Ok(Self { primary, indexes: indexes.to_vec(), converter })
+        Ok(Self { primary, indexes: indexes.to_vec(), whole_row })
     }
 
     fn of_rows(
         &mut self,
         built: &RecordBatch,
         changes: &[PendingChange],
-    ) -> Result<Option<datafusion::arrow::row::Rows>, ArrowError> {
+    ) -> Result<Vec<Bytes>, ArrowError> {
         if changes.iter().all(|change| matches!(change.key, KeyFrom::Record(_))) {
-            return Ok(None);
+            return Ok(Vec::new());
         }
         let columns = Vec::from_iter(self.indexes.iter().map(|index| Arc::clone(built.column(*index))));
-        match &self.primary {
-            Some(primary) => primary.encode(&columns).map(Some),
-            None => self.converter.convert_columns(&columns).map(Some),
+        if let Some(primary) = &self.primary {
+            return Ok(primary.encode(&columns)?.iter().map(|key| Bytes::copy_from_slice(key.data())).collect());
         }
+
+        // The length comes first, because no key may begin with another one or look like that of a record.
+        let rows = self.whole_row.encode(&columns, built.num_rows())?;
+        let key = |row: &[u8]| Bytes::from([&(row.len() as u32).to_be_bytes()[..], row].concat());
+        Ok((0..built.num_rows()).map(|index| key(rows.row(index))).collect())
     }
 }
 

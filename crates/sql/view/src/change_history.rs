@@ -15,9 +15,10 @@ use daybook_dataflow::ZBatch;
 use daybook_types::{Lsn, TimestampMs};
 
 use self::held::UNFINISHED;
-pub(crate) use self::held::{HeldChanges, HeldStore, Piece};
+pub(crate) use self::held::{HELD_CHANGES, HeldChanges, HeldStore, Piece};
 pub use self::shortened::{Shortened, ShortenedBy};
 use self::stored::WindowStore;
+pub(crate) use self::stored::{WINDOW, change_without_dropped};
 use crate::Retain;
 use crate::row_codec::{EncodedRows, RowCodec};
 use crate::run_error::RunError;

@@ -10,6 +10,7 @@
 //! Locks are taken in this order: `working`, that of the relation, `ranges`.
 
 mod change_log;
+mod migration;
 mod range_chunks;
 mod ranges;
 mod scan;
@@ -27,6 +28,7 @@ use daybook_table::column_cache::ColumnCache;
 use daybook_types::Lsn;
 use parking_lot::Mutex;
 
+pub(crate) use self::migration::migrate_chunks;
 use self::ranges::ChunkRanges;
 pub use self::scan::{ColumnRows, ExplainError, ResumableRows, ScanParts, ScannedRows};
 pub(crate) use self::stored::CHUNKS;
@@ -62,12 +64,10 @@ impl RelationChunks {
         erased: Option<Lsn>,
         ranges: ChunkRanges,
     ) -> Arc<Self> {
-        let hash = Arc::new(Field::new(HASH_COLUMN, DataType::Int32, false));
-        let fields = Vec::from_iter(codec.schema().fields().iter().cloned().chain([hash]));
         Arc::new(Self {
             cache: cache.clone(),
             codec: Arc::clone(codec),
-            schema: Arc::new(Schema::new(fields)),
+            schema: with_hash_column(codec.schema()),
             inputs: inputs.to_vec(),
             erased,
             ranges: Mutex::new(ranges),
@@ -95,4 +95,9 @@ impl RelationChunks {
     pub fn take_changed(&self) -> bool {
         self.has_new_chunks.swap(false, Ordering::AcqRel)
     }
+}
+
+fn with_hash_column(schema: &Schema) -> SchemaRef {
+    let hash = Arc::new(Field::new(HASH_COLUMN, DataType::Int32, false));
+    Arc::new(Schema::new(Vec::from_iter(schema.fields().iter().cloned().chain([hash]))))
 }

@@ -8,26 +8,27 @@
 pub(crate) mod builder;
 mod entry;
 mod key;
+mod list;
 mod range;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::datatypes::SchemaRef;
 use daybook_kv::{Table, Tables, TablesBatch};
-use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexPart};
+use daybook_sql_catalog::{CatalogItem, IndexDefinition};
 
 pub use self::key::{IndexKey, KeyPart, comparable_form};
 pub use self::range::{FirstRows, KeyRange};
-use crate::difference::hash_of;
+pub(crate) use self::entry::entry_without_dropped;
+use self::list::LIST;
+pub(crate) use self::list::migrate_indexes;
 use crate::result::{ResultRows, Rows};
-use crate::row_codec::{EncodedRows, RowCodec, storage_key_of};
+use crate::row_codec::{EncodedRows, RowCodec};
 use crate::run_error::{RunError, cannot_encode, state_failed};
 
-const LIST: &str = "ordered indexes";
-const ENTRIES: &str = "ordered index entries";
+pub(crate) const ENTRIES: &str = "ordered index entries";
 /// The most rows that a lookup returns, because it holds the lock of the view. For more rows, the query scans instead.
 pub const LOOKUP_ROWS_MAX: usize = 16 * 1024;
 const LOOKUP_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -37,10 +38,6 @@ const REMOVED_MAX: usize = 16 * 1024;
 const SAMPLED_MAX: usize = 64;
 /// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
-/// The first byte of a value in the list of indexes.
-const INCOMPLETE: u8 = 0;
-const COMPLETE: u8 = 1;
-const REMOVING: u8 = 2;
 
 /// Why an index of `relation` cannot be used since a migration of its captured table. `None` if it can be used.
 pub fn index_error(relation: &CatalogItem, index: &IndexDefinition) -> Option<String> {
@@ -48,10 +45,13 @@ pub fn index_error(relation: &CatalogItem, index: &IndexDefinition) -> Option<St
     IndexKey::of_index(rows.schema(), index).err().map(|error| error.message)
 }
 
+/// The key of an entry, and its new value. `None` removes it.
+type EntryChange = (Vec<u8>, Option<Bytes>);
+
 pub(crate) struct Indexes {
     list: Table,
     entries: Table,
-    /// By the start of the keys of their entries.
+    /// By the start of the keys of their entries, which is the number of the index.
     by_prefix: BTreeMap<Vec<u8>, Index>,
     /// The entries that changed since the last checkpoint. `None` removes one.
     changed: BTreeMap<Vec<u8>, Option<Bytes>>,
@@ -73,10 +73,7 @@ impl Indexes {
 
         for entry in list.scan(&[]) {
             let (prefix, value) = entry.map_err(state_failed)?;
-            let key = stored_key(codec.schema(), &prefix, value.get(1..).unwrap_or_default());
-            let key = key.filter(|_| !value.starts_with(&[REMOVING]));
-            let is_complete = key.is_some() && value.starts_with(&[COMPLETE]);
-            by_prefix.insert(prefix.to_vec(), Index { key, is_complete });
+            by_prefix.insert(prefix.to_vec(), Index::decode(value, codec.schema()));
         }
         Ok(Self { list, entries, by_prefix, changed: BTreeMap::new(), dirty_bytes: 0 })
     }
@@ -94,16 +91,16 @@ impl Indexes {
 
     /// For the index on the stored bytes of these columns.
     pub fn is_complete(&self, columns: &[usize]) -> bool {
-        self.of_columns(columns).is_some()
+        self.prefix_where(|key| key.has_columns(columns)).is_some()
     }
 
     pub fn has(&self, key: &IndexKey) -> bool {
-        self.by_prefix.get(&key.prefix).is_some_and(|index| index.is_complete)
+        self.prefix_of(key).is_some()
     }
 
     /// The average size of the first entries of a complete index, before compression.
     pub fn entry_bytes(&self, key: &IndexKey) -> Option<u64> {
-        let prefix = self.has(key).then_some(&key.prefix)?;
+        let prefix = self.prefix_of(key)?;
         let stored = self.entries.scan(prefix).map_while(Result::ok).map(|(key, value)| key.len() + value.len());
         let changed = self.changed.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix));
         let changed = changed.filter_map(|(key, value)| Some(key.len() + value.as_ref()?.len()));
@@ -115,23 +112,15 @@ impl Indexes {
     /// Makes the entries for these rows agree with `result`, in the index with the prefix `only` or in all.
     pub fn update(
         &mut self,
-        result: &ResultRows,
+        (result, codec): (&ResultRows, &RowCodec),
         batch: &RecordBatch,
         rows: &EncodedRows,
         only: Option<&[u8]>,
     ) -> Result<(), RunError> {
-        let keys = self.by_prefix.values().filter_map(|index| index.key.as_ref());
-        for index in keys.filter(|key| batch.num_rows() > 0 && only.is_none_or(|only| only == key.prefix)) {
-            let values = index.stored_values(batch).map_err(|error| RunError::Blocked(error.message))?;
-            let values = index.encode(&values).map_err(cannot_encode)?;
-            for at in 0..batch.num_rows() {
-                let row = rows.row(at);
-                let storage_key = rows.storage_key(at);
-                let found = result.get(&storage_key).map_err(state_failed)?;
-                let weight = found.iter().find(|(found, _)| **found == *row).map(|(_, weight)| *weight);
-                let value = weight.map(|weight| entry::value(row, weight, &storage_key));
-
-                let key = [&index.prefix[..], &storage_key_of(values.row(at).data()), &hash_of(row)].concat();
+        for (prefix, index) in &self.by_prefix {
+            let is_chosen = batch.num_rows() > 0 && only.is_none_or(|only| only == &prefix[..]);
+            let Some(key) = index.key.as_ref().filter(|_| is_chosen) else { continue };
+            for (key, value) in entries_of(prefix, key, (result, codec), batch, rows)? {
                 self.dirty_bytes += ENTRY_OVERHEAD_BYTES + value.as_ref().map_or(0, Bytes::len);
                 self.changed.insert(key, value);
             }
@@ -141,8 +130,8 @@ impl Indexes {
 
     /// The current rows whose `columns` have the encoded `values`. `None` without a complete index, or if they are too many.
     pub fn rows(&self, result: &ResultRows, columns: &[usize], values: &[u8]) -> Result<Option<Rows>, RunError> {
-        let Some(index) = self.of_columns(columns) else { return Ok(None) };
-        let prefix = [&index.prefix[..], values].concat();
+        let Some(prefix) = self.prefix_where(|key| key.has_columns(columns)) else { return Ok(None) };
+        let prefix = [&prefix[..], values].concat();
 
         let changed = self.changed.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
         let changed = changed.filter_map(|(key, value)| Some(Ok((Bytes::copy_from_slice(key), value.clone()?))));
@@ -152,30 +141,21 @@ impl Indexes {
         let mut rows = Rows::new();
         let mut bytes = 0;
         for entry in stored.chain(changed) {
-            let (key, value) = entry.map_err(state_failed)?;
-            let Some(row) = entry::row(&key, &value, result).map_err(state_failed)? else { continue };
-
-            bytes += row.0.len();
-            if rows.len() == LOOKUP_ROWS_MAX || bytes > LOOKUP_BYTES_MAX && !rows.is_empty() {
-                return Ok(None);
+            let (_, value) = entry.map_err(state_failed)?;
+            for row in entry::rows(&value, result).map_err(state_failed)? {
+                bytes += row.0.len();
+                if rows.len() == LOOKUP_ROWS_MAX || bytes > LOOKUP_BYTES_MAX && !rows.is_empty() {
+                    return Ok(None);
+                }
+                rows.push(row);
             }
-            rows.push(row);
         }
         Ok(Some(rows))
     }
 
     pub fn commit_into(&self, batch: &mut TablesBatch) -> Result<(), RunError> {
-        for (prefix, Index { key, is_complete }) in &self.by_prefix {
-            let mut value = vec![match (key, is_complete) {
-                (None, _) => REMOVING,
-                (Some(_), false) => INCOMPLETE,
-                (Some(_), true) => COMPLETE,
-            }];
-            if let Some(key) = key.as_ref().filter(|key| key.is_computed()) {
-                let parts = Vec::from_iter(key.parts.iter().map(|part| &part.numbered));
-                value.extend(serde_json::to_vec(&parts).expect("plain values become JSON"));
-            }
-            batch.put(&self.list, prefix, value).map_err(state_failed)?;
+        for (prefix, index) in &self.by_prefix {
+            batch.put(&self.list, prefix, index.encode()).map_err(state_failed)?;
         }
 
         let write = |(key, value): (&Vec<u8>, &Option<Bytes>)| match value {
@@ -190,10 +170,26 @@ impl Indexes {
         self.dirty_bytes = 0;
     }
 
-    /// The complete index on the stored bytes of these columns.
-    fn of_columns(&self, columns: &[usize]) -> Option<&IndexKey> {
-        let complete = self.by_prefix.values().filter(|index| index.is_complete);
-        complete.filter_map(|index| index.key.as_deref()).find(|key| key.has_columns(columns))
+    /// `None` unless the index is complete.
+    fn prefix_of(&self, key: &IndexKey) -> Option<&Vec<u8>> {
+        self.prefix_where(|other| other.signature == key.signature)
+    }
+
+    fn prefix_where(&self, is_wanted: impl Fn(&IndexKey) -> bool) -> Option<&Vec<u8>> {
+        let mut complete = self.by_prefix.iter().filter(|(_, index)| index.is_complete);
+        complete.find(|(_, index)| index.key.as_deref().is_some_and(&is_wanted)).map(|(prefix, _)| prefix)
+    }
+
+    /// Adds an incomplete index, unless it exists. Returns its prefix.
+    fn add(&mut self, key: &Arc<IndexKey>) -> Vec<u8> {
+        if let Some((prefix, _)) = self.by_prefix.iter().find(|(_, index)| index.has_key(key)) {
+            return prefix.clone();
+        }
+
+        let mut prefixes = (0..=u16::MAX).map(|number| number.to_be_bytes().to_vec());
+        let prefix = prefixes.find(|prefix| !self.by_prefix.contains_key(prefix)).expect("a relation has few indexes");
+        self.by_prefix.insert(prefix.clone(), Index { key: Some(Arc::clone(key)), is_complete: false });
+        prefix
     }
 
     /// Removes some entries of a dropped index, and with the last of them the index. This is valid for any checkpoint.
@@ -210,23 +206,62 @@ impl Indexes {
             batch.remove(&self.list, prefix)?;
             self.by_prefix.remove(prefix);
         } else {
-            batch.put(&self.list, prefix, [REMOVING])?;
+            batch.put(&self.list, prefix, self.by_prefix[prefix].encode())?;
         }
         tables.commit(batch, false)
     }
 }
 
-/// The key of a stored index. `parts` is empty if the prefix has only the numbers of columns.
-fn stored_key(schema: &SchemaRef, prefix: &[u8], parts: &[u8]) -> Option<Arc<IndexKey>> {
-    let key = if parts.is_empty() {
-        let numbers = prefix.as_chunks().0.iter().skip(1).map(|number| usize::from(u16::from_be_bytes(*number)));
-        let columns = numbers.map(|column| Some(column).filter(|column| *column < schema.fields().len()));
-        IndexKey::of_columns(schema, &columns.collect::<Option<Vec<_>>>()?)?
-    } else {
-        let name_at = |position: &str| Some(schema.fields().get(position.parse::<usize>().ok()?)?.name().clone());
-        let numbered: Vec<IndexPart> = serde_json::from_slice(parts).ok()?;
-        let parts = Vec::from_iter(numbered.iter().map(|part| part.renamed(&name_at)));
-        Arc::new(IndexKey::new(schema, &parts).ok()?)
+impl Index {
+    fn has_key(&self, key: &IndexKey) -> bool {
+        self.key.as_ref().is_some_and(|own| own.signature == key.signature)
+    }
+}
+
+/// The changes that make the entries of these rows agree with `result`. A later change replaces an earlier one.
+fn entries_of(
+    prefix: &[u8],
+    index: &IndexKey,
+    (result, codec): (&ResultRows, &RowCodec),
+    batch: &RecordBatch,
+    rows: &EncodedRows,
+) -> Result<Vec<EntryChange>, RunError> {
+    let values_of = |batch: &RecordBatch| {
+        let values = index.stored_values(batch).map_err(|error| RunError::Blocked(error.message))?;
+        index.encode(&values).map_err(cannot_encode)
     };
-    Some(key).filter(|key| key.prefix == prefix)
+
+    let values = values_of(batch)?;
+    let mut changes = Vec::new();
+    let mut only_rows = Vec::new();
+    // The storage keys that can have other rows than those of the batch.
+    let mut others = BTreeSet::new();
+    for at in 0..batch.num_rows() {
+        let storage_key = rows.storage_key(at);
+        let key = entry::key(prefix, values.row(at).data(), &storage_key);
+        let found = result.get(&storage_key).map_err(state_failed)?;
+        if matches!(&found[..], [(only, _)] if **only == *rows.row(at)) {
+            only_rows.push((at, key, entry::of_only_row(&found, &storage_key)));
+        } else {
+            changes.push((key, None));
+            others.extend((!found.is_empty()).then_some(storage_key));
+        }
+    }
+
+    for (at, key, value) in only_rows {
+        others.remove(&rows.storage_key(at));
+        changes.push((key, Some(value)));
+    }
+
+    // Another row of the same storage key can share the entry of a row that has come or gone.
+    for storage_key in others {
+        let found = result.get(&storage_key).map_err(state_failed)?;
+        let values = values_of(&codec.decode(found.iter().map(|(row, _)| &row[..])).map_err(cannot_encode)?)?;
+        let mut by_key = BTreeMap::<Vec<u8>, Rows>::new();
+        for (row, values) in found.iter().zip(values.iter()) {
+            by_key.entry(entry::key(prefix, values.data(), &storage_key)).or_default().push(row.clone());
+        }
+        changes.extend(by_key.into_iter().map(|(key, rows)| (key, Some(entry::of_copies(&rows)))));
+    }
+    Ok(changes)
 }

@@ -6,14 +6,15 @@
 //! Invariant: no row has a negative multiplicity.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use daybook_kv::{Table, TablesBatch, TablesError};
-use daybook_table::{put_varint, take_varint};
+use daybook_table::{RowFormat, put_varint, take_varint};
 use hashbrown::DefaultHashBuilder;
 use indexmap::IndexMap;
 use indexmap::map::raw_entry_v1::{RawEntryApiV1 as _, RawEntryMut};
 
-use crate::row_codec::EncodedRows;
+use crate::row_codec::{EncodedRows, RowCodec};
 use crate::run_error::{RunError, broken_invariant, state_failed};
 
 /// The approximate memory overhead per entry.
@@ -29,12 +30,15 @@ const FLAG_BITS: u32 = 2;
 
 /// The rows under one storage key, each with a nonzero multiplicity.
 pub(crate) type Rows = Vec<(Box<[u8]>, i64)>;
+type StoredEntry<T> = Result<(bytes::Bytes, T), TablesError>;
 
 pub(crate) struct ResultRows {
     entries: IndexMap<Box<[u8]>, Entry, DefaultHashBuilder>,
     /// Whether all rows are in memory, so that the table need not be read.
     is_complete: bool,
     table: Table,
+    /// See [`RowCodec::dropping_format`]. No row in memory has a dropped value.
+    dropping_format: Option<Arc<RowFormat>>,
     /// The number of rows, including duplicates.
     count: i64,
     /// The size of the entries in memory.
@@ -54,11 +58,12 @@ struct Entry {
 impl ResultRows {
     /// Opens the committed result of `count` rows in `table`. Loads it into memory if it is small, and needs at most
     /// half of `bytes_max`.
-    pub fn open(table: Table, count: i64, stored_bytes: u64, bytes_max: usize) -> Result<Self, TablesError> {
+    pub fn open(table: Table, codec: &RowCodec, count: i64, stored_bytes: u64, bytes_max: usize) -> Result<Self, TablesError> {
         let mut result = Self {
             entries: IndexMap::default(),
             is_complete: true,
             table,
+            dropping_format: codec.dropping_format().cloned(),
             count,
             bytes: 0,
             total_bytes: stored_bytes,
@@ -71,7 +76,7 @@ impl ResultRows {
         }
         for entry in result.table.scan(&[]) {
             let (storage_key, value) = entry?;
-            let rows = decode_rows(&storage_key, &value);
+            let rows = decode_present_rows(&storage_key, &value, codec.dropping_format());
             result.bytes += bytes_of(&storage_key, &rows);
             result.entries.insert(storage_key[..].into(), Entry { rows, is_dirty: false });
         }
@@ -87,6 +92,7 @@ impl ResultRows {
             entries: self.changed().map(copy).collect(),
             is_complete: false,
             table: self.table.snapshot(),
+            dropping_format: self.dropping_format.clone(),
             dirty: (0..self.dirty.len()).collect(),
             ..*self
         }
@@ -126,7 +132,7 @@ impl ResultRows {
         match self.entries.get(storage_key) {
             Some(entry) => Ok(Cow::Borrowed(&entry.rows)),
             None if self.is_complete => Ok(Cow::default()),
-            None => stored(&self.table, storage_key).map(Cow::Owned),
+            None => stored(&self.table, storage_key, self.dropping_format.as_ref()).map(Cow::Owned),
         }
     }
 
@@ -150,9 +156,7 @@ impl ResultRows {
         from: &[u8],
         to: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<(bytes::Bytes, Rows), TablesError>> + use<> {
-        self.table
-            .range(from, to)
-            .map(|entry| entry.map(|(storage_key, value)| (storage_key.clone(), decode_rows(&storage_key, &value))))
+        self.table.range(from, to).map(self.entry_decoder())
     }
 
     /// The entries that have changed since the last commit.
@@ -166,13 +170,20 @@ impl ResultRows {
     pub fn stored_rest(
         &self,
     ) -> Option<impl Iterator<Item = Result<(bytes::Bytes, Rows), TablesError>> + Send + use<>> {
-        let rows = |entry: Result<(bytes::Bytes, bytes::Bytes), TablesError>| {
-            entry.map(|(storage_key, value)| {
-                let rows = decode_rows(&storage_key, &value);
-                (storage_key, rows)
-            })
-        };
-        (!self.is_scanned_in_memory()).then(|| self.table.scan(&[]).map(rows))
+        (!self.is_scanned_in_memory()).then(|| self.table.scan(&[]).map(self.entry_decoder()))
+    }
+
+    pub fn dropping_format(&self) -> Option<&Arc<RowFormat>> {
+        self.dropping_format.as_ref()
+    }
+
+    fn entry_decoder(&self) -> impl Fn(StoredEntry<bytes::Bytes>) -> StoredEntry<Rows> + Send + use<> {
+        let format = self.dropping_format.clone();
+        move |entry| {
+            let (storage_key, value) = entry?;
+            let rows = decode_present_rows(&storage_key, &value, format.as_ref());
+            Ok((storage_key, rows))
+        }
     }
 
     /// Writes the changes since the last commit to `batch`.
@@ -219,7 +230,7 @@ impl ResultRows {
         let entry = match found {
             RawEntryMut::Occupied(entry) => entry.into_mut(),
             RawEntryMut::Vacant(entry) => {
-                let rows = if self.is_complete { Rows::with_capacity(1) } else { stored(&self.table, storage_key)? };
+                let rows = if self.is_complete { Rows::with_capacity(1) } else { stored(&self.table, storage_key, self.dropping_format.as_ref())? };
                 self.bytes += bytes_of(storage_key, &rows);
                 entry.insert(storage_key.into(), Entry { rows, is_dirty: false }).1
             }
@@ -254,15 +265,15 @@ impl ResultRows {
     }
 }
 
-fn stored(table: &Table, storage_key: &[u8]) -> Result<Rows, TablesError> {
-    Ok(table.get(storage_key)?.map(|value| decode_rows(storage_key, &value)).unwrap_or_default())
+fn stored(table: &Table, storage_key: &[u8], format: Option<&Arc<RowFormat>>) -> Result<Rows, TablesError> {
+    Ok(table.get(storage_key)?.map(|value| decode_present_rows(storage_key, &value, format)).unwrap_or_default())
 }
 
 fn bytes_of(storage_key: &[u8], rows: &Rows) -> usize {
     ENTRY_OVERHEAD_BYTES + storage_key.len() + rows.iter().map(|(row, _)| row.len() + 24).sum::<usize>()
 }
 
-fn encode_rows(storage_key: &[u8], rows: &Rows) -> Vec<u8> {
+pub(crate) fn encode_rows(storage_key: &[u8], rows: &Rows) -> Vec<u8> {
     let mut out = Vec::with_capacity(rows.iter().map(|(row, _)| row.len() + 4).sum());
     for (row, count) in rows {
         let has_count = if *count == 1 { 0 } else { HAS_COUNT };
@@ -277,6 +288,23 @@ fn encode_rows(storage_key: &[u8], rows: &Rows) -> Vec<u8> {
         }
     }
     out
+}
+
+/// The rows of a stored entry, without the values that `dropping_format` removes. Rows that differed only in these become
+/// copies of one row.
+pub(crate) fn decode_present_rows(storage_key: &[u8], value: &[u8], dropping_format: Option<&Arc<RowFormat>>) -> Rows {
+    let stored = decode_rows(storage_key, value);
+    let Some(format) = dropping_format else { return stored };
+
+    let mut rows = Rows::with_capacity(stored.len());
+    for (row, count) in stored {
+        let row = Box::<[u8]>::from(format.without_dropped(&row));
+        match rows.iter_mut().find(|(known, _)| *known == row) {
+            Some((_, known_count)) => *known_count += count,
+            None => rows.push((row, count)),
+        }
+    }
+    rows
 }
 
 /// The rows of a stored entry as they were written, so they can have the values of dropped columns. Omits undecodable

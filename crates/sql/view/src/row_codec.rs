@@ -28,6 +28,8 @@ pub(crate) struct RowCodec {
     schema: SchemaRef,
     rows: Format,
     key: Option<Arc<Key>>,
+    /// Whether the rows on disk can have the values of dropped columns.
+    has_dropped_values: bool,
 }
 
 #[derive(Clone)]
@@ -77,7 +79,7 @@ impl RowCodec {
     pub fn new(schema: SchemaRef, key: Option<Vec<usize>>) -> Result<Self, ArrowError> {
         let fields = Vec::from_iter(schema.fields().iter().map(|field| SortField::new(field.data_type().clone())));
         let rows = if fields.is_empty() { Format::Empty } else { Format::View(Arc::new(RowConverter::new(fields)?)) };
-        Self { schema, rows, key: None }.with_key(key)
+        Self { schema, rows, key: None, has_dropped_values: false }.with_key(key)
     }
 
     /// For the stored rows of a view, or of `table`. The key of a table is its primary key.
@@ -94,7 +96,7 @@ impl RowCodec {
             }
             None => None,
         };
-        Ok(Self { schema, rows: Format::Table(Arc::new(RowFormat::of_table(table)?)), key })
+        Ok(Self { schema, rows: Format::Table(Arc::new(RowFormat::of_table(table)?)), key, has_dropped_values: false })
     }
 
     /// Gives the same rows the storage keys that an index on these columns has.
@@ -108,7 +110,20 @@ impl RowCodec {
 
     /// A codec for the same bytes that computes no keys. The columns of `schema` can also allow NULL.
     pub fn without_key(&self, schema: SchemaRef) -> Self {
-        Self { schema, rows: self.rows.clone(), key: None }
+        Self { schema, key: None, ..self.clone() }
+    }
+
+    /// Says whether the rows on disk can have the values of dropped columns.
+    pub fn with_dropped_values(self, has_dropped_values: bool) -> Self {
+        Self { has_dropped_values, ..self }
+    }
+
+    /// The format that removes those values from a row. `None` if no row has any.
+    pub fn dropping_format(&self) -> Option<&Arc<RowFormat>> {
+        match &self.rows {
+            Format::Table(format) if self.has_dropped_values => Some(format),
+            _ => None,
+        }
     }
 
     pub fn schema(&self) -> &SchemaRef {

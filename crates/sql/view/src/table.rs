@@ -4,8 +4,10 @@
 //!
 //! Invariant: readers never get its rows while they can contain a record that an applied erasure has changed.
 
+mod dropped_values;
 mod earlier_changes;
 mod handle;
+mod migration;
 mod rewrite;
 mod versions;
 
@@ -18,6 +20,7 @@ use daybook_types::codec::{Codec, Reader};
 use daybook_types::{Lsn, TopicId};
 use parking_lot::Mutex;
 
+use self::dropped_values::DroppedValues;
 pub use self::handle::TableHandle;
 pub use self::versions::RowVersions;
 use crate::change_history::new_history;
@@ -56,6 +59,13 @@ pub(crate) struct TableIdentity {
     pub column_histories: Vec<u64>,
     /// A version of `CREATE TABLE` that makes these rows.
     statement: String,
+    /// The log had that version at this LSN.
+    pub defined_at: Lsn,
+    /// The last migrations that have changed no row, newest first: [`StoredTable::decoding`] before each, and the LSN of
+    /// the rows at that time.
+    pub earlier_decodings: Vec<(u64, Lsn)>,
+    /// Set while the store can have the values of dropped columns.
+    pub dropped_values: Option<DroppedValues>,
 }
 
 impl StoredTable {
@@ -108,7 +118,7 @@ impl TableIdentity {
     fn new(shard: &ShardClient, table: &TableDefinition, statement: &str, topic: TopicId) -> Self {
         let erased = shard.erasures().last_of(topic);
         let column_histories = table.columns.iter().map(|_| new_history()).collect();
-        Self { topic, erased, history: new_history(), column_histories, statement: statement.to_owned() }
+        Self { topic, erased, history: new_history(), column_histories, statement: statement.to_owned(), defined_at: shard.applied(), earlier_decodings: Vec::new(), dropped_values: None }
     }
 
     pub fn read(meta: &Table) -> Result<Option<Self>, RunError> {
@@ -141,9 +151,9 @@ pub(crate) fn has_same_columns(running: &TableDefinition, other: &TableDefinitio
 
 /// Columns with the same names and types can make other rows. For example, DROP NOT NULL adds those that were omitted.
 fn decoding_of(table: &TableDefinition) -> u64 {
-    let columns = Vec::from_iter(
-        table.columns.iter().map(|column| (&column.origin, column.nullable, &column.unit, &column.missing_value)),
-    );
+    let columns = Vec::from_iter(table.columns.iter().map(|column| {
+        (column.id, column.data_type.to_string(), &column.origin, column.nullable, &column.unit, &column.missing_value)
+    }));
     xxhash_rust::xxh3::xxh3_64(format!("{columns:?} {:?}", table.primary_key).as_bytes())
 }
 

@@ -20,7 +20,7 @@ use crate::column_cache::set::{Layout, UNSCANNED_FULL_PAUSE};
 use crate::column_cache::stored_types::{hash_of_types, stored_schema};
 use crate::column_cache::summary::Membership;
 use crate::column_cache::worker::Worker;
-use crate::column_cache::{CacheError, CacheOptions, CachedRelation, Chunk, ChunkSet, SetIdentity};
+use crate::column_cache::{CacheError, CacheOptions, CachedRelation, Chunk, ChunkSet, ColumnSource, SetIdentity};
 
 /// A set can evict the chunks of those that were last scanned this long before it.
 pub(crate) const EVICTION_AGE: Duration = Duration::from_secs(600);
@@ -126,6 +126,27 @@ impl ColumnCache {
         // An erasure must not find the earlier set missing while that still accepts chunks.
         earlier.inspect(ChunkSet::delete);
         Some(set)
+    }
+
+    /// Gives the chunks of `relation` the schema `new`, if they have the schema `old`. No file changes, so a restart
+    /// deletes these chunks. `sources` has an element for each new column.
+    pub fn adapt(&self, relation: &CachedRelation, [old, new]: [SchemaRef; 2], sources: &[ColumnSource]) {
+        assert_eq!(sources.len(), new.fields().len(), "each column has a source");
+        let Some(inner) = &self.0 else { return };
+        let Some((old_stored, stored)) = stored_schema(&old).zip(stored_schema(&new)) else { return };
+
+        let mut sets = inner.sets.lock();
+        let found = sets.by_relation.get_mut(relation);
+        let Some(earlier) = found.filter(|set| set.0.membership.types == hash_of_types(&old_stored)) else { return };
+
+        let membership = Membership { types: hash_of_types(&stored), ..Membership::clone(&earlier.0.membership) };
+        let set = ChunkSet::new(membership, inner);
+        set.set_layout(Layout { schema: new, stored });
+        earlier.scanned_at().into_iter().for_each(|time| set.note_scan_at(time));
+
+        let chunks = earlier.close().iter().map(|chunk| chunk.adapted(&set, &old_stored, sources)).collect();
+        set.exchange(&[], chunks).expect("a new set is not deleted");
+        *earlier = set;
     }
 
     /// All sets, including those that were loaded from disk and have not been used since.

@@ -2,6 +2,7 @@
 //! still take the rows from their source if the file is damaged.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +10,8 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::buf::Reader as BytesReader;
 use bytes::{Buf, Bytes};
-use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
+use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array};
+use datafusion::arrow::compute::{cast, take};
 use datafusion::arrow::buffer::BooleanBuffer;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::error::ArrowError;
@@ -26,8 +28,8 @@ use parquet::file::reader::{ChunkReader, Length};
 
 use crate::column_cache::files::{Files, Size};
 use crate::column_cache::set::{Layout, SetInner};
-use crate::column_cache::stored_types::with_type;
-use crate::column_cache::summary::Summary;
+use crate::column_cache::stored_types::{is_stored_as, with_type};
+use crate::column_cache::summary::{ColumnSummary, Extent, Summary};
 use crate::column_cache::{CacheError, ChunkSet, bloom};
 
 pub(crate) const BATCH_ROWS: usize = 8192;
@@ -49,6 +51,23 @@ struct ChunkInner {
     /// Whether the last clone deletes the file.
     is_replaced: AtomicBool,
     covers: OnceLock<Option<Box<dyn Any + Send + Sync>>>,
+    /// Set if the file has the columns that its relation had before a migration. `summary` has the present ones.
+    earlier_file: Option<EarlierFile>,
+}
+
+/// Where a column of a migrated relation gets its values in the existing chunks.
+#[derive(Clone, Debug)]
+pub enum ColumnSource {
+    /// From the earlier column with this index. Its type can be narrower.
+    Stored(usize),
+    /// All rows have the only element of this array.
+    Constant(ArrayRef),
+}
+
+struct EarlierFile {
+    stored: SchemaRef,
+    /// For each present column.
+    sources: Vec<ColumnSource>,
 }
 
 /// What to read from a chunk.
@@ -102,6 +121,28 @@ impl Chunk {
     }
 
     pub(crate) fn new(id: u64, summary: Summary, size: Size, set: &ChunkSet) -> Self {
+        Self::of_file(id, summary, size, set, None)
+    }
+
+    /// The same file as a chunk of `set`, whose columns have these `sources`. `stored` has the types of its set so far.
+    pub(crate) fn adapted(&self, set: &ChunkSet, stored: &SchemaRef, sources: &[ColumnSource]) -> Self {
+        let ChunkInner { id, summary, size, earlier_file, .. } = &*self.0;
+        let adapt = |source: &ColumnSource| match source {
+            ColumnSource::Stored(column) => (self.source_of(*column), summary.columns[*column].clone()),
+            ColumnSource::Constant(value) => (source.clone(), ColumnSummary::of_constant(value, summary.rows)),
+        };
+        let (sources, columns) = sources.iter().map(adapt).unzip();
+
+        let stored = Arc::clone(earlier_file.as_ref().map_or(stored, |file| &file.stored));
+        let summary = Summary { covers: summary.covers.clone(), columns, ..*summary };
+        Self::of_file(*id, summary, *size, set, Some(EarlierFile { stored, sources }))
+    }
+
+    fn source_of(&self, column: usize) -> ColumnSource {
+        self.0.earlier_file.as_ref().map_or(ColumnSource::Stored(column), |file| file.sources[column].clone())
+    }
+
+    fn of_file(id: u64, summary: Summary, size: Size, set: &ChunkSet, earlier_file: Option<EarlierFile>) -> Self {
         Self(Arc::new(ChunkInner {
             id,
             summary,
@@ -110,6 +151,7 @@ impl Chunk {
             set: Arc::downgrade(&set.0),
             is_replaced: AtomicBool::new(false),
             covers: OnceLock::new(),
+            earlier_file,
         }))
     }
 
@@ -133,27 +175,41 @@ impl Chunk {
         let Wanted { columns, schema, rows, batch_rows } = wanted;
         assert!(rows.as_ref().is_none_or(|rows| rows.len() == self.rows()), "a selection has one bit for each row");
 
-        let count = rows.as_ref().map_or(self.rows(), BooleanBuffer::count_set_bits);
-        if columns.is_empty() || count == 0 {
-            return Ok(Box::new((0..count).step_by(batch_rows).map(move |start| {
-                let options = RecordBatchOptions::new().with_row_count(Some(batch_rows.min(count - start)));
-                Ok(RecordBatch::try_new_with_options(Arc::clone(&schema), Vec::new(), &options)?)
-            })));
+        // Parquet returns each column once, in the order of the file.
+        let sources = Vec::from_iter(columns.iter().map(|column| self.source_of(*column)));
+        let mut pages = BTreeMap::new();
+        for (column, source) in columns.iter().zip(&sources) {
+            if let ColumnSource::Stored(in_file) = source {
+                pages.insert(*in_file, self.0.summary.columns[*column].pages);
+            }
         }
 
-        // Parquet returns each column once, in the order of the file.
-        let mut sorted = columns.to_vec();
-        sorted.sort_unstable();
-        sorted.dedup();
-        let indexes = Vec::from_iter(columns.iter().map(|column| sorted.partition_point(|other| other < column)));
+        let sorted = Vec::from_iter(pages.keys().copied());
+        let assemble = move |read: &[ArrayRef], count: usize| -> Result<RecordBatch, DataFusionError> {
+            let columns = sources.iter().zip(schema.fields()).map(|(source, field)| {
+                let values = match source {
+                    ColumnSource::Stored(at) => Arc::clone(&read[sorted.partition_point(|other| other < at)]),
+                    ColumnSource::Constant(value) => take(value, &UInt32Array::from_value(0, count), None)?,
+                };
+                let has_type = is_stored_as(field.data_type(), values.data_type());
+                if has_type { with_type(&values, field.data_type()) } else { cast(&values, field.data_type()) }
+            });
+            let columns = columns.collect::<Result<_, ArrowError>>()?;
+            let options = RecordBatchOptions::new().with_row_count(Some(count));
+            Ok(RecordBatch::try_new_with_options(Arc::clone(&schema), columns, &options)?)
+        };
+
+        let count = rows.as_ref().map_or(self.rows(), BooleanBuffer::count_set_bits);
+        if pages.is_empty() || count == 0 {
+            let starts = (0..count).step_by(batch_rows);
+            return Ok(Box::new(starts.map(move |start| assemble(&[], batch_rows.min(count - start)))));
+        }
 
         let rows = rows.filter(|_| count < self.rows());
-        let batches = self.open(&sorted, rows, batch_rows).inspect_err(|error| self.discard(error))?;
+        let batches = self.open(&pages, rows, batch_rows).inspect_err(|error| self.discard(error))?;
         Ok(Box::new(batches.map(move |batch| {
             let batch = batch?;
-            let columns = indexes.iter().zip(schema.fields());
-            let columns = columns.map(|(at, field)| with_type(batch.column(*at), field.data_type()));
-            Ok(RecordBatch::try_new(Arc::clone(&schema), columns.collect::<Result<_, ArrowError>>()?)?)
+            assemble(batch.columns(), batch.num_rows())
         })))
     }
 
@@ -177,7 +233,7 @@ impl Chunk {
 
     fn open(
         &self,
-        columns: &[usize],
+        columns: &BTreeMap<usize, Extent>,
         rows: Option<BooleanBuffer>,
         batch_rows: usize,
     ) -> Result<ParquetRecordBatchReader, CacheError> {
@@ -188,18 +244,21 @@ impl Chunk {
             Some(footer) => footer,
             None => {
                 let metadata = ParquetMetaDataReader::decode_metadata(&summary.footer.read(&file, &path)?)?;
-                let options = ArrowReaderOptions::new().with_schema(self.layout()?.stored);
+                let stored = match &self.0.earlier_file {
+                    Some(file) => Arc::clone(&file.stored),
+                    None => self.layout()?.stored,
+                };
+                let options = ArrowReaderOptions::new().with_schema(stored);
                 let footer = ArrowReaderMetadata::try_new(Arc::new(metadata), options)?;
                 files.footers.insert(*id, footer.clone());
                 footer
             }
         };
 
-        let extents = columns.iter().map(|column| summary.columns[*column].pages);
-        let pages =
-            extents.map(|pages| Ok((pages.start, pages.read(&file, &path)?))).collect::<Result<_, CacheError>>()?;
+        let pages = columns.values().map(|pages| Ok((pages.start, pages.read(&file, &path)?)));
+        let pages = pages.collect::<Result<_, CacheError>>()?;
 
-        let projection = ProjectionMask::roots(footer.parquet_schema(), columns.iter().copied());
+        let projection = ProjectionMask::roots(footer.parquet_schema(), columns.keys().copied());
         let mut reader = ParquetRecordBatchReaderBuilder::new_with_metadata(Pages(pages), footer)
             .with_projection(projection)
             .with_batch_size(batch_rows);

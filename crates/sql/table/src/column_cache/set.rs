@@ -203,11 +203,14 @@ impl ChunkSet {
     }
 
     pub(crate) fn delete(&self) {
+        self.close().iter().for_each(|chunk| self.0.files.remove(chunk.id()));
+    }
+
+    /// Like [`Self::delete`], but returns the chunks and keeps their files.
+    pub(crate) fn close(&self) -> Arc<Vec<Chunk>> {
         let mut state = self.0.state.lock();
         state.is_deleted = true;
-        let chunks = std::mem::take(&mut state.chunks);
-        drop(state);
-        chunks.iter().for_each(|chunk| self.0.files.remove(chunk.id()));
+        std::mem::take(&mut state.chunks)
     }
 
     pub(crate) fn is_deleted(&self) -> bool {

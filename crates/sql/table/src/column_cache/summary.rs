@@ -50,7 +50,7 @@ pub(crate) struct Extent {
     pub checksum: u64,
 }
 
-#[derive(Debug, Default, Codec)]
+#[derive(Clone, Debug, Default, Codec)]
 pub(crate) struct ColumnSummary {
     pub pages: Extent,
     /// The size as Arrow arrays.
@@ -145,6 +145,12 @@ impl ColumnSummary {
             ..Self::default()
         };
         (summary, hashes)
+    }
+
+    /// Describes `rows` copies of the only element of `value`.
+    pub fn of_constant(value: &ArrayRef, rows: usize) -> Self {
+        let (one, _) = Self::of(&[value]);
+        Self { decoded_bytes: one.decoded_bytes * rows, nulls: one.nulls * rows, ..one }
     }
 
     /// The seed of the checksums in the Bloom filter. It depends on the values.

@@ -36,13 +36,17 @@ impl MarkedRecords {
         self.first.as_ref()
     }
 
+    pub fn get(&self, position: RecordPosition) -> Result<Option<Bytes>, TablesError> {
+        match (self.changed.get(&position), &self.table) {
+            (Some(changed), _) => Ok(changed.clone()),
+            (None, Some(table)) if self.count > 0 => table.get(&key_of(position)),
+            (None, _) => Ok(None),
+        }
+    }
+
     /// Adds the record at `position`, or removes it if `value` is `None`. Returns its previous value.
     pub fn set(&mut self, position: RecordPosition, value: Option<Bytes>) -> Result<Option<Bytes>, TablesError> {
-        let previous = match (self.changed.get(&position), &self.table) {
-            (Some(changed), _) => changed.clone(),
-            (None, Some(table)) if self.count > 0 => table.get(&key_of(position))?,
-            (None, _) => None,
-        };
+        let previous = self.get(position)?;
         if previous.is_none() && value.is_none() {
             return Ok(None);
         }

@@ -54,31 +54,6 @@ impl LastRecords {
         Ok(Some(found))
     }
 
-    /// The keys whose rows can change if the table gets a wider column, or a column for a new field at the top of the
-    /// value. Their records have fields that no column has read, or values that did not fit.
-    pub fn keys_to_decode_again(&self) -> Keys {
-        self.packing.unread.keys()
-    }
-
-    /// Decodes the records of the next few of `keys` with the present columns. Returns whether all are valid and give
-    /// the stored rows, or `None` after the last key. It changes nothing.
-    pub fn gives_stored_rows(&mut self, keys: &mut Keys) -> Result<Option<bool>, RelationError> {
-        let Some(mut part) = self.next_keys(keys, PART_KEYS_MAX)? else { return Ok(None) };
-        let stored = Vec::from_iter(part.iter().filter_map(KeyVersions::row));
-        self.unpack(&mut part)?;
-
-        let current = part.iter_mut().filter_map(|found| found.versions.last_mut()?.1.as_mut());
-        let decoded = self.rows_of(current.collect(), None)?;
-        let is_valid = decoded.outcomes.iter().all(|outcome| outcome.has_row && outcome.reason.is_none());
-        if !is_valid || decoded.rows.num_rows() != stored.len() {
-            return Ok(Some(false));
-        }
-
-        let format = &self.packing.present.format;
-        let rows = format.encode(decoded.rows.columns(), stored.len()).map_err(DataflowError::from)?;
-        Ok(Some(stored.iter().enumerate().all(|(at, stored)| *format.without_dropped(stored) == *rows.row(at))))
-    }
-
     /// Reads up to `count_max` of `keys`. `None` after the last key.
     pub(super) fn next_keys(
         &self,
@@ -120,7 +95,7 @@ impl LastRecords {
 
 impl KeyVersions {
     /// The row of the key. Call it before the records are restored.
-    fn row(&self) -> Option<Bytes> {
+    pub fn row(&self) -> Option<Bytes> {
         let RowPlace::Inline(row) = &self.versions.last()?.1.as_ref()?.row else { return None };
         Some(row.clone())
     }

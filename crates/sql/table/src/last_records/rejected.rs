@@ -15,6 +15,7 @@ use daybook_types::ColumnId;
 use daybook_types::codec::{Codec, Reader};
 
 use super::marked::{MarkedRecords, RecordPosition};
+use super::rows::Outcome;
 use crate::definition::TableDefinition;
 use crate::unfit_rows::{ColumnTags, UnfitRows, WHOLE_ROW};
 
@@ -88,6 +89,15 @@ impl RejectedRecords {
     /// Removes the record at `position`, if it was added.
     pub fn remove(&mut self, position: RecordPosition) -> Result<(), DataflowError> {
         self.set(position, None)
+    }
+
+    /// Whether the record at `position` is listed as `outcome` requires: not at all, or with the same unfit columns.
+    pub fn agrees_with(&self, position: RecordPosition, outcome: &Outcome) -> Result<bool, DataflowError> {
+        let stored = self.entries.get(position).map_err(DataflowError::State)?;
+        let Some(entry) = stored.map(decode::<Entry>).transpose()? else { return Ok(outcome.reason.is_none()) };
+
+        let unfit = outcome.unfit_columns.iter().map(|column| ColumnTags::id_in(self.tags.tag(*column)));
+        Ok(outcome.reason.is_some() && entry.has_row && outcome.has_row && unfit.eq(entry.unfit_columns))
     }
 
     pub fn count(&self) -> u64 {

@@ -20,7 +20,7 @@ use crate::columns::nullable;
 use crate::row_codec::RowCodec;
 use crate::run_error::{RunError, cannot_encode, lost, state_failed};
 
-const TABLE: &str = "held changes";
+pub(crate) const HELD_CHANGES: &str = "held changes";
 /// Lists the pieces without their rows, so that a restart need not read those.
 const LIST: &str = "held pieces";
 /// A key of the list, which sorts before the numbers of the pieces.
@@ -78,7 +78,7 @@ impl HeldStore {
     pub fn open(tables: &Tables, result: &RowCodec) -> Result<Self, RunError> {
         let codec = result.without_key(nullable(result.schema()));
         let table = |name| tables.table(name).map_err(state_failed);
-        Ok(Self { table: table(TABLE)?, list: table(LIST)?, codec, in_use: Mutex::default() })
+        Ok(Self { table: table(HELD_CHANGES)?, list: table(LIST)?, codec, in_use: Mutex::default() })
     }
 
     pub fn schema(&self) -> &datafusion::arrow::datatypes::SchemaRef {

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes};
 use daybook_dataflow::ZBatch;
 use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_table::{put_varint, take_varint};
 use daybook_types::{Lsn, TimestampMs};
 
 use super::held::malformed;
@@ -14,7 +15,7 @@ use crate::retain_option::Retain;
 use crate::row_codec::{EncodedRows, RowCodec};
 use crate::run_error::{RunError, cannot_encode, lost, state_failed};
 
-const WINDOW: &str = "window";
+pub(crate) const WINDOW: &str = "window";
 /// The size of an encoded change without its rows.
 pub(super) const HEAD_BYTES: usize = 25;
 
@@ -111,17 +112,17 @@ impl Window {
 }
 
 pub(super) fn encode_change(change: &Change, rows: &EncodedRows) -> Vec<u8> {
-    let mut out = BytesMut::new();
+    let mut out = Vec::<u8>::new();
     out.put_u64(change.lsn.0);
     out.put_i64(change.time.0);
     out.put_u64(change.after.0);
     out.put_u8(change.skips_lsns.into());
     for (index, weight) in change.batch.weights.iter().enumerate() {
-        out.put_i64(*weight);
-        out.put_u32(rows.row(index).len() as u32);
+        put_varint(&mut out, (weight.unsigned_abs() << 1) | u64::from(*weight < 0));
+        put_varint(&mut out, rows.row(index).len() as u64);
         out.put_slice(rows.row(index));
     }
-    out.into()
+    out
 }
 
 /// Takes the fields `lsn`, `time`, `after` and `skips_lsns`.
@@ -135,12 +136,26 @@ pub(super) fn decode_change(mut bytes: Bytes, codec: &RowCodec) -> Option<Change
     let (lsn, time, after, skips_lsns) = decode_head(&mut bytes)?;
     let mut rows = Vec::new();
     let mut weights = Vec::new();
-    while !bytes.is_empty() {
-        weights.push(bytes.try_get_i64().ok()?);
-        let length = bytes.try_get_u32().ok()? as usize;
-        rows.push((length <= bytes.len()).then(|| bytes.split_to(length))?);
+    let mut rest = &bytes[..];
+    while !rest.is_empty() {
+        let weight = take_varint(&mut rest)?;
+        let count = (weight >> 1) as i64;
+        weights.push(if weight & 1 == 0 { count } else { -count });
+        let length = take_varint(&mut rest)? as usize;
+        rows.push(rest.split_off(..length)?);
     }
 
-    let rows = codec.decode(rows.iter().map(|row| &row[..])).ok()?;
-    Some(Change { lsn, time, after, skips_lsns, batch: ZBatch { rows, weights } })
+    let mut batch = ZBatch { rows: codec.decode(rows.iter().copied()).ok()?, weights };
+    // Two versions of a row can have differed only in a dropped column.
+    if let Some(format) = codec.dropping_format() {
+        let present = Vec::from_iter(rows.iter().map(|row| format.without_dropped(row)));
+        batch = batch.merge_equal(|index| &present[index][..]).ok()?.0;
+    }
+    Some(Change { lsn, time, after, skips_lsns, batch })
+}
+
+/// A stored change without the values of dropped columns.
+pub(crate) fn change_without_dropped(stored: Bytes, codec: &RowCodec) -> Result<Vec<u8>, RunError> {
+    let change = decode_change(stored, codec).ok_or_else(malformed)?;
+    Ok(encode_change(&change, &codec.encode(&change.batch.rows).map_err(cannot_encode)?))
 }

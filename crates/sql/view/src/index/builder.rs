@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Index, IndexKey};
+use super::IndexKey;
 use crate::published::Published;
 use crate::run_error::{RunError, cannot_encode, state_failed};
 use crate::shared::SharedView;
@@ -11,8 +11,8 @@ use crate::snapshot::Snapshot;
 /// Creates and drops the indexes of one relation, a part at a time.
 #[derive(Default)]
 pub(crate) struct IndexBuilder {
-    /// The prefix of the index that is being filled, and the rows that it may still lack.
-    index_build: Option<(Vec<u8>, Snapshot)>,
+    /// The prefix and the key of the index that is being filled, and the rows that it may still lack.
+    index_build: Option<(Vec<u8>, Arc<IndexKey>, Snapshot)>,
     has_completed: bool,
 }
 
@@ -24,9 +24,9 @@ impl IndexBuilder {
 
     /// Does a part of the work to create and drop indexes. Returns false if there is none.
     pub fn maintain(&mut self, shared: &Arc<SharedView>, wanted: &[Arc<IndexKey>]) -> Result<bool, RunError> {
-        let is_wanted = |prefix: &Vec<u8>| wanted.iter().any(|key| key.prefix == *prefix);
-        self.index_build.take_if(|(prefix, _)| !is_wanted(prefix));
-        let next = self.index_build.as_mut().map(|(prefix, rows)| (prefix.clone(), rows.next()));
+        let is_wanted = |key: &IndexKey| wanted.iter().any(|other| other.signature == key.signature);
+        self.index_build.take_if(|(_, key, _)| !is_wanted(key));
+        let next = self.index_build.as_mut().map(|(prefix, _, rows)| (prefix.clone(), rows.next()));
 
         let mut guard = shared.kept.write();
         let Published { indexes, result, codec, tables, .. } =
@@ -34,7 +34,7 @@ impl IndexBuilder {
         match next {
             Some((prefix, Some(batch))) => {
                 let batch = batch.map_err(|error| RunError::Blocked(error.to_string()))?;
-                indexes.update(result, &batch, &codec.encode(&batch).map_err(cannot_encode)?, Some(&prefix))?;
+                indexes.update((&*result, &**codec), &batch, &codec.encode(&batch).map_err(cannot_encode)?, Some(&prefix))?;
                 return Ok(true);
             }
             Some((prefix, None)) => {
@@ -45,17 +45,16 @@ impl IndexBuilder {
             None => {}
         }
 
-        // The entries of a dropped index are outdated, so their removal ends before an equal index is filled.
-        let dropped = indexes.by_prefix.iter().find(|(prefix, index)| index.key.is_none() || !is_wanted(prefix));
+        let dropped = indexes.by_prefix.iter().find(|(_, index)| !index.key.as_deref().is_some_and(is_wanted));
         if let Some(dropped) = dropped.map(|(prefix, _)| prefix.clone()) {
             return indexes.remove_part(&dropped, tables).map(|()| true).map_err(state_failed);
         }
 
         let Some(key) = wanted.iter().find(|key| !indexes.has(key)) else { return Ok(false) };
-        indexes.by_prefix.insert(key.prefix.clone(), Index { key: Some(Arc::clone(key)), is_complete: false });
+        let prefix = indexes.add(key);
         drop(guard);
 
-        self.index_build = shared.snapshot(None).ok().map(|rows| (key.prefix.clone(), rows));
+        self.index_build = shared.snapshot(None).ok().map(|rows| (prefix, Arc::clone(key), rows));
         Ok(self.index_build.is_some())
     }
 }

@@ -1,34 +1,49 @@
-//! The value of an entry of an index: a copy of a short row, or the storage key of a long one (decision 178).
+//! An entry of an index stands for the rows that have one storage key and the same indexed values (decision 178).
+//!
+//! Its value has copies of these rows. If the storage key has only one row, and that is long, it has the storage key instead.
+
+use std::borrow::Cow;
 
 use bytes::Bytes;
 use daybook_kv::TablesError;
 
 use crate::difference::hash_of;
-use crate::result::ResultRows;
+use crate::result::{ResultRows, Rows, decode_present_rows, encode_rows};
+use crate::row_codec::{RowCodec, storage_key_of};
 
 /// A longer row is not copied.
 const COPIED_BYTES_MAX: usize = 256;
 /// The first byte of a value.
 const STORAGE_KEY: u8 = 0;
-const COPY: u8 = 1;
+const COPIES: u8 = 1;
 
-/// For a `row` that the result has `weight` times under the storage key `storage_key`.
-pub(super) fn value(row: &[u8], weight: i64, storage_key: &[u8]) -> Bytes {
-    if row.len() <= COPIED_BYTES_MAX {
-        [&[COPY][..], &weight.to_be_bytes(), row].concat().into()
-    } else {
-        [&[STORAGE_KEY], storage_key].concat().into()
+/// It does not depend on the other columns of the rows, so it stays the same when one of them is dropped.
+pub(super) fn key(prefix: &[u8], values: &[u8], storage_key: &[u8]) -> Vec<u8> {
+    [prefix, &storage_key_of(values), &hash_of(storage_key)].concat()
+}
+
+/// For a storage key whose `rows` are only one.
+pub(super) fn of_only_row(rows: &Rows, storage_key: &[u8]) -> Bytes {
+    if rows[0].0.len() <= COPIED_BYTES_MAX { of_copies(rows) } else { [&[STORAGE_KEY], storage_key].concat().into() }
+}
+
+pub(super) fn of_copies(rows: &Rows) -> Bytes {
+    [&[COPIES][..], &encode_rows(&[], rows)].concat().into()
+}
+
+/// The rows of the entry with this `value`.
+pub(super) fn rows(value: &[u8], result: &ResultRows) -> Result<Rows, TablesError> {
+    match value {
+        [COPIES, copies @ ..] => Ok(decode_present_rows(&[], copies, result.dropping_format())),
+        [_, storage_key @ ..] => result.get(storage_key).map(Cow::into_owned),
+        [] => Ok(Rows::new()),
     }
 }
 
-/// A row and its multiplicity.
-type Row = (Box<[u8]>, i64);
-
-/// The row of the entry with this `key` and `value`.
-pub(super) fn row(key: &[u8], value: &[u8], result: &ResultRows) -> Result<Option<Row>, TablesError> {
-    Ok(match value {
-        [COPY, copy @ ..] => copy.split_first_chunk().map(|(weight, row)| (row.into(), i64::from_be_bytes(*weight))),
-        [_, storage_key @ ..] => result.get(storage_key)?.iter().find(|(row, _)| key.ends_with(&hash_of(row))).cloned(),
-        [] => None,
-    })
+/// The value of an entry without the values of dropped columns.
+pub(crate) fn entry_without_dropped(value: &[u8], codec: &RowCodec) -> Vec<u8> {
+    match value {
+        [COPIES, copies @ ..] => of_copies(&decode_present_rows(&[], copies, codec.dropping_format())).to_vec(),
+        _ => value.to_vec(),
+    }
 }

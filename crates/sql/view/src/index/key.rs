@@ -37,7 +37,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::row_codec::{key_type, key_values};
 
-/// Stands for the number of a column in the prefix of an index. A hash of the expression follows it.
+/// Stands for the number of a column in the signature of an index. A hash of the expression follows it.
 const COMPUTED: u16 = u16::MAX;
 /// The parts whose plans are kept.
 const CACHED_MAX: usize = 4096;
@@ -52,8 +52,8 @@ static PLANNED: LazyLock<Mutex<PlannedParts>> = LazyLock::new(Mutex::default);
 #[derive(Debug)]
 pub struct IndexKey {
     pub parts: Vec<Arc<KeyPart>>,
-    /// Identifies the index in its relation. The keys of its entries begin with it.
-    pub(super) prefix: Vec<u8>,
+    /// Identifies the index in its relation. It has the positions of its columns.
+    pub(super) signature: Vec<u8>,
     /// Identifies a unique index in all versions of its table. See [`Self::of_table`].
     id: [u8; 16],
     converter: RowConverter,
@@ -151,17 +151,17 @@ impl IndexKey {
     }
 
     fn of_parts(parts: Vec<Arc<KeyPart>>) -> Result<Self, SqlError> {
-        let mut prefix = Vec::from((parts.len() as u16).to_be_bytes());
+        let mut signature = Vec::from((parts.len() as u16).to_be_bytes());
         for part in &parts {
-            prefix.extend(part.column.map_or(COMPUTED, |column| column as u16).to_be_bytes());
+            signature.extend(part.column.map_or(COMPUTED, |column| column as u16).to_be_bytes());
             if part.column.is_none() {
-                prefix.extend(part.plan_hash.to_be_bytes());
+                signature.extend(part.plan_hash.to_be_bytes());
             }
         }
 
         let fields = parts.iter().map(|part| SortField::new(key_type(&part.data_type))).collect();
         let converter = RowConverter::new(fields).map_err(|error| SqlError::unsupported(error.to_string()))?;
-        Ok(Self { parts, id: xxh3_128(&prefix).to_be_bytes(), prefix, converter })
+        Ok(Self { parts, id: xxh3_128(&signature).to_be_bytes(), signature, converter })
     }
 }
 

@@ -112,8 +112,8 @@ impl SharedView {
 
         let parts = parts.into_iter().flatten();
         let is_descending = range.first.as_ref().is_some_and(|first| first.is_descending);
-        let entries: Entries<'_> = if !is_key {
-            Box::new(parts.flat_map(|part| of_index(kept, &range.key.prefix, part, is_descending)))
+        let entries: Entries<'_> = if let Some(index) = kept.indexes.prefix_of(range.key).filter(|_| !is_key) {
+            Box::new(parts.flat_map(|part| of_index(kept, index, part, is_descending)))
         } else if range.equal.len() == range.key.parts.len() {
             Box::new(parts.map(|part| kept.result.get(&part.start).map(|rows| (Bytes::new(), rows.into_owned()))))
         } else {
@@ -288,8 +288,8 @@ fn of_index<'k>(kept: &'k Published, prefix: &'k [u8], keys: Keys, is_descending
 
     Box::new(merged(stored, changed, is_descending).map(move |entry| {
         let (key, value) = entry?;
-        let row = value.map(|value| entry::row(&key, &value, &kept.result)).transpose()?.flatten();
-        Ok((key.slice(prefix.len()..), Vec::from_iter(row)))
+        let rows = value.map(|value| entry::rows(&value, &kept.result)).transpose()?;
+        Ok((key.slice(prefix.len()..), rows.unwrap_or_default()))
     }))
 }
 

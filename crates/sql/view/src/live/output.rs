@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use daybook_dataflow::{AffectedRows, Dataflow, Failure, ZBatch};
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::Lsn;
@@ -38,6 +38,8 @@ pub(super) struct LiveOutput<'a> {
     codec: Arc<RowCodec>,
     index_builder: IndexBuilder,
     chunks: Arc<RelationChunks>,
+    /// Where the removal of dropped values continues.
+    dropped_cursor: Bytes,
     /// Whether it has changed since the last call of [`Self::take_changed`].
     has_changed: bool,
 }
@@ -53,11 +55,12 @@ impl<'a> LiveOutput<'a> {
     ) -> Result<Self, RunError> {
         let codec =
             context.compiled.codec(&context.compiled.schema(dataflow), dataflow.key()).map_err(cannot_encode)?;
-        let codec = Arc::new(codec);
+        let has_dropped_values = table.as_ref().is_some_and(|table| table.identity.dropped_values.is_some());
+        let codec = Arc::new(codec.with_dropped_values(has_dropped_values));
 
         let result = tables.table(RESULT).map_err(state_failed)?;
         let bytes_max = context.memory.claim(progress.result_bytes as usize);
-        let result = ResultRows::open(result, progress.rows as i64, progress.result_bytes, bytes_max).map_err(lost)?;
+        let result = ResultRows::open(result, &codec, progress.rows as i64, progress.result_bytes, bytes_max).map_err(lost)?;
         let is_exact = progress.phase.is_exact();
         let (window, held) =
             Window::open(context.definition.retain, context.options.held_bytes_max, tables, &codec, (lsn, is_exact))?;
@@ -92,7 +95,7 @@ impl<'a> LiveOutput<'a> {
         }
         *context.shared.status.failures() = failures;
         *context.shared.kept.write() = Some(kept);
-        Ok(Self { context, codec, index_builder: IndexBuilder::default(), chunks, has_changed: false })
+        Ok(Self { context, codec, index_builder: IndexBuilder::default(), dropped_cursor: Bytes::new(), chunks, has_changed: false })
     }
 
     /// Call it before a step from the LSN `after` to `goal`.
@@ -264,6 +267,23 @@ impl<'a> LiveOutput<'a> {
         Ok(has_worked)
     }
 
+    /// Does a part of the work to remove the values of dropped columns. Returns false if there is none.
+    pub fn remove_dropped_values(&mut self) -> Result<bool, RunError> {
+        let pass = self.read().table.as_ref().and_then(|table| table.identity.dropped_values.clone());
+        let Some(pass) = pass else { return Ok(false) };
+
+        let tables = self.read().tables.clone();
+        let rest = pass.remove_part(&tables, &self.codec, &mut self.dropped_cursor)?;
+        if rest.is_none() {
+            tracing::info!(table = %self.context.shared.name(), "removed the values of dropped columns");
+        }
+        if let Some(table) = &mut self.write().table {
+            table.identity.dropped_values = rest;
+        }
+        self.has_changed = true;
+        Ok(true)
+    }
+
     /// Removes the changes that are no longer needed. Call it in each tick.
     pub fn trim_changes(&mut self) {
         self.context.shared.trim_frozen();
@@ -388,7 +408,7 @@ impl<'a> LiveOutput<'a> {
         kept.is_exact = false;
         kept.result.apply(&changes.rows, &changes.batch.weights)?;
         kept.chunks.apply(&changes.rows, &changes.batch.weights);
-        kept.indexes.update(&kept.result, &changes.batch.rows, &changes.rows, None)?;
+        kept.indexes.update((&kept.result, &*self.codec), &changes.batch.rows, &changes.rows, None)?;
         Ok(guard)
     }
 

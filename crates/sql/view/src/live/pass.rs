@@ -29,7 +29,7 @@ impl Live<'_> {
         }
         let Some(links) = self.context.shared.current_links() else { return Ok(has_moved) };
 
-        Ok(self.output.maintain_indexes(&links.indexes)? || has_moved)
+        Ok(self.output.maintain_indexes(&links.indexes)? || self.output.remove_dropped_values()? || has_moved)
     }
 
     fn follow_inputs(&mut self) -> Result<bool, RunError> {

@@ -57,6 +57,7 @@ impl<'a> Live<'a> {
             found.unwrap_or_else(|| LoadedCheckpoint::nothing(&context.options));
         let lsn = position.lsn;
         let phase = progress.phase;
+        context.migrate_table(&tables, &meta, lsn)?;
         let table = match context.compiled.table() {
             Some(table) => {
                 let statement = &context.definition.select;

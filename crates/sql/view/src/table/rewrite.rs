@@ -1,4 +1,4 @@
-//! Writes a table again from its own records, after an erasure or a change of its columns (decision 175).
+//! Writes a table again from its own records, after an erasure or a migration that changes rows (decision 247).
 //!
 //! The log may no longer have these records. The new state is therefore complete before it replaces the old one.
 //! It is in a new directory, because the files of a store keep deleted values for some time.
@@ -89,11 +89,12 @@ impl RunContext {
 
         let _ = fs::remove_dir_all(staging);
         let tables = open_tables(staging, &self.options)?;
+        let codec = self.compiled.codec(&self.shared.schema, self.shared.key.clone()).map_err(cannot_encode)?;
         let mut new = Rewritten {
             context: self,
-            codec: self.compiled.codec(&self.shared.schema, self.shared.key.clone()).map_err(cannot_encode)?,
             records: open_records(table, &self.definition.select, identity.topic, &self.shard, &tables)?,
-            result: ResultRows::open(tables.table(RESULT).map_err(state_failed)?, 0, 0, 0).map_err(state_failed)?,
+            result: ResultRows::open(tables.table(RESULT).map_err(state_failed)?, &codec, 0, 0, 0).map_err(state_failed)?,
+            codec,
             tables,
         };
         *self.shared.status.rejected() = RejectedRecords::new(self.options.rejected_max);

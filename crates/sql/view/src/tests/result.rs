@@ -58,7 +58,7 @@ fn memory_changes_nothing() {
             for (dir, (count, bytes, bytes_max)) in dirs.iter().zip(&mut kept) {
                 let tables = Tables::open(dir.path(), TablesOptions::default()).unwrap();
                 let table = tables.table("result").unwrap();
-                let mut result = ResultRows::open(table, *count, *bytes, *bytes_max).unwrap();
+                let mut result = ResultRows::open(table, &codec, *count, *bytes, *bytes_max).unwrap();
                 result.apply(&rows, &weights).unwrap();
                 if round == 4 {
                     result.evict();
@@ -104,8 +104,8 @@ fn combined_changes_keep_the_encoding_of_the_remaining_rows() {
 fn a_row_that_is_retracted_more_often_than_inserted_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let tables = Tables::open(dir.path(), TablesOptions::default()).unwrap();
-    let mut result = ResultRows::open(tables.table("result").unwrap(), 0, 0, usize::MAX).unwrap();
     let codec = RowCodec::new(schema(), None).unwrap();
+    let mut result = ResultRows::open(tables.table("result").unwrap(), &codec, 0, 0, usize::MAX).unwrap();
     let rows = codec.encode(&batch(&[(1, "a".to_owned()), (2, "b".to_owned())])).unwrap();
 
     result.apply(&rows, &[1, 5]).unwrap();

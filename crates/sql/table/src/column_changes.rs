@@ -1,0 +1,103 @@
+//! Decides from two versions of a table whether its stored rows stay valid (decision 247).
+
+use daybook_format::{JsonPath, Step};
+use daybook_types::ColumnId;
+
+use crate::definition::{Column, ColumnOrigin, TableDefinition};
+
+/// A migration that only adds, drops, renames and widens columns, or lets them allow NULL.
+///
+/// It changes no row whose record has exactly the earlier columns. The caller must check the other records: one can have
+/// the field of an added column already, or a value that fits only now.
+#[derive(Debug)]
+pub struct ColumnChanges {
+    /// For each column, its index in the earlier version. `None` if it was added.
+    pub earlier_positions: Vec<Option<usize>>,
+    pub dropped: Vec<ColumnId>,
+}
+
+impl ColumnChanges {
+    /// `None` if the rows of `old` must be written again for `new`.
+    pub fn between(old: &TableDefinition, new: &TableDefinition) -> Option<Self> {
+        let mut changes = Self { earlier_positions: Vec::new(), dropped: Vec::new() };
+        for (at, column) in new.columns.iter().enumerate() {
+            let position = old.columns.iter().position(|earlier| earlier.id == column.id);
+            changes.earlier_positions.push(position);
+            match position.map(|position| &old.columns[position]) {
+                Some(earlier) if !column.keeps_values_of(earlier) || earlier.nullable && !column.nullable => return None,
+                Some(earlier) if column.has_type_of(earlier) => {}
+                Some(earlier) if new.primary_key.contains(&at) && !has_same_key_bytes(earlier, column) => return None,
+                Some(_) => {}
+                None if has_own_field(column, old) && has_older_value(new, at) => {}
+                None => return None,
+            }
+        }
+
+        for (at, column) in old.columns.iter().enumerate() {
+            if !changes.earlier_positions.contains(&Some(at)) {
+                changes.dropped.push(can_forget(column, old).then_some(column.id)?);
+            }
+        }
+        has_same_clauses(old, new).then_some(changes)
+    }
+
+    pub fn adds_columns(&self) -> bool {
+        self.earlier_positions.contains(&None)
+    }
+}
+
+/// Whether everything but the columns is the same.
+fn has_same_clauses(old: &TableDefinition, new: &TableDefinition) -> bool {
+    let by_ids = |table: &TableDefinition| {
+        let id = |at: usize| table.columns[at].id.0 as usize;
+        let mut clauses = TableDefinition { columns: Vec::new(), ..table.clone() };
+        clauses.primary_key.iter_mut().for_each(|at| *at = id(*at));
+        clauses.watermark.iter_mut().for_each(|watermark| watermark.column = id(watermark.column));
+        clauses
+    };
+    by_ids(old).decodes_like(&by_ids(new))
+}
+
+/// In a key, all integers have the same width. Decimals have two widths.
+fn has_same_key_bytes(earlier: &Column, column: &Column) -> bool {
+    let width = column.data_type.primitive_width();
+    column.data_type.is_integer() || width.is_some() && width == earlier.data_type.primitive_width()
+}
+
+fn has_older_value(table: &TableDefinition, at: usize) -> bool {
+    table.value_of_older_rows(at).is_some_and(|value| table.columns[at].nullable || value.is_valid(0))
+}
+
+/// Without a primary key, a dropped column can make two rows equal. In a topic of producers, a later column can read its
+/// field again.
+fn can_forget(column: &Column, table: &TableDefinition) -> bool {
+    let is_ours = table.own_topic.is_some() || matches!(column.origin, ColumnOrigin::Captured(_));
+    is_ours && !table.primary_key.is_empty() && has_own_field(column, table)
+}
+
+/// Whether `column` reads a field of the value that no other column of `table` reads, or has read.
+fn has_own_field(column: &Column, table: &TableDefinition) -> bool {
+    let mut others = table.columns.iter().filter(|other| other.id != column.id);
+    match &column.origin {
+        ColumnOrigin::Captured(_) => others.all(|other| other.origin != column.origin),
+        ColumnOrigin::Value(path) => first_field(path).is_some_and(|field| {
+            let mut paths = others.flat_map(Column::value_paths);
+            paths.all(|other| first_field(other).is_some_and(|other| other != field))
+                && table.dropped_field_of(column).is_none()
+        }),
+        _ => false,
+    }
+}
+
+/// In lower case, because a column also reads a field whose name differs only in case.
+fn first_field(path: &JsonPath) -> Option<String> {
+    if let [Step::Field(name), ..] = &path.steps[..] { Some(name.to_lowercase()) } else { None }
+}
+
+impl TableDefinition {
+    /// The field of a dropped column that `column` reads.
+    pub fn dropped_field_of(&self, column: &Column) -> Option<&str> {
+        let read = Vec::from_iter(column.value_paths().iter().filter_map(first_field));
+        self.dropped_fields.iter().map(String::as_str).find(|field| read.contains(&field.to_lowercase()))
+    }
+}

@@ -1,0 +1,50 @@
+//! Checks that a migration changes none of the stored rows (decision 247).
+//!
+//! A record can make another row only if it has a field that no column has read, or a value that did not fit. The table
+//! lists the keys of such records. If a source or SQL writes it, there are usually none.
+
+use daybook_dataflow::DataflowError;
+
+use super::reading::KeyVersions;
+use super::{LastRecords, PART_KEYS_MAX};
+use crate::column_changes::ColumnChanges;
+use crate::error::RelationError;
+
+impl LastRecords {
+    /// Whether the stored rows, which were made before `changes`, are those of the present columns. It changes nothing,
+    /// and returns false as soon as `is_stopping` returns true.
+    pub fn keeps_rows(&mut self, changes: &ColumnChanges, is_stopping: &dyn Fn() -> bool) -> Result<bool, RelationError> {
+        if !changes.adds_columns() && self.omitted.rejected.count() == 0 {
+            return Ok(true);
+        }
+
+        let mut keys = self.packing.unread.keys();
+        while let Some(part) = self.next_keys(&mut keys, PART_KEYS_MAX)? {
+            if is_stopping() || !self.gives_stored_rows(part)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn gives_stored_rows(&mut self, mut part: Vec<KeyVersions>) -> Result<bool, RelationError> {
+        let stored = Vec::from_iter(part.iter().filter_map(KeyVersions::row));
+        self.unpack(&mut part)?;
+
+        let current = Vec::from_iter(part.iter_mut().filter_map(|found| found.versions.last_mut()?.1.as_mut()));
+        let positions = Vec::from_iter(current.iter().map(|records| records.position()));
+        let decoded = self.rows_of(current, None)?;
+        for (position, outcome) in positions.into_iter().zip(&decoded.outcomes) {
+            if !self.omitted.rejected.agrees_with(position, outcome)? {
+                return Ok(false);
+            }
+        }
+        if decoded.rows.num_rows() != stored.len() {
+            return Ok(false);
+        }
+
+        let format = &self.packing.present.format;
+        let rows = format.encode(decoded.rows.columns(), stored.len()).map_err(DataflowError::from)?;
+        Ok(stored.iter().enumerate().all(|(at, stored)| *format.without_dropped(stored) == *rows.row(at)))
+    }
+}

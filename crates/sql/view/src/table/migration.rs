@@ -1,0 +1,83 @@
+//! Gives a stored table other columns without writing its rows (decision 247).
+//!
+//! After `ALTER TABLE orders ADD coupon text`, the table closes, and opens again with its new definition. Its rows, their
+//! changes and the entries of its indexes have the same bytes as before, so only what describes them is replaced. If any
+//! row would change, `rewrite.rs` writes the table again instead.
+
+use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_table::{ColumnChanges, TableDefinition};
+use daybook_types::Lsn;
+
+use super::dropped_values::DroppedValues;
+use super::{TableIdentity, decoding_of, open_records};
+use crate::change_history::new_history;
+use crate::checkpoint::IDENTITY;
+use crate::chunks::migrate_chunks;
+use crate::index::migrate_indexes;
+use crate::run_context::RunContext;
+use crate::run_error::{RunError, relation_failed, state_failed};
+
+/// A sink that is behind by more migrations loads the table again.
+const EARLIER_DECODINGS_MAX: usize = 32;
+
+impl RunContext {
+    /// Makes the checkpoint of a table, which is at `lsn`, fit its definition. Does nothing for a view.
+    ///
+    /// Fails with `Rewrite` if its rows must be written again.
+    pub fn migrate_table(&self, tables: &Tables, meta: &Table, lsn: Lsn) -> Result<(), RunError> {
+        let Some(new) = self.compiled.table() else { return Ok(()) };
+        let statement = &self.definition.select;
+        let stored = TableIdentity::read(meta)?.filter(|identity| !identity.decodes_like(statement, new));
+        let Some(mut identity) = stored else { return Ok(()) };
+        self.require_latest_definition(new, lsn.max(identity.defined_at))?;
+
+        let has_topic = self.shard.catalog().topic(&new.topic).is_some_and(|topic| topic.id == identity.topic);
+        let old = TableDefinition::parse(&identity.statement).ok().filter(|_| has_topic).ok_or(RunError::Rewrite)?;
+        let changes = ColumnChanges::between(&old, new).ok_or(RunError::Rewrite)?;
+        self.require_same_rows(new, &identity, tables, &changes)?;
+
+        let history = |position: &Option<usize>| position.map_or_else(new_history, |at| identity.column_histories[at]);
+        identity.column_histories = changes.earlier_positions.iter().map(history).collect();
+        identity.statement.clone_from(statement);
+        identity.defined_at = self.shard.applied();
+        identity.earlier_decodings.insert(0, (decoding_of(&old), lsn));
+        identity.earlier_decodings.truncate(EARLIER_DECODINGS_MAX);
+        if !changes.dropped.is_empty() {
+            identity.dropped_values = Some(DroppedValues::default());
+        }
+
+        let mut batch = TablesBatch::default();
+        batch.put(meta, IDENTITY, identity.encode()).map_err(state_failed)?;
+        migrate_indexes(tables, &old, new, &mut batch)?;
+        migrate_chunks(self, [&old, new], &changes, meta, &mut batch)?;
+        tables.commit(batch, true).map_err(state_failed)
+    }
+
+    /// After a restart, a table can run with an earlier definition than that of its stored rows. It must not take its
+    /// later columns for dropped ones.
+    fn require_latest_definition(&self, table: &TableDefinition, stored_at: Lsn) -> Result<(), RunError> {
+        let is_applied = stored_at <= self.shard.applied();
+        let definitions = self.shared.definitions.current();
+        let is_latest = definitions.all().any(|item| item.table().is_ok_and(|latest| latest.decodes_like(table)));
+        if is_applied && is_latest {
+            return Ok(());
+        }
+        Err(RunError::Reopen("the table has a later definition".to_owned()))
+    }
+
+    /// Fails with `Rewrite` if a stored record makes another row than before.
+    fn require_same_rows(
+        &self,
+        table: &TableDefinition,
+        identity: &TableIdentity,
+        tables: &Tables,
+        changes: &ColumnChanges,
+    ) -> Result<(), RunError> {
+        let mut records = open_records(table, &self.definition.select, identity.topic, &self.shard, tables)?;
+        let keeps_rows = records.keeps_rows(changes, &|| self.is_stopping()).map_err(relation_failed)?;
+        if self.is_stopping() {
+            return Err(RunError::Stopped);
+        }
+        if keeps_rows { Ok(()) } else { Err(RunError::Rewrite) }
+    }
+}
