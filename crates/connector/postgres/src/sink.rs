@@ -191,6 +191,10 @@ impl TargetGroup for PostgresTarget {
         Mark::on(&self.tables[table].definition).is_some()
     }
 
+    fn migrates_rows(&self, table: usize) -> bool {
+        self.column_ids(table).is_some() && !self.tables[table].is_provisional
+    }
+
     async fn finish(&mut self) -> Result<Vec<String>, TargetError> {
         let session = self.session().await?;
         sequences::advance(&session.connection, &session.tables).await

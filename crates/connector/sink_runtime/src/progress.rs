@@ -72,6 +72,9 @@ pub(crate) struct Progress {
 pub(crate) struct Basis {
     /// Identifies the view's result and its format, or the topic.
     pub input: u64,
+    /// Identifies the columns of a table. Some targets can follow a change of them without a load.
+    #[serde(default)]
+    pub columns: u64,
     pub reloads: u64,
 }
 

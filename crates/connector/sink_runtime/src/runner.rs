@@ -408,6 +408,10 @@ fn labels_of(plan: &SinkPlan, target: &dyn TargetGroup, table: usize) -> String 
         Some(format!("\0{} {name}", column.id?))
     });
 
+    // The basis has the ids of the columns of a stored table already.
+    let is_stored_table = matches!(&plan.feed, SinkFeed::View(input) if input.view.is_table());
+    let columns = columns.filter(|_| !(renames_columns && is_stored_table));
+
     let name = plan.table.name.iter().filter(|_| !target.renames_table(table));
     name.map(ToString::to_string).chain(columns).collect()
 }

@@ -107,7 +107,7 @@ pub(crate) async fn run(
 impl Upserts {
     async fn resume(connection: Connection, views: Vec<KeyedView>, scratch: PathBuf) -> Result<Self, Fault> {
         let bases = Vec::from_iter(views.iter().enumerate().map(|(table, view)| basis_of(view, &connection, table)));
-        let writer = TargetWriter::resume_upserts(connection, &bases).await?;
+        let writer = TargetWriter::resume_upserts(connection, &views, &bases).await?;
         let TargetWriter { connection, progress, position, .. } = &writer;
 
         let mut tables = Vec::new();
@@ -239,7 +239,7 @@ fn basis_of(view: &KeyedView, connection: &Connection, table: usize) -> Basis {
     let format = connection.options.text("format").unwrap_or_default();
     let notation = format!("{format}{}", connection.tables[table].labels);
     let input = xxhash_rust::xxh3::xxh3_64_with_seed(notation.as_bytes(), view.identity());
-    Basis { input, reloads: connection.reloads }
+    Basis { input, columns: view.columns_version(), reloads: connection.reloads }
 }
 
 /// Repeats `read` until `view` has reached what it needs.

@@ -93,7 +93,7 @@ impl ViewChangelog {
         let mut stored = self.stored.lock();
         let progress = match found {
             Some(TopicPosition { salted_input, lsn, .. }) => Progress {
-                basis: Some(Basis { input: salted_input ^ self.salt(partitions), reloads: 0 }),
+                basis: Some(Basis { input: salted_input ^ self.salt(partitions), columns: 0, reloads: 0 }),
                 committed: Some(SinkPosition { sink, lsn, ..SinkPosition::default() }),
                 sent: lsn,
                 ..Progress::default()

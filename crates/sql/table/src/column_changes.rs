@@ -24,7 +24,9 @@ impl ColumnChanges {
             let position = old.columns.iter().position(|earlier| earlier.id == column.id);
             changes.earlier_positions.push(position);
             match position.map(|position| &old.columns[position]) {
-                Some(earlier) if !column.keeps_values_of(earlier) || earlier.nullable && !column.nullable => return None,
+                Some(earlier) if !column.keeps_values_of(earlier) || earlier.nullable && !column.nullable => {
+                    return None;
+                }
                 Some(earlier) if column.has_type_of(earlier) => {}
                 Some(earlier) if new.primary_key.contains(&at) && !has_same_key_bytes(earlier, column) => return None,
                 Some(_) => {}

@@ -30,7 +30,6 @@ pub use self::removals::{REMOVAL_HEADER, is_removal};
 pub(crate) use self::schema_versions::MissingValue;
 use self::schema_versions::SchemaVersions;
 pub(crate) use self::value_parts::ValueParts;
-use crate::{PrimaryKeyFormat, RowFormat};
 use crate::columns::{Builder, Cell, Mismatch};
 use crate::debezium::{Debezium, Placeholders};
 use crate::decode::{Change, Decoded, Rejected};
@@ -39,6 +38,7 @@ use crate::error::RelationError;
 use crate::reader::Reader;
 use crate::subject::Part;
 use crate::watermark::Lateness;
+use crate::{PrimaryKeyFormat, RowFormat};
 
 /// The reason for a late record, which is valid but ignored.
 const LATE: &str = "late";
@@ -195,9 +195,7 @@ impl TableDecoder {
         let envelope = match definition.envelope {
             Envelope::Append => Enveloped::Append,
             Envelope::Upsert => Enveloped::Upsert,
-            Envelope::Changes => {
-                Enveloped::Changes { keys: Keys::new(definition, &Vec::from_iter(0..columns.len()))? }
-            }
+            Envelope::Changes => Enveloped::Changes { keys: Keys::new(definition, &Vec::from_iter(0..columns.len()))? },
             Envelope::Debezium => {
                 let (indexes, paths): (Vec<_>, Vec<_>) = values.iter().copied().unzip();
                 let debezium = Box::new(Debezium::new(&paths, &mut value));
@@ -428,9 +426,7 @@ impl TableDecoder {
             Enveloped::Upsert => Some(resolve(changes, records, |_| None)),
             Enveloped::Debezium { keys, .. } | Enveloped::Changes { keys } => {
                 let made = keys.of_rows(&built, &changes)?;
-                Some(resolve(changes, records, |row| {
-                    made.get(row).cloned()
-                }))
+                Some(resolve(changes, records, |row| made.get(row).cloned()))
             }
         };
         let rows = if kept == keep.len() { built } else { filter_record_batch(&built, &BooleanArray::from(keep))? };
@@ -482,11 +478,7 @@ impl Keys {
         Ok(Self { primary, indexes: indexes.to_vec(), whole_row })
     }
 
-    fn of_rows(
-        &mut self,
-        built: &RecordBatch,
-        changes: &[PendingChange],
-    ) -> Result<Vec<Bytes>, ArrowError> {
+    fn of_rows(&mut self, built: &RecordBatch, changes: &[PendingChange]) -> Result<Vec<Bytes>, ArrowError> {
         if changes.iter().all(|change| matches!(change.key, KeyFrom::Record(_))) {
             return Ok(Vec::new());
         }

@@ -19,11 +19,11 @@ use datafusion::arrow::array::RecordBatch;
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_sql_catalog::{CatalogItem, IndexDefinition};
 
-pub use self::key::{IndexKey, KeyPart, comparable_form};
-pub use self::range::{FirstRows, KeyRange};
 pub(crate) use self::entry::entry_without_dropped;
+pub use self::key::{IndexKey, KeyPart, comparable_form};
 use self::list::LIST;
 pub(crate) use self::list::migrate_indexes;
+pub use self::range::{FirstRows, KeyRange};
 use crate::result::{ResultRows, Rows};
 use crate::row_codec::{EncodedRows, RowCodec};
 use crate::run_error::{RunError, cannot_encode, state_failed};

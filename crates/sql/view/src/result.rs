@@ -58,7 +58,13 @@ struct Entry {
 impl ResultRows {
     /// Opens the committed result of `count` rows in `table`. Loads it into memory if it is small, and needs at most
     /// half of `bytes_max`.
-    pub fn open(table: Table, codec: &RowCodec, count: i64, stored_bytes: u64, bytes_max: usize) -> Result<Self, TablesError> {
+    pub fn open(
+        table: Table,
+        codec: &RowCodec,
+        count: i64,
+        stored_bytes: u64,
+        bytes_max: usize,
+    ) -> Result<Self, TablesError> {
         let mut result = Self {
             entries: IndexMap::default(),
             is_complete: true,
@@ -230,7 +236,11 @@ impl ResultRows {
         let entry = match found {
             RawEntryMut::Occupied(entry) => entry.into_mut(),
             RawEntryMut::Vacant(entry) => {
-                let rows = if self.is_complete { Rows::with_capacity(1) } else { stored(&self.table, storage_key, self.dropping_format.as_ref())? };
+                let rows = if self.is_complete {
+                    Rows::with_capacity(1)
+                } else {
+                    stored(&self.table, storage_key, self.dropping_format.as_ref())?
+                };
                 self.bytes += bytes_of(storage_key, &rows);
                 entry.insert(storage_key.into(), Entry { rows, is_dirty: false }).1
             }

@@ -118,7 +118,16 @@ impl TableIdentity {
     fn new(shard: &ShardClient, table: &TableDefinition, statement: &str, topic: TopicId) -> Self {
         let erased = shard.erasures().last_of(topic);
         let column_histories = table.columns.iter().map(|_| new_history()).collect();
-        Self { topic, erased, history: new_history(), column_histories, statement: statement.to_owned(), defined_at: shard.applied(), earlier_decodings: Vec::new(), dropped_values: None }
+        Self {
+            topic,
+            erased,
+            history: new_history(),
+            column_histories,
+            statement: statement.to_owned(),
+            defined_at: shard.applied(),
+            earlier_decodings: Vec::new(),
+            dropped_values: None,
+        }
     }
 
     pub fn read(meta: &Table) -> Result<Option<Self>, RunError> {

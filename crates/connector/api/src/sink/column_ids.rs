@@ -97,6 +97,12 @@ impl ColumnIds {
         self.ids.iter().find(|(_, known)| **known == Some(id)).map(|(name, _)| name.as_str())
     }
 
+    /// The names of the columns that the input has gained since `earlier`. None if that describes another input.
+    pub fn added_since(&self, earlier: &Self) -> BTreeSet<String> {
+        let is_new = |id: ColumnId| self.input == earlier.input && earlier.name_of(id).is_none();
+        self.ids.iter().filter(|(_, id)| id.is_some_and(is_new)).map(|(name, _)| name.clone()).collect()
+    }
+
     /// The columns of the target that still have values, although `input` has lost them.
     pub fn dropped_from(&self, input: &TableDescription) -> Vec<String> {
         let is_present = |id: Option<ColumnId>| id.is_some() && input.columns.iter().any(|column| column.id == id);

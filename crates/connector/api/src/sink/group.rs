@@ -60,6 +60,12 @@ pub trait TargetGroup: Send {
         false
     }
 
+    /// Whether the existing rows of `table` have followed the migrations of its input: each column has its present type,
+    /// and each added column has its value for older rows. Otherwise a change of the columns needs a load.
+    fn migrates_rows(&self, _table: usize) -> bool {
+        false
+    }
+
     /// Prepares the tables for the writes of an application, as `ALTER SINK … FINISH` requests. It is called on a connection
     /// without a claim. Returns notices for the user.
     async fn finish(&mut self) -> Result<Vec<String>, TargetError> {

@@ -130,12 +130,13 @@ impl Migration<'_> {
     /// if the old rows have prevented a part of the migration.
     pub async fn migrate(&self, mut found: Definition) -> Result<bool, TargetError> {
         let Some(mark) = Mark::on(&found) else {
-            return self.add_columns(&found).await.map(|()| true);
+            return self.add_columns(&found, &BTreeSet::new()).await.map(|()| true);
         };
 
         let mut old_key = mark.key.clone();
         let columns = self.rename_columns(mark.columns.clone().unwrap_or_default(), &mut found, &mut old_key).await?;
-        self.add_columns(&found).await?;
+        let added = columns.as_ref().zip(mark.columns.as_ref()).map(|(new, old)| new.added_since(old));
+        self.add_columns(&found, &added.unwrap_or_default()).await?;
         let has_key = self.drop_other_key(&found, &old_key).await?;
 
         let mut is_complete = self.follow_nullability(&found).await?;
@@ -187,17 +188,35 @@ impl Migration<'_> {
         Ok(Some(ids))
     }
 
-    async fn add_columns(&self, found: &Definition) -> Result<(), TargetError> {
+    /// `added` has the columns that the input has gained. If another one is missing, a user has dropped it from the
+    /// table. The input is then unchanged, and nothing else would cause a load.
+    async fn add_columns(&self, found: &Definition, added: &BTreeSet<String>) -> Result<(), TargetError> {
         for column in self.columns {
-            if found.column(&column.name).is_none() {
-                self.alter(&format!("ADD COLUMN IF NOT EXISTS {} {}", quoted(&column.name), column.wanted_type.name))
-                    .await?;
-
-                // If the column was dropped from the table, the input is unchanged, and nothing else would cause a load.
+            let is_added = added.contains(&column.name) && self.spec.mode == SinkMode::Upsert;
+            let needs_load = match found.column(&column.name) {
+                // A user has created it, so its values are unknown.
+                Some(_) => is_added,
+                None if is_added && self.try_add_with_older_value(column).await? => false,
+                None => self.alter(&add_column(column)).await.map(|()| true)?,
+            };
+            if needs_load {
                 self.request_load().await?;
             }
         }
         Ok(())
+    }
+
+    /// PostgreSQL gives a constant default to the existing rows without writing them. Returns false if the value does not
+    /// fit the type.
+    async fn try_add_with_older_value(&self, column: &InputColumn) -> Result<bool, TargetError> {
+        // A domain can have a default of its own.
+        let value = column.older_value.as_deref().map_or_else(|| "NULL".to_owned(), literal);
+        let constraint = if column.is_required && column.older_value.is_some() { " NOT NULL" } else { "" };
+        let is_added = self.try_alter(&format!("{} DEFAULT {value}{constraint}", add_column(column))).await?;
+        if is_added {
+            self.alter(&format!("ALTER {} DROP DEFAULT", quoted(&column.name))).await?;
+        }
+        Ok(is_added)
     }
 
     /// Drops the constraint of the earlier key unless it still fits. Returns whether the table has a fitting one.
@@ -341,6 +360,10 @@ impl Mark {
     fn parse(comment: &str) -> Option<Self> {
         serde_json::from_str(comment.strip_prefix(MARK)?).ok()
     }
+}
+
+fn add_column(column: &InputColumn) -> String {
+    format!("ADD COLUMN IF NOT EXISTS {} {}", quoted(&column.name), column.wanted_type.name)
 }
 
 /// The columns that need a unique index, if any.

@@ -26,6 +26,8 @@ pub(super) struct InputColumn {
     /// The type in the captured database if the target has it, or else `own_type`.
     pub wanted_type: ColumnType,
     pub is_required: bool,
+    /// The text of its value in the rows from before it was added.
+    pub older_value: Option<String>,
 }
 
 impl ColumnType {
@@ -88,6 +90,7 @@ pub(super) async fn input_columns(
             wanted_type: upstream_type.filter(|found| found.is_compatible(&own_type)).unwrap_or(&own_type).clone(),
             own_type,
             is_required: description.is_required,
+            older_value: description.older_value,
         })
     };
     specs.iter().map(|spec| (0..spec.schema.fields().len()).map(|at| input_column(spec, at)).collect()).collect()

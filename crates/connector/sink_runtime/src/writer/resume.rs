@@ -6,6 +6,7 @@ use daybook_connector_api::sink::{Origin, ParkedAppend, SinkPosition, TargetErro
 use daybook_connector_statements::sink::SinkState;
 use daybook_handle::{Cut, StoredSink};
 use daybook_types::{Lsn, TopicId};
+use daybook_view::KeyedView;
 use tokio::time::Instant;
 
 use super::{Connection, Input, Requests, TargetWriter};
@@ -26,7 +27,11 @@ impl TargetWriter {
         let mut found = if stores_position { connection.tables[0].found.take() } else { progress.committed.clone() };
         let parked_in_target = found.as_mut().map(|found| std::mem::take(&mut found.parked)).unwrap_or_default();
 
-        let basis = Some(Basis { input: xxhash_rust::xxh3::xxh3_64(topic.as_bytes()), reloads: connection.reloads });
+        let basis = Some(Basis {
+            input: xxhash_rust::xxh3::xxh3_64(topic.as_bytes()),
+            columns: 0,
+            reloads: connection.reloads,
+        });
         let mut lost_rows = Vec::new();
         let mut position = SinkPosition::default();
         if progress.basis == basis {
@@ -59,7 +64,7 @@ impl TargetWriter {
     }
 
     /// Decides for each table whether it continues or needs a load. `bases` has what their rows come from now.
-    pub async fn resume_upserts(connection: Connection, bases: &[Basis]) -> Result<Self, Fault> {
+    pub async fn resume_upserts(connection: Connection, views: &[KeyedView], bases: &[Basis]) -> Result<Self, Fault> {
         let stored = connection.log.stored();
         let delivery = connection.target.delivery();
         let mut writer = Self::new(connection, &stored, Input::Upserts)?;
@@ -68,14 +73,24 @@ impl TargetWriter {
         let mut unloaded = Vec::new();
         for (index, (table, basis)) in writer.connection.tables.iter().zip(bases).enumerate() {
             let known = writer.tables.change(&table.id);
+            let found = table.found.as_ref().filter(|found| !writer.progress.is_behind(found));
+            let has_its_commits = !delivery.stores_position || found.is_some_and(|found| known.continue_at(found));
+
+            // If a migration has changed no row, the DDL of the target has done all that a load would do.
+            if let Some(earlier) = &mut known.basis
+                && known.load == LoadState::Complete
+                && writer.connection.target.migrates_rows(index)
+                && views[index].has_same_rows_as(earlier.columns, known.lsn.max(writer.position.lsn))
+            {
+                earlier.columns = basis.columns;
+            }
+
             let has_same_rows = match known.basis {
                 Some(earlier) if delivery.skips_load && known.load == LoadState::Complete => {
                     earlier.reloads == basis.reloads
                 }
                 earlier => earlier == Some(*basis) && stored.restored_ends.is_none(),
             };
-            let found = table.found.as_ref().filter(|found| !writer.progress.is_behind(found));
-            let has_its_commits = !delivery.stores_position || found.is_some_and(|found| known.continue_at(found));
 
             if !has_same_rows || !has_its_commits || !known.load.can_continue() {
                 unloaded.push(index);

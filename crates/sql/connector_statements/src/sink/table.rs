@@ -35,6 +35,8 @@ pub struct ColumnDescription {
     pub upstream_type: Option<String>,
     /// Identifies the column of a table through renames. `None` for that of a view, which keeps its name.
     pub id: Option<ColumnId>,
+    /// PostgreSQL's text of the value that the column has in the rows from before it was added. `None` is NULL.
+    pub older_value: Option<String>,
 }
 
 impl std::fmt::Display for SinkTableName {

@@ -13,7 +13,11 @@ use crate::error::RelationError;
 impl LastRecords {
     /// Whether the stored rows, which were made before `changes`, are those of the present columns. It changes nothing,
     /// and returns false as soon as `is_stopping` returns true.
-    pub fn keeps_rows(&mut self, changes: &ColumnChanges, is_stopping: &dyn Fn() -> bool) -> Result<bool, RelationError> {
+    pub fn keeps_rows(
+        &mut self,
+        changes: &ColumnChanges,
+        is_stopping: &dyn Fn() -> bool,
+    ) -> Result<bool, RelationError> {
         if !changes.adds_columns() && self.omitted.rejected.count() == 0 {
             return Ok(true);
         }

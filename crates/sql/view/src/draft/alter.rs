@@ -71,7 +71,8 @@ impl Draft {
         }
         // The stored rows lose these values, so a member that reads the records again would have other rows.
         let forgets_values = before.own_topic.is_some() && before.key_columns().is_some();
-        if let Some(field) = added.as_ref().and_then(|added| before.dropped_field_of(added)).filter(|_| forgets_values) {
+        if let Some(field) = added.as_ref().and_then(|added| before.dropped_field_of(added)).filter(|_| forgets_values)
+        {
             let error = SqlError::unsupported(format!("a new column cannot read the dropped field \"{field}\""));
             return Err(error.with_hint("omit PATH, or read the field with a second table over the topic").into());
         }

@@ -34,7 +34,12 @@ impl IndexBuilder {
         match next {
             Some((prefix, Some(batch))) => {
                 let batch = batch.map_err(|error| RunError::Blocked(error.to_string()))?;
-                indexes.update((&*result, &**codec), &batch, &codec.encode(&batch).map_err(cannot_encode)?, Some(&prefix))?;
+                indexes.update(
+                    (&*result, &**codec),
+                    &batch,
+                    &codec.encode(&batch).map_err(cannot_encode)?,
+                    Some(&prefix),
+                )?;
                 return Ok(true);
             }
             Some((prefix, None)) => {

@@ -60,7 +60,8 @@ impl<'a> LiveOutput<'a> {
 
         let result = tables.table(RESULT).map_err(state_failed)?;
         let bytes_max = context.memory.claim(progress.result_bytes as usize);
-        let result = ResultRows::open(result, &codec, progress.rows as i64, progress.result_bytes, bytes_max).map_err(lost)?;
+        let result =
+            ResultRows::open(result, &codec, progress.rows as i64, progress.result_bytes, bytes_max).map_err(lost)?;
         let is_exact = progress.phase.is_exact();
         let (window, held) =
             Window::open(context.definition.retain, context.options.held_bytes_max, tables, &codec, (lsn, is_exact))?;
@@ -95,7 +96,14 @@ impl<'a> LiveOutput<'a> {
         }
         *context.shared.status.failures() = failures;
         *context.shared.kept.write() = Some(kept);
-        Ok(Self { context, codec, index_builder: IndexBuilder::default(), dropped_cursor: Bytes::new(), chunks, has_changed: false })
+        Ok(Self {
+            context,
+            codec,
+            index_builder: IndexBuilder::default(),
+            dropped_cursor: Bytes::new(),
+            chunks,
+            has_changed: false,
+        })
     }
 
     /// Call it before a step from the LSN `after` to `goal`.

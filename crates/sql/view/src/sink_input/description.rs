@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_connector_statements::sink::{ColumnDescription, SinkDefinition, TableDescription};
 use daybook_sql_catalog::CatalogItem;
-use daybook_table::Column;
+use daybook_table::{Column, TableDefinition};
 use daybook_types::Lsn;
+use daybook_value::{Cells, Zone, write_text};
 
 use crate::ViewHandle;
 use crate::shared::SharedView;
@@ -43,15 +45,26 @@ fn describe(item: &CatalogItem, name: &str) -> ColumnDescription {
     let declared = item.table().ok().and_then(|table| table.column(name));
     let id = declared.map(|column| column.id);
     let is_required = declared.is_some_and(|column| !column.nullable);
+    let older_value = item.table().ok().and_then(|table| older_value(table, name));
     let Some(captured) = item.captured().and_then(|table| table.column(name)) else {
-        return ColumnDescription { id, is_required, upstream_type: None };
+        return ColumnDescription { id, is_required, upstream_type: None, older_value };
     };
 
     ColumnDescription {
         id,
         is_required: captured.is_required(),
         upstream_type: captured.upstream_type().map(str::to_owned),
+        older_value,
     }
+}
+
+fn older_value(table: &TableDefinition, name: &str) -> Option<String> {
+    let at = table.columns.iter().position(|column| column.name == name && column.missing_value.is_some())?;
+    let value = table.value_of_older_rows(at).filter(|value| value.is_valid(0))?;
+
+    let mut text = BytesMut::new();
+    write_text(&mut text, &Cells::of(&table.columns[at].field(), &value).ok()?, 0, Zone::UTC).ok()?;
+    String::from_utf8(text.to_vec()).ok()
 }
 
 impl ViewHandle {

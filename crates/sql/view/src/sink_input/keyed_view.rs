@@ -167,22 +167,45 @@ impl KeyedView {
     }
 
     /// A number that identifies the result of the view. Views with the same identity have the same keys and rows at the
-    /// same LSN, on every member. The names of a table's columns are not a part of it.
+    /// same LSN, on every member. For a table, [`Self::columns_version`] must be the same too.
     pub fn identity(&self) -> u64 {
         let report = self.view.shared.status.details().report;
         let fingerprint = if self.view.is_table() { 0 } else { report.fingerprint };
         let parts = [fingerprint, report.missed.checksum].into_iter();
-        let parts = parts.chain(self.keys.columns().iter().map(|column| *column as u64));
+        let parts = parts.chain(self.keys.columns().iter().map(|column| self.key_column_id(*column)));
         xxh3_64(&Vec::from_iter(parts.chain(self.table_version()).flat_map(u64::to_be_bytes)))
     }
 
-    /// An erasure or another column replaces a view, but a table keeps its identity.
+    /// Identifies the ids and types of a table's columns, and how they are read. 0 for a view.
+    pub fn columns_version(&self) -> u64 {
+        let kept = self.view.shared.kept.read();
+        kept.as_ref().and_then(|kept| kept.table.as_ref()).map_or(0, |table| table.decoding)
+    }
+
+    /// Whether the rows that a sink has read at `lsn`, with the columns `version`, are still those of that LSN if each
+    /// added column gets its value for older rows.
+    pub fn has_same_rows_as(&self, version: u64, lsn: Lsn) -> bool {
+        let guard = self.view.shared.kept.read();
+        let Ok(kept) = self.readable(guard.as_ref(), lsn) else { return false };
+        let mut earlier = kept.table.iter().flat_map(|table| &table.identity.earlier_decodings);
+        let Some((_, checked_at)) = earlier.find(|(decoding, _)| *decoding == version) else { return false };
+
+        // This member can have been behind the sink when it checked its rows.
+        let later = kept.window.pieces_after(*checked_at);
+        lsn <= *checked_at || later.is_ok_and(|mut later| later.next().is_none_or(|first| first.lsn > lsn))
+    }
+
+    /// The column of a table can move. Its type is included, because the stored keys of parked rows depend on it.
+    fn key_column_id(&self, column: usize) -> u64 {
+        let of_table = self.view.shared.table.as_ref().and_then(|table| table.columns.get(column));
+        of_table.map_or(column as u64, |column| xxh3_64(format!("{} {}", column.id, column.data_type).as_bytes()))
+    }
+
+    /// An erasure replaces a view, but a table keeps its identity.
     fn table_version(&self) -> Option<u64> {
         let shared = &self.view.shared;
-        let (erased, decoding) =
-            shared.kept.read().as_ref()?.table.as_ref().map(|table| (table.identity.erased, table.decoding))?;
-        let columns = shared.schema.fields().iter().map(|field| format!("{}\0", field.data_type()));
-        Some(xxh3_64(format!("{}{} {erased} {decoding}", String::from_iter(columns), shared.links().origin).as_bytes()))
+        let erased = shared.kept.read().as_ref()?.table.as_ref()?.identity.erased;
+        Some(xxh3_64(format!("{} {erased}", shared.links().origin).as_bytes()))
     }
 
     /// The latest LSN at which keys can be looked up, which is at least `lsn_min`.

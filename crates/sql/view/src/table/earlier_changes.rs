@@ -91,8 +91,8 @@ impl CommonColumns {
 
     /// Whether the new rows equal those in `old`.
     pub fn equals(&mut self, old: &Tables) -> Result<bool, RunError> {
-        let result =
-            ResultRows::open(old.table(RESULT).map_err(state_failed)?, &self.old, 0, u64::MAX, 0).map_err(state_failed)?;
+        let result = ResultRows::open(old.table(RESULT).map_err(state_failed)?, &self.old, 0, u64::MAX, 0)
+            .map_err(state_failed)?;
         let mut entries = result.stored_rest().into_iter().flatten().peekable();
         while entries.peek().is_some() {
             let part = entries.by_ref().take(BATCH_ROWS).collect::<Result<Vec<_>, _>>().map_err(state_failed)?;

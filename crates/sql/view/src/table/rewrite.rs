@@ -93,7 +93,8 @@ impl RunContext {
         let mut new = Rewritten {
             context: self,
             records: open_records(table, &self.definition.select, identity.topic, &self.shard, &tables)?,
-            result: ResultRows::open(tables.table(RESULT).map_err(state_failed)?, &codec, 0, 0, 0).map_err(state_failed)?,
+            result: ResultRows::open(tables.table(RESULT).map_err(state_failed)?, &codec, 0, 0, 0)
+                .map_err(state_failed)?,
             codec,
             tables,
         };
