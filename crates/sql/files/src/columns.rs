@@ -54,7 +54,8 @@ impl ColumnTypes {
     }
 
     pub fn add_texts(&mut self, name: &str, texts: &StringArray, is_json: bool) -> Result<(), SqlError> {
-        self.add(name, texts.iter().flatten().map(|text| apparent_type(text, is_json)).reduce(common_type))
+        let texts = texts.iter().flatten().filter(|text| is_json || !text.is_empty());
+        self.add(name, texts.map(|text| apparent_type(text, is_json)).reduce(common_type))
     }
 
     pub fn into_list(self) -> Vec<(String, String)> {

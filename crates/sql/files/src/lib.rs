@@ -9,6 +9,7 @@ mod allowed_paths;
 mod bucket;
 mod columns;
 mod copy_to;
+mod csv;
 mod directory;
 mod failure;
 mod json;

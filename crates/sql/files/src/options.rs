@@ -103,7 +103,7 @@ impl CsvOptions {
             delimiter,
             quote,
             escape: byte("escape")?.filter(|escape| *escape != quote),
-            null: given.text("null").map(str::to_owned),
+            null: given.values().get("null").cloned(),
             is_all_text: given.flag("all_varchar", false)?,
         })
     }

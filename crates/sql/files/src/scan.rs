@@ -28,6 +28,7 @@ use daybook_query::{FileFormat, SqlError};
 use daybook_table::write::{RowError, assign};
 use daybook_text::sqlstate;
 
+use super::csv::csv_texts;
 use super::columns::{apparent_type, check_fits, total_bytes};
 use super::failure::{Failure, with_path};
 use super::json::column_texts;
@@ -231,6 +232,7 @@ impl Worker<'_> {
             for (name, texts) in rows.columns {
                 let Some(at) = self.column_of(&name)?.filter(|at| projection.contains(at)) else { continue };
                 let column = &table.columns[at];
+                let texts = if table.options.format == FileFormat::Json { texts } else { csv_texts(texts, column) };
                 let plain: ArrayRef = Arc::new(match table.options.format {
                     FileFormat::Json => column_texts(&texts, matches!(column.pg_type, Some("json" | "jsonb"))),
                     _ => texts.clone(),

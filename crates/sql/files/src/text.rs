@@ -1,21 +1,17 @@
-//! Reads CSV and JSON as columns of texts, with Arrow's decoders.
+//! Reads CSV and JSON as columns of texts.
 //!
-//! Those decoders collect a number of rows of any size. So this module passes them the bytes, and ends a large batch early.
+//! The decoders collect a number of rows of any size. So this module passes them the bytes, and ends a large batch early.
 
 use std::io::BufRead;
-use std::sync::Arc;
 
-use datafusion::arrow::array::{AsArray, RecordBatch, StringArray};
-use datafusion::arrow::csv::ReaderBuilder;
-use datafusion::arrow::csv::reader::{Decoder, Format};
-use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use datafusion::arrow::array::StringArray;
 use daybook_query::FileFormat;
-use daybook_value::files::{Text, decompressed, likely_delimiter};
+use daybook_value::files::{Text, decompressed};
 
-use super::columns::column_names;
+use super::csv::CsvDecoder;
 use super::failure::{Failure, running};
 use super::json::JsonDecoder;
-use super::options::{CsvOptions, ReadOptions};
+use super::options::ReadOptions;
 use super::store::{Found, Sequential, Store};
 
 pub(super) const BATCH_ROWS: usize = 1024;
@@ -33,7 +29,7 @@ pub(super) struct TextReader {
 #[derive(Default)]
 pub(super) struct TextRows {
     pub count: usize,
-    /// With the names of [`column_names`]. JSON has only those that occur in these rows, with its strings marked.
+    /// With the names of [`super::columns::column_names`]. JSON has only those that occur in these rows, with its strings marked.
     pub columns: Vec<(String, StringArray)>,
 }
 
@@ -52,12 +48,6 @@ pub(super) trait TextDecoder {
 
     /// Like [`Self::flush`], at the end of the file. Fails if the file is incomplete.
     fn finish(&mut self) -> Result<TextRows, Failure>;
-}
-
-struct CsvDecoder {
-    decoder: Decoder,
-    schema: SchemaRef,
-    null: Option<String>,
 }
 
 impl TextReader {
@@ -106,74 +96,5 @@ impl TextReader {
                 return Err(format!("a row has more than {mebibytes} MiB, or a quote or bracket is not closed").into());
             }
         }
-    }
-}
-
-impl CsvDecoder {
-    /// `start` has the first line.
-    fn new(start: &[u8], options: &CsvOptions, declared: Option<&[String]>) -> Result<Self, Failure> {
-        let delimiter = options.delimiter.unwrap_or_else(|| likely_delimiter(start));
-        let format = Format::default().with_header(options.has_header).with_delimiter(delimiter);
-        let format = options.escape.into_iter().fold(format.with_quote(options.quote), Format::with_escape);
-
-        let own_names = || -> Result<Vec<String>, Failure> {
-            let (first_line, _) = format.infer_schema(start, Some(0))?;
-            let written = first_line.fields().iter().map(|field| field.name().as_str());
-            Ok(column_names(written.map(|name| if options.has_header { name } else { "" }))?)
-        };
-        let names = match declared {
-            Some(declared) => {
-                let are_same =
-                    |own: &Vec<String>| own.len() == declared.len() && own.iter().all(|name| declared.contains(name));
-                own_names().ok().filter(are_same).unwrap_or_else(|| declared.to_vec())
-            }
-            None => own_names()?,
-        };
-        if names.is_empty() {
-            return Err("it has only empty lines".into());
-        }
-
-        let fields = Vec::from_iter(names.into_iter().map(|name| Field::new(name, DataType::Utf8, true)));
-        let schema = Arc::new(Schema::new(fields));
-        let decoder = ReaderBuilder::new(Arc::clone(&schema)).with_format(format).with_batch_size(BATCH_ROWS);
-        Ok(Self { decoder: decoder.build_decoder(), schema, null: options.null.clone() })
-    }
-}
-
-impl TextDecoder for CsvDecoder {
-    fn decode(&mut self, bytes: &[u8]) -> Result<usize, Failure> {
-        Ok(self.decoder.decode(bytes)?)
-    }
-
-    fn rows(&self) -> usize {
-        BATCH_ROWS - self.decoder.capacity()
-    }
-
-    fn can_end_row(&self, byte: u8) -> bool {
-        matches!(byte, b'\n' | b'\r')
-    }
-
-    fn flush(&mut self) -> Result<TextRows, Failure> {
-        // A file with only a header still has columns.
-        let batch = self.decoder.flush()?.unwrap_or_else(|| RecordBatch::new_empty(Arc::clone(&self.schema)));
-        let columns = batch.schema_ref().fields().iter().zip(batch.columns()).map(|(field, texts)| {
-            let texts = texts.as_string::<i32>();
-            let texts = match &self.null {
-                Some(null) => texts.iter().map(|text| text.filter(|text| *text != null.as_str())).collect(),
-                None => texts.clone(),
-            };
-            (field.name().clone(), texts)
-        });
-        Ok(TextRows { count: batch.num_rows(), columns: columns.collect() })
-    }
-
-    fn finish(&mut self) -> Result<TextRows, Failure> {
-        // A line break ends the last row, unless it is inside quotes. The end of the input ends it in any case.
-        self.decode(b"\n")?;
-        let complete = self.rows();
-        if self.decode(&[]).is_err() || self.rows() > complete {
-            return Err("a quote is not closed".into());
-        }
-        self.flush()
     }
 }

@@ -25,6 +25,10 @@ async fn csv_gets_the_types_of_its_values_or_those_of_the_call() {
     assert_eq!(lake.client.rows(&typed).await, ["x'y|3"]);
     assert_eq!(lake.client.rows(&format!("SELECT t.b FROM {call} AS t (a, b)")).await, ["x'y"]);
 
+    lake.put("empty.csv", "note,n\n\"\",\"\"\n,\"1\"\n");
+    assert_eq!(lake.client.sorted("SELECT length(note), n + 1 FROM read_csv('empty.csv')").await, ["0|NULL", "NULL|2"]);
+    assert_eq!(lake.client.rows("SELECT count(note) FROM read_csv('empty.csv', nullstr => '')").await, ["0"]);
+
     lake.put("swapped.csv", "b,a\n2,1\n");
     assert_eq!(lake.client.rows("SELECT a FROM read_csv('swapped.csv') AS t (a int, b int)").await, ["1"]);
 }
