@@ -21,6 +21,8 @@ pub enum TableAction {
         if_exists: bool,
         cascade: bool,
     },
+    /// Makes the table use the latest schemas of its subjects.
+    RefreshSchema,
     RenameColumn {
         column: String,
         to: String,
@@ -60,7 +62,7 @@ pub enum TableAction {
 impl TableAction {
     /// Whether one of the actions that [`Self::parse_all`] reads follows.
     pub(super) fn is_next(words: &TokenCursor<'_>) -> bool {
-        words.clone().accept_any(&["ADD", "DROP", "ALTER", "VALIDATE"])
+        words.clone().accept_any(&["ADD", "DROP", "ALTER", "VALIDATE", "REFRESH"])
     }
 
     /// Reads to the end of the statement.
@@ -78,6 +80,9 @@ impl TableAction {
         }
         if words.accept(&["VALIDATE", "CONSTRAINT"]) {
             return words.identifier().map(Self::ValidateConstraint);
+        }
+        if words.accept(&["REFRESH", "SCHEMA"]) {
+            return Ok(Self::RefreshSchema);
         }
         if !words.accept(&["DROP"]) {
             return alter_column(words);

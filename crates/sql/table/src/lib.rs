@@ -15,7 +15,7 @@
 //! - From records to rows: `decode` and `table`. Types are in `columns`, change events in `debezium`, late rows in
 //!   `watermark`.
 //! - Values that do not fit their columns: `table/invalid_records`, `last_records/rejected` and `unfit_rows`.
-//! - Which schema reads a record: `reader`, `subject` and `renamed_fields`.
+//! - Which schema reads a record: `reader`, `schema_headers`, `subject` and `renamed_fields`.
 //! - From rows to records: `record_encoder`, and `record_patcher` for the bytes that an `UPDATE` changes.
 //! - The current row of a key: `last_records`. `table/identity` decides which keys are equal.
 //! - The bytes of a stored row: `row_format`. `column_changes` decides which migrations keep them.
@@ -49,6 +49,7 @@ mod renamed_fields;
 mod row_format;
 mod scan;
 mod scan_report;
+mod schema_headers;
 mod subject;
 mod table;
 mod time_unit;
@@ -77,7 +78,7 @@ pub use renamed_fields::refuse_renamed_fields;
 pub use row_format::{PackedRows, PrimaryKeyFormat, RowFormat, primary_key_values, put_varint, take_varint, widened};
 pub use scan::RelationTable;
 pub use scan_report::{RecordCounts, ScanReport};
-pub use subject::with_schema_ids;
+pub use subject::{with_schema_ids, without_schema_ids};
 pub use table::{KeyDecoder, REMOVAL_HEADER, comparable, is_removal};
 pub use time_unit::TimeUnit;
 pub use type_change::{REPLACE_COLUMN, TypeChange};

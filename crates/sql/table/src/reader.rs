@@ -1,8 +1,11 @@
 //! Finds the schema with which a key or value was written.
 //!
 //! The result depends only on the log, and not on when the record is read (decision 91): a schema counts if it was
-//! registered in the table's subject before the record was written or the table was created. The author of the table may
-//! read that subject. A schema of any other subject is never used, because it would reveal its fields (decision 139).
+//! registered in the table's subject before the record was written or the table was created, or no later than the table's
+//! own schema. `REFRESH SCHEMA` chooses a later one, and so repairs the records that came before their schemas.
+//!
+//! The author of the table may read that subject. A schema of any other subject is never used, because
+//! it would reveal its fields (decision 139).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,6 +16,7 @@ use daybook_record::Record;
 use daybook_text::SqlError;
 use daybook_types::{Lsn, Offset, PartitionId, SchemaId};
 
+use crate::schema_headers::UNKNOWN_SCHEMA;
 use crate::subject::{codec_of, reader_of, schema_of};
 
 /// The parsed schemas that one reader keeps.
@@ -31,8 +35,8 @@ pub(crate) struct Writers {
     shard: ShardClient,
     format: RegistryFormat,
     subject: String,
-    /// 0 if the table is not in the log yet.
-    created: Lsn,
+    /// The schemas up to this LSN count for all records. 0 if the table is not in the log yet.
+    accepted_up_to: Lsn,
     reader: Option<Codec>,
     known: BTreeMap<SchemaId, WriterCodec>,
 }
@@ -52,12 +56,14 @@ impl Reader {
         let id = match format {
             Format::Registry(format) => {
                 let reader = reader_of(format, shard)?;
+                let pinned = format.reader.and_then(|id| shard.first_registration(id, subject.clone()));
+                let accepted_up_to = if created == Lsn(0) { created } else { created.max(pinned.unwrap_or_default()) };
                 let known = BTreeMap::new();
                 return Ok(Self::Registry(Box::new(Writers {
                     shard: shard.clone(),
                     format: format.clone(),
                     subject,
-                    created,
+                    accepted_up_to,
                     reader,
                     known,
                 })));
@@ -109,8 +115,10 @@ impl Writers {
         }
 
         let subject = &self.subject;
-        let unknown =
-            || format!("schema {id} was not registered in the subject \"{subject}\" when the record was written");
+        let unknown = || {
+            let schema = if id == UNKNOWN_SCHEMA { "the schema in the header".to_owned() } else { format!("schema {id}") };
+            format!("{schema} was not registered in the subject \"{subject}\" when the record was written")
+        };
         let writer = self.known.get_mut(&id).ok_or_else(unknown)?;
         if let Some(lsn) = writer.registered
             && offset < *writer.first.entry(partition).or_insert_with(|| self.shard.end_at_registration(partition, lsn))
@@ -126,7 +134,7 @@ impl Writers {
         }
 
         let codec = schema_of(id, &self.shard).and_then(|schema| codec_of(&schema, &self.format, self.reader.as_ref()));
-        let registered = (self.created != Lsn(0) && lsn > self.created).then_some(lsn);
+        let registered = (self.accepted_up_to != Lsn(0) && lsn > self.accepted_up_to).then_some(lsn);
         self.known.insert(
             id,
             WriterCodec { codec: codec.map_err(|error| error.message), registered, first: BTreeMap::new() },

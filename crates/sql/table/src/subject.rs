@@ -143,6 +143,25 @@ fn with_placeholder(written: &CreateTable, shard: &ShardClient) -> Result<Create
     }
 }
 
+/// Removes each `SCHEMA ID` from a statement, so that [`with_schema_ids`] chooses the latest schemas of the same subjects.
+pub fn without_schema_ids(stored: &CreateTable) -> Result<CreateTable, SqlError> {
+    let table = &stored.definition;
+    let subjects = table.subjects();
+    if table.own_topic.is_some() || subjects.is_empty() || subjects.iter().any(|subject| subject.ends_with('*')) {
+        let message = format!("table \"{}\" does not take its schema from one subject of the registry", table.name);
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).with_hint("create a second table over the topic"));
+    }
+
+    let mut create = stored.clone();
+    for part in [Part::Key, Part::Value] {
+        if let Some(Format::Registry(format)) = table.format_of(part) {
+            let subject = Some(table.subject_of(part));
+            create = create.with_format(part, &RegistryFormat { subject, reader: None, ..format.clone() })?;
+        }
+    }
+    Ok(create)
+}
+
 /// The right to read a topic includes only its own subjects.
 fn check_version(shard: &ShardClient, subject: &str, id: SchemaId) -> Result<(), SqlError> {
     if shard.first_registration(id, subject.to_owned()).is_some() {

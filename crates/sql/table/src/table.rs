@@ -36,6 +36,7 @@ use crate::decode::{Change, Decoded, Rejected};
 use crate::definition::{Column, ColumnOrigin, Envelope, RecordPart, TableDefinition, VersionRows};
 use crate::error::RelationError;
 use crate::reader::Reader;
+use crate::schema_headers::SchemaHeaders;
 use crate::subject::Part;
 use crate::watermark::Lateness;
 use crate::{PrimaryKeyFormat, RowFormat};
@@ -53,6 +54,7 @@ pub(crate) struct TableDecoder {
     columns: Vec<ColumnBuilder>,
     pub value_reader: Reader,
     key_reader: Option<Reader>,
+    schema_headers: SchemaHeaders,
     envelope: Enveloped,
     placeholders: Placeholders,
     schema_versions: Option<Box<SchemaVersions>>,
@@ -229,6 +231,7 @@ impl TableDecoder {
             key_reader: definition.key_format.as_deref().map(|format| reader(format, Part::Key)).transpose()?,
             envelope,
             placeholders: Placeholders::of(definition),
+            schema_headers: SchemaHeaders::of(definition, shard),
             schema_versions: SchemaVersions::of(values.iter().map(|(index, _)| &definition.columns[*index]), shard),
             value,
             value_slots: vec![Slot::default(); slots],
@@ -243,6 +246,7 @@ impl TableDecoder {
     }
 
     pub fn decode(&mut self, records: &[Record], partition: PartitionId) -> Result<Decoded, RelationError> {
+        let records = &*self.schema_headers.with_prefixes(records);
         let mut output = Output::default();
         output.keep.reserve(records.len());
         output.offsets.reserve(records.len());

@@ -20,6 +20,7 @@ use daybook_types::calendar::DAY_MICROS;
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use daybook_value::{Cells, EncodeError, Numeric, Zone, write_json, write_json_string, write_text};
 
+use crate::schema_headers::SchemaHeaders;
 use crate::write::assignment_casts::{assign, assigned_text, type_name};
 use crate::write::error::{RowError, internal, unreadable};
 use crate::write::key_format::KeyEncoder;
@@ -225,6 +226,7 @@ impl Table {
         format: &RecordEncoder,
     ) -> Result<Encoded, RowError> {
         assert_eq!(old.len(), rows.num_rows(), "each row has a record");
+        let old = SchemaHeaders::of(&self.definition, &self.shard).with_prefixes(old);
         let columns = &self.definition.columns;
         let cells = assigned.iter().map(|at| Ok((&columns[*at], self.cells(*at, rows.column(*at))?)));
         let cells = cells.collect::<Result<Vec<_>, SqlError>>()?;

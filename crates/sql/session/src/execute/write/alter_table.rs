@@ -13,7 +13,7 @@ use daybook_sql_catalog::{CatalogItem, IndexKind, SqlCatalog};
 use daybook_statement::TableAction;
 use daybook_statement::write::TableName;
 use daybook_table::write::Table;
-use daybook_table::{TableDefinition, TypeChange};
+use daybook_table::{TableDefinition, TypeChange, without_schema_ids};
 use daybook_text::{is_temporary, sqlstate};
 use futures::TryStreamExt;
 
@@ -29,6 +29,7 @@ use crate::context::engine_context::check_declaration;
 use crate::context::read_at::ReadAt;
 use crate::context::sequences::Sequence;
 use crate::execute::answer::{Answer, done};
+use crate::execute::create_and_drop::with_schemas;
 use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::session_state::SessionState;
 
@@ -50,6 +51,7 @@ pub(super) async fn alter_table(
                 Ok(at) => drop_column(session, &item, at, *cascade).await?,
                 Err(error) => skip_with_notice(&session.at, *if_exists, error)?,
             },
+            TableAction::RefreshSchema => Box::pin(refresh_schema(session, &item)).await?,
             TableAction::RenameColumn { column, to } => rename_column(session, &item, column, to).await?,
             TableAction::SetType { column, sql_type } => {
                 let at = column_index(item.table()?, column)?;
@@ -138,6 +140,18 @@ async fn rename_column(session: &mut SessionState, item: &CatalogItem, column: &
         writable.check_renamable(at)?;
     }
     store_table(session, &item.create_table()?.with_column_name(at, to)?, false).await
+}
+
+/// Invalid records can become valid. The views that read the topic have omitted them, and so are built again.
+async fn refresh_schema(session: &mut SessionState, item: &CatalogItem) -> Result<(), SqlError> {
+    let refreshed = with_schemas(&session.privileges, &without_schema_ids(item.create_table()?)?)?;
+    let table = item.table()?;
+    let reads_topic = |user: &Arc<CatalogItem>| {
+        user.binding().is_some_and(|binding| binding.topics.named.contains_key(&table.topic))
+    };
+    let rebuilds_views = !table.is_keyed() || session.definitions().users(&item.name).any(reads_topic);
+    store_table(session, &refreshed, rebuilds_views).await?;
+    validate_unique_again(session, &item.name).await
 }
 
 async fn drop_constraint(
