@@ -30,7 +30,16 @@ pub enum Input {
     /// Plain changes.
     Changes(ZBatch),
     /// Changes to a table that holds the last row of each key, in the order they were seen.
-    Keyed { rows: RecordBatch, keys: Vec<KeyedChange> },
+    Keyed { rows: RecordBatch, keys: Vec<KeyedChange>, placeholders: Placeholders },
+}
+
+/// The values of an [`Input::Keyed`] that only stand for values which do not fit their columns.
+#[derive(Clone, Debug, Default)]
+pub struct Placeholders {
+    /// The table columns with placeholders, by the index of the row. A row fails if the query reads one of them.
+    pub columns: std::collections::BTreeMap<usize, Vec<usize>>,
+    /// A row with a placeholder in one of these columns does not exist.
+    pub primary_key: Vec<usize>,
 }
 
 /// One change to a table that holds the last row of each key.

@@ -62,7 +62,7 @@ pub use dataflow::{Dataflow, OperatorStatus, compile};
 pub use error::{CompileError, DataflowError};
 pub use failure::{Failure, Origin, evaluate_rows, row_expressions};
 pub use growth::Growth;
-pub use input::{Input, KeyedChange, Source, SourceId};
+pub use input::{Input, KeyedChange, Placeholders, Source, SourceId};
 pub use last_rows::{Keys, LastRows, RowChanges};
 pub use lineage::type_digest;
 pub use optimize::optimize_for_maintenance;

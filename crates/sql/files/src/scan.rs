@@ -28,8 +28,8 @@ use daybook_query::{FileFormat, SqlError};
 use daybook_table::write::{RowError, assign};
 use daybook_text::sqlstate;
 
-use super::csv::csv_texts;
 use super::columns::{apparent_type, check_fits, total_bytes};
+use super::csv::csv_texts;
 use super::failure::{Failure, with_path};
 use super::json::column_texts;
 use super::parquet::{Budget, ParquetFile};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
+use daybook_dataflow::Placeholders;
 use daybook_handle::ShardClient;
 use daybook_record::{DecodedRecords, InvalidRecords, Record};
 use daybook_text::SqlError;
@@ -109,12 +110,11 @@ impl Decoder {
     }
 
     /// Identifies a captured row by the bytes of its key, which stay the same when its columns get other types. This is
-    /// for a view that keeps its own copy of a table. Such a view cannot recognize placeholders, so it omits invalid records.
+    /// for a view that keeps its own copy of a table.
     #[must_use]
     pub fn with_key_bytes(mut self) -> Self {
         if let Kind::Table(table) = &mut self.0 {
             table.key_decoder.take_if(|keys| keys.is_captured());
-            table.keeps_unfit_rows = table.versions.is_some();
         }
         self
     }
@@ -186,6 +186,26 @@ impl Decoder {
 
 /// The position that a decoder of events has reached in each partition.
 pub(crate) type Remembered = BTreeMap<PartitionId, i64>;
+
+impl Decoded {
+    /// Where its rows have placeholders. That includes the omitted values of NOT NULL columns.
+    pub fn placeholders(&self, primary_key: &[usize]) -> Placeholders {
+        let mut columns = BTreeMap::<usize, Vec<usize>>::new();
+        for rejected in self.rejected.iter().filter(|rejected| !rejected.unfit_columns.is_empty()) {
+            columns.extend(
+                self.offsets.binary_search(&rejected.offset).ok().map(|row| (row, rejected.unfit_columns.clone())),
+            );
+        }
+
+        for Change { row, kept, .. } in self.changes.iter().flatten() {
+            let required = kept.iter().filter(|column| !self.rows.schema_ref().field(**column).is_nullable());
+            for (row, column) in required.filter_map(|column| row.zip(Some(*column))) {
+                columns.entry(row).or_default().push(column);
+            }
+        }
+        Placeholders { columns, primary_key: primary_key.to_vec() }
+    }
+}
 
 impl Rejected {
     /// False for a record that is only reported, because it has none of the table's fields.

@@ -116,7 +116,8 @@ impl Writers {
 
         let subject = &self.subject;
         let unknown = || {
-            let schema = if id == UNKNOWN_SCHEMA { "the schema in the header".to_owned() } else { format!("schema {id}") };
+            let schema =
+                if id == UNKNOWN_SCHEMA { "the schema in the header".to_owned() } else { format!("schema {id}") };
             format!("{schema} was not registered in the subject \"{subject}\" when the record was written")
         };
         let writer = self.known.get_mut(&id).ok_or_else(unknown)?;

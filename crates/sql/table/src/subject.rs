@@ -149,7 +149,9 @@ pub fn without_schema_ids(stored: &CreateTable) -> Result<CreateTable, SqlError>
     let subjects = table.subjects();
     if table.own_topic.is_some() || subjects.is_empty() || subjects.iter().any(|subject| subject.ends_with('*')) {
         let message = format!("table \"{}\" does not take its schema from one subject of the registry", table.name);
-        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).with_hint("create a second table over the topic"));
+        return Err(
+            SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).with_hint("create a second table over the topic")
+        );
     }
 
     let mut create = stored.clone();

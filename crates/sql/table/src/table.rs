@@ -68,10 +68,10 @@ pub(crate) struct TableDecoder {
     key_text: String,
     pub lateness: Option<Lateness>,
     /// Whether an invalid record of a key gives a row with placeholders.
-    pub keeps_unfit_rows: bool,
+    keeps_unfit_rows: bool,
     /// Whether the output is the rows that are late, instead of the others.
     is_late_rows: bool,
-    pub versions: Option<Box<VersionRows>>,
+    versions: Option<Box<VersionRows>>,
 }
 
 #[derive(Debug)]

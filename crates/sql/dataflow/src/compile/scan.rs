@@ -70,6 +70,7 @@ impl Compiler<'_> {
         let key = source.key.and_then(|key| key.iter().map(index_of).collect());
         let finality = source.finality.select(columns.iter().copied().map(Some));
         let operator = SourceOperator {
+            unfit_rows: Vec::new(),
             id: source.id,
             columns,
             schema: Arc::clone(&schema),

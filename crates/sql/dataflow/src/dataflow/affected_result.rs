@@ -16,7 +16,9 @@ impl Dataflow {
     pub fn affected_by_failure(&self, failure: &Failure) -> Result<Vec<AffectedRows>, DataflowError> {
         let place = &failure.place;
         let node = &self.nodes[place.node].node;
-        let NodeOperator::Other(operator) = &node.operator else { unreachable!("a source evaluates no expression") };
+        let NodeOperator::Other(operator) = &node.operator else {
+            return self.affected_by_output(place.node, place.values.clone());
+        };
 
         let effect = place.input.map_or_else(|| operator.effect_of_failure(), |input| operator.effect(input));
         let rows = place.values.after(&effect, &place.schema, &node.schema)?;

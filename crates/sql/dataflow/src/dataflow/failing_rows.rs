@@ -56,8 +56,12 @@ pub(super) fn collect(
 ) -> Result<Vec<Failure>, DataflowError> {
     let mut all = Vec::new();
     for at in 0..nodes.len() {
-        let NodeOperator::Other(operator) = &mut nodes[at].node.operator else { continue };
-        let mut failures = operator.failures().map(|failures| std::mem::take(&mut failures.0)).unwrap_or_default();
+        let mut failures = match &mut nodes[at].node.operator {
+            NodeOperator::Source(source) => std::mem::take(&mut source.unfit_rows),
+            NodeOperator::Other(operator) => {
+                operator.failures().map(|failures| std::mem::take(&mut failures.0)).unwrap_or_default()
+            }
+        };
 
         for (number, failed) in std::mem::take(&mut nodes[at].failed_rows).into_iter().enumerate() {
             let input = nodes[at].node.inputs[number];

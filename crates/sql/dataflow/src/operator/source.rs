@@ -1,14 +1,17 @@
 //! Inputs of the dataflow.
 
+mod placeholders;
+
 use datafusion::arrow::array::{ArrayRef, RecordBatch};
 use datafusion::arrow::datatypes::SchemaRef;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::placeholders::{MarkedRow, UnfitChange};
 use super::{Operator, StepContext};
 use crate::batch::take_rows;
 use crate::codec::{Encoded, RowCodec, batch_of};
 use crate::state::OperatorState;
-use crate::{DataflowError, Input, KeyedChange, LastRows, Origin, RowChanges, SourceId, ZBatch};
+use crate::{DataflowError, Failure, Input, KeyedChange, LastRows, Origin, Placeholders, RowChanges, SourceId, ZBatch};
 
 /// An input: the only kind of operator that does not read from other operators.
 pub(crate) struct SourceOperator {
@@ -22,6 +25,8 @@ pub(crate) struct SourceOperator {
     pub outranked: Vec<KeyedChange>,
     /// For a keyed table, the origin of each row that the last step has output.
     pub origins: Vec<Origin>,
+    /// The rows of the last step that it has not output, because they have placeholders.
+    pub unfit_rows: Vec<Failure>,
 }
 
 pub(crate) enum SourceKind {
@@ -45,8 +50,23 @@ impl SourceOperator {
             (Input::Changes(changes), SourceKind::Changes) => {
                 Ok(ZBatch { rows: project(&changes.rows)?, weights: changes.weights })
             }
-            (Input::Keyed { rows, keys }, SourceKind::Keyed { codec, rows: last }) => {
-                replace(&project(&rows)?, &keys, columns, codec, last, &mut self.outranked, &mut self.origins)
+            (Input::Keyed { rows, keys, placeholders }, SourceKind::Keyed { codec, rows: last }) => {
+                let rows = &project(&rows)?;
+                let encoded = codec.encode(rows.columns())?;
+                let mut changes = EncodedChanges {
+                    rows,
+                    encoded,
+                    columns,
+                    codec,
+                    placeholders,
+                    output: Output::default(),
+                    unfit: Vec::new(),
+                };
+                let output = replace(&mut changes, &keys, last, &mut self.outranked, &mut self.origins)?;
+                for change in changes.unfit {
+                    self.unfit_rows.push(change.into_failure(self.id, codec, schema)?);
+                }
+                Ok(output)
             }
             (Input::Changes(_), _) => Err(self.wrong("changes", "rows by key")),
             (Input::Keyed { .. }, _) => Err(self.wrong("rows by key", "changes")),
@@ -72,26 +92,23 @@ impl SourceOperator {
 
 /// Converts each keyed change to a retraction and an insertion.
 fn replace(
-    rows: &RecordBatch,
+    changes: &mut EncodedChanges<'_>,
     keys: &[KeyedChange],
-    columns: &[usize],
-    codec: &RowCodec,
     last: &mut LastRows,
     outranked: &mut Vec<KeyedChange>,
     origins: &mut Vec<Origin>,
 ) -> Result<ZBatch, DataflowError> {
-    let encoded = codec.encode(rows.columns())?;
-    let mut changes = EncodedChanges { rows, encoded, columns, codec, output: Output::default() };
+    let EncodedChanges { rows, codec, .. } = *changes;
     for change in keys {
         if change.clears {
             // This is rare, so a full scan is acceptable.
-            last.keys().try_for_each(|key| last.clear(change, &key?, &mut changes))?;
-        } else if last.apply(change, &mut changes)? {
+            last.keys().try_for_each(|key| last.clear(change, &key?, &mut *changes))?;
+        } else if last.apply(change, &mut *changes)? {
             outranked.push(change.clone());
         }
     }
 
-    let Output { gone, come, stored, origins: [of_gone, of_come, of_stored] } = changes.output;
+    let Output { gone, come, stored, origins: [of_gone, of_come, of_stored] } = std::mem::take(&mut changes.output);
     origins.extend([of_gone, of_come, of_stored].into_iter().flatten());
     let come = ZBatch::inserts(take_rows(rows, come)?);
     if gone.is_empty() && stored.is_empty() {
@@ -111,7 +128,9 @@ struct EncodedChanges<'a> {
     encoded: Encoded,
     columns: &'a [usize],
     codec: &'a RowCodec,
+    placeholders: Placeholders,
     output: Output,
+    unfit: Vec<UnfitChange>,
 }
 
 #[derive(Default)]
@@ -125,17 +144,47 @@ struct Output {
     origins: [Vec<Origin>; 3],
 }
 
+impl EncodedChanges<'_> {
+    /// The values of a stored row that is added or removed. `None` if the query must not get it.
+    fn readable<'r>(&mut self, stored: &'r [u8], weight: i64, origin: Origin) -> Option<&'r [u8]> {
+        let MarkedRow { unfit, values } = MarkedRow::decode(stored);
+        if unfit.iter().any(|column| self.placeholders.primary_key.contains(column)) {
+            return None;
+        }
+
+        let read =
+            Vec::from_iter(unfit.iter().filter_map(|column| self.columns.iter().position(|read| read == column)));
+        if read.is_empty() {
+            return Some(values);
+        }
+        self.unfit.push(UnfitChange { values: values.into(), columns: read, weight, origin });
+        None
+    }
+}
+
 impl RowChanges for EncodedChanges<'_> {
     fn row(&mut self, change: &KeyedChange, index: usize, previous: Option<&[u8]>) -> Result<Box<[u8]>, DataflowError> {
-        match previous.filter(|_| !change.kept.is_empty()) {
-            Some(before) => {
-                merge(self.rows, index, before, |column| change.kept.contains(&self.columns[column]), self.codec)
-            }
-            None => Ok(self.encoded.row(index).into()),
-        }
+        let mut unfit = self.placeholders.columns.get(&index).cloned().unwrap_or_default();
+        let Some(before) = previous.filter(|_| !change.kept.is_empty()).map(MarkedRow::decode) else {
+            return Ok(MarkedRow { unfit, values: self.encoded.row(index) }.encode());
+        };
+
+        unfit.retain(|column| !change.kept.contains(column));
+        unfit.extend(before.unfit.iter().filter(|column| change.kept.contains(column)));
+        let is_kept = |column: usize| change.kept.contains(&self.columns[column]);
+        let values = merge(self.rows, index, before.values, is_kept, self.codec)?;
+        Ok(MarkedRow { unfit, values: &values }.encode())
     }
 
     fn replaced(&mut self, change: &KeyedChange, key: &[u8], before: Option<Box<[u8]>>, after: Option<&[u8]>) {
+        let KeyedChange { partition, offset, time_ms, .. } = *change;
+        let origin = Origin::Key { hash: xxh3_64(key), partition, offset, time_ms };
+        let before = before.and_then(|row| match MarkedRow::is_marked(&row) {
+            true => self.readable(&row, -1, origin).map(Box::from),
+            false => Some(row),
+        });
+        let after = after.and_then(|row| self.readable(row, 1, origin));
+
         let Output { gone, come, stored, origins } = &mut self.output;
         gone.extend(before);
         match (after, change.row) {
@@ -143,8 +192,6 @@ impl RowChanges for EncodedChanges<'_> {
             (row, _) => stored.extend(row.map(Box::from)),
         }
 
-        let KeyedChange { partition, offset, time_ms, .. } = *change;
-        let origin = Origin::Key { hash: xxh3_64(key), partition, offset, time_ms };
         for (origins, count) in origins.iter_mut().zip([gone.len(), come.len(), stored.len()]) {
             origins.resize(count, origin);
         }

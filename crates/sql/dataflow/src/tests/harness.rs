@@ -331,7 +331,7 @@ impl Harness {
                     is_copy: false,
                 });
             }
-            return Input::Keyed { rows: batch(schema, &rows), keys };
+            return Input::Keyed { rows: batch(schema, &rows), keys, placeholders: crate::Placeholders::default() };
         }
         let mut rows = Vec::new();
         let mut weights = Vec::new();

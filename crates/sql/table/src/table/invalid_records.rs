@@ -98,8 +98,7 @@ impl TableDecoder {
     fn allows_placeholder(&self, column: usize, record: &Record) -> bool {
         let column = &self.columns[column];
         if !self.keeps_unfit_rows {
-            // Later change events can omit the other values of the row, so it must stay.
-            return column.nullable && matches!(self.envelope, Enveloped::Debezium { .. });
+            return false;
         }
 
         let is_in_record_key = matches!(column.source, Source::Key(_) | Source::WholeKey);

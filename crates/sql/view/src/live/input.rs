@@ -281,6 +281,7 @@ impl<'a> LiveInput<'a> {
             if decoded.rejected.iter().any(Rejected::is_removal) {
                 refuse_removals(self.context, &input.relation)?;
             }
+            let placeholders = decoded.placeholders(input.relation.key_columns().unwrap_or_default());
             let changed = match decoded.changes {
                 Some(changes) => {
                     let keyed = |change: daybook_table::Change| KeyedChange {
@@ -295,7 +296,7 @@ impl<'a> LiveInput<'a> {
                         is_copy: change.is_copy,
                     };
                     let keys = changes.into_iter().map(keyed).collect();
-                    Input::Keyed { rows: decoded.rows, keys }
+                    Input::Keyed { rows: decoded.rows, keys, placeholders }
                 }
                 None => {
                     step.offsets.push((SourceId(*index), partition, decoded.offsets));

@@ -146,9 +146,8 @@ async fn rename_column(session: &mut SessionState, item: &CatalogItem, column: &
 async fn refresh_schema(session: &mut SessionState, item: &CatalogItem) -> Result<(), SqlError> {
     let refreshed = with_schemas(&session.privileges, &without_schema_ids(item.create_table()?)?)?;
     let table = item.table()?;
-    let reads_topic = |user: &Arc<CatalogItem>| {
-        user.binding().is_some_and(|binding| binding.topics.named.contains_key(&table.topic))
-    };
+    let reads_topic =
+        |user: &Arc<CatalogItem>| user.binding().is_some_and(|binding| binding.topics.named.contains_key(&table.topic));
     let rebuilds_views = !table.is_keyed() || session.definitions().users(&item.name).any(reads_topic);
     store_table(session, &refreshed, rebuilds_views).await?;
     validate_unique_again(session, &item.name).await

@@ -1,0 +1,73 @@
+//! The rows with placeholders in a view that keeps its own copy of a table (decision 255).
+//!
+//! Such a view cannot learn from the stored table which values did not fit. So its copy of a row names these columns, and the
+//! row is a failing row for as long as the query reads one of them.
+
+use datafusion::arrow::datatypes::SchemaRef;
+use daybook_query::SqlError;
+
+use crate::codec::{RowCodec, batch_of};
+use crate::{DataflowError, Failure, Origin, SourceId};
+
+/// Precedes each unfit column, which is a `u16`. No row in Arrow's format begins with it.
+const MARK: u8 = 0xff;
+const DATA_EXCEPTION: &str = "22000";
+
+/// A row as the source stores it.
+pub(super) struct MarkedRow<'r> {
+    /// The table columns that have placeholders.
+    pub unfit: Vec<usize>,
+    pub values: &'r [u8],
+}
+
+/// A row that is added or removed, and has placeholders that the query reads.
+pub(super) struct UnfitChange {
+    pub values: Box<[u8]>,
+    /// Their indexes among the values. There is at least one.
+    pub columns: Vec<usize>,
+    pub weight: i64,
+    pub origin: Origin,
+}
+
+impl<'r> MarkedRow<'r> {
+    pub fn is_marked(stored: &[u8]) -> bool {
+        stored.first() == Some(&MARK)
+    }
+
+    pub fn decode(mut stored: &'r [u8]) -> Self {
+        let mut unfit = Vec::new();
+        while let [MARK, high, low, rest @ ..] = stored {
+            unfit.push(usize::from(u16::from_be_bytes([*high, *low])));
+            stored = rest;
+        }
+        Self { unfit, values: stored }
+    }
+
+    pub fn encode(&self) -> Box<[u8]> {
+        assert!(!Self::is_marked(self.values), "values do not begin with the mark");
+        let mut stored = Vec::with_capacity(3 * self.unfit.len() + self.values.len());
+        for column in &self.unfit {
+            stored.push(MARK);
+            stored.extend_from_slice(&(*column as u16).to_be_bytes());
+        }
+        stored.extend_from_slice(self.values);
+        stored.into()
+    }
+}
+
+impl UnfitChange {
+    pub fn into_failure(
+        self,
+        source: SourceId,
+        codec: &RowCodec,
+        schema: &SchemaRef,
+    ) -> Result<Failure, DataflowError> {
+        let row = batch_of(schema, codec.decode([&*self.values])?, 1)?;
+        let message =
+            format!("column \"{}\" has a value that cannot be read as its type", schema.field(self.columns[0]).name());
+
+        let mut failure = Failure::new(SqlError::new(DATA_EXCEPTION, message), &row, self.weight)?;
+        failure.place.values = failure.place.values.with_columns(|column| !self.columns.contains(&column));
+        Ok(Failure { origin: Some((source, self.origin)), row: String::new(), ..failure })
+    }
+}
