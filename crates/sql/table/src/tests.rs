@@ -10,3 +10,4 @@ mod log;
 mod parsing;
 mod registry;
 mod scanning;
+mod stored_rows;
