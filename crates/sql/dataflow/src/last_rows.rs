@@ -117,6 +117,37 @@ impl LastRows {
         Ok(self.deletions.forget(&mut self.last, partition, is_final)?)
     }
 
+    /// Removes all versions of `key`, without remembering a deletion. Returns them like [`Self::versions`].
+    pub fn remove(&mut self, key: &[u8]) -> Result<Vec<RowVersion>, DataflowError> {
+        let removed = self.last.update(key, std::mem::take)?;
+        self.superseded -= removed.superseded_rows();
+        Ok(removed.versions().cloned().collect())
+    }
+
+    /// Makes [`Self::take_deleted_keys`] find a `deletion` that was not forgotten in its turn, because it hid a row then.
+    pub fn list_deletion(&mut self, key: &[u8], deletion: &RowVersion) -> Result<(), DataflowError> {
+        Ok(self.deletions.push_if_missing(key, deletion)?)
+    }
+
+    /// Examines some of the deletions of a partition before the offset `end`. Returns the keys that have no row and that
+    /// `is_wanted` accepts, which the caller must pass to [`Self::remove`]. `cursor` is empty at the start and at the end.
+    pub fn take_deleted_keys(
+        &mut self,
+        partition: i32,
+        (cursor, end): (&mut Vec<u8>, i64),
+        is_wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<Vec<Vec<u8>>, DataflowError> {
+        let mut keys = Vec::new();
+        let next = self.deletions.take_part(partition, (&cursor[..], end), |key| {
+            let is_taken =
+                is_wanted(key) && self.last.peek(key, |last| last.versions().all(|version| version.row.is_none()))?;
+            keys.extend(is_taken.then(|| key.to_vec()));
+            Ok(is_taken)
+        })?;
+        *cursor = next.unwrap_or_default();
+        Ok(keys)
+    }
+
     /// The change, since the last call, in the number of rows that a change in another partition has superseded.
     pub fn take_superseded(&mut self) -> i64 {
         std::mem::take(&mut self.superseded)

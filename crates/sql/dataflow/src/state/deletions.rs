@@ -1,10 +1,12 @@
 //! The deletions that a keyed input remembers, in the order in which they can be forgotten.
 
-use super::{Cache, LastRow, Sorted, StateError, split_time, time_prefix};
+use super::{Cache, LastRow, RowVersion, Sorted, StateError, split_time, time_prefix};
 use crate::{Arena, KeyedChange};
 
 /// Limits the uncommitted state that one call adds.
 const FORGOTTEN_MAX: usize = 256 * 1024;
+/// Limits the time of one call of [`Deletions::take_part`].
+const EXAMINED_MAX: usize = 1024;
 
 /// For each partition: the offset followed by the key, with the timestamp as the value.
 pub(crate) struct Deletions(pub Sorted);
@@ -13,6 +15,44 @@ impl Deletions {
     pub fn push(&mut self, change: &KeyedChange, key: &[u8]) -> Result<(), StateError> {
         let row = [&time_prefix(change.offset), key].concat();
         self.0.put(&change.partition.to_be_bytes(), &row, 1, &time_prefix(change.time_ms))
+    }
+
+    /// Adds a deletion of `key` that has left the queue without being forgotten.
+    pub fn push_if_missing(&mut self, key: &[u8], deletion: &RowVersion) -> Result<(), StateError> {
+        let queue = deletion.partition.to_be_bytes();
+        let row = [&time_prefix(deletion.offset), key].concat();
+        if self.0.read(&queue, &row, |_| ())?.is_none() {
+            self.0.put(&queue, &row, 1, &time_prefix(deletion.time_ms))?;
+        }
+        Ok(())
+    }
+
+    /// Examines some deletions from `cursor` on and before the offset `end`, and removes those whose keys `is_taken`
+    /// accepts. Returns the next cursor, or `None` at the end.
+    pub fn take_part(
+        &mut self,
+        partition: i32,
+        (cursor, end): (&[u8], i64),
+        mut is_taken: impl FnMut(&[u8]) -> Result<bool, StateError>,
+    ) -> Result<Option<Vec<u8>>, StateError> {
+        let queue = partition.to_be_bytes();
+        let mut part = Arena::default();
+        let mut next = None;
+        self.0.ascend(&queue, cursor, |deletion| {
+            match part.len() < EXAMINED_MAX && split_time(deletion.row).0 < end {
+                true => part.push(deletion.row),
+                false => next = Some(deletion.row.to_vec()),
+            }
+            next.is_none()
+        })?;
+
+        for row in part.iter() {
+            if is_taken(split_time(row).1)? {
+                self.0.put(&queue, row, 0, &[])?;
+            }
+        }
+        self.0.renew_branches(&queue, cursor, next.as_deref())?;
+        Ok(next.filter(|row| split_time(row).0 < end))
     }
 
     /// Removes the oldest deletions of a partition from `rows`, while `is_final` accepts their offset and timestamp.

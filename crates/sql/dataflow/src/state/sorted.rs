@@ -113,6 +113,41 @@ impl Sorted {
         self.remove_in(key, ROOT, from, end, &mut visit).map(drop)
     }
 
+    /// A branch has a copy of the row with which each of its children once began, also after that row is removed. This
+    /// replaces the copies in `from..end` by rows that exist, for a caller that must leave no trace of the removed ones.
+    pub fn renew_branches(&mut self, key: &[u8], from: &[u8], end: Option<&[u8]>) -> Result<(), StateError> {
+        self.renew_in(key, ROOT, from, end)
+    }
+
+    fn renew_in(&mut self, key: &[u8], id: PageId, from: &[u8], end: Option<&[u8]>) -> Result<(), StateError> {
+        let page = self.page(key, id)?;
+        if !page.is_branch() {
+            return Ok(());
+        }
+
+        for at in page.children_for(from, end) {
+            let child = self.page(key, id)?.child(at);
+            self.renew_in(key, child, from, end)?;
+
+            // The copy for the first child is never compared, so a later call for its range would not find it.
+            let mut first = Vec::new();
+            if at > 0 {
+                self.ascend_in(key, child, &[], &mut |stored| {
+                    first.extend_from_slice(stored.row);
+                    false
+                })?;
+            }
+            if self.page(key, id)?.get(at).row != first {
+                // In the other order, a branch with one child would become an empty leaf.
+                self.update(key, id, |page| {
+                    page.insert(at + 1, &first, child, &[]);
+                    page.remove(at..at + 1);
+                })?;
+            }
+        }
+        Ok(())
+    }
+
     fn add_copies(&mut self, key: &[u8], row: &[u8], weight: i64, value: Option<&[u8]>) -> Result<(), StateError> {
         let mut copies = 0;
         let add = |before: i64| {
