@@ -183,7 +183,8 @@ impl ErasureApi {
                 .filter_map(|(rule, found)| found.part_of_key.map(|(index, offset)| (rule.topic, index, offset))),
         );
         let erasure = Some(plan.erasure.encode().to_vec());
-        let request = ErasureRequest { topics, fields, rebuild: rebuild.clone(), keep, parts_of_keys, erasure };
+        let keys = plan.keys.iter().filter(|_| !dry_run).map(|key| key.to_vec()).collect();
+        let request = ErasureRequest { topics, fields, rebuild: rebuild.clone(), keep, parts_of_keys, erasure, keys };
         let views = self.sql.plan_erasure(request).await.map_err(Problem::unavailable)?;
         if !views.refusals.is_empty() {
             return Err(Problem::change_refused(views.refusals.join("\n")));

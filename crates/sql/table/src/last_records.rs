@@ -12,10 +12,13 @@
 //! - `key_records`, `packing`, `templates`, `notation`, `shared_rows`, `key_list`: the stored form.
 //! - `reading`: the rows and the restored records of many keys.
 //! - `omitted`, `rejected`, `marked`, `hashed_deletions`: what is known about invalid and deleted keys.
+//! - `erasure`, `former_keys`: removing erased keys, and finding their rows in the history.
 //!
 //! Invariant: the sum of all returned changes is the rows of the records that are stored now.
 
 mod effects;
+mod erasure;
+mod former_keys;
 mod hashed_deletions;
 mod key_list;
 mod key_records;
@@ -43,6 +46,9 @@ use daybook_record::{DecodedRecords, Record};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
 use self::effects::Effects;
+pub use self::former_keys::FormerKey;
+use self::former_keys::FormerKeys;
+pub use self::hashed_deletions::DeletionCursor;
 use self::key_records::KeyRecords;
 use self::omitted::Omitted;
 use self::packing::Packing;
@@ -81,6 +87,8 @@ pub struct LastRecords {
     packing: Packing,
     primary_key: Option<PrimaryKeyFormat>,
     omitted: Omitted,
+    /// Only for a stored table with a primary key.
+    former_keys: Option<FormerKeys>,
     keys_of_rows: Option<KeysOfRows>,
     /// The changes since [`Self::take_outranked`] that have lost against another partition.
     outranked: Vec<KeyedChange>,
@@ -144,6 +152,7 @@ impl LastRecords {
             packing: Packing::open(table, tables)?,
             primary_key: primary_key.map_err(DataflowError::from)?,
             omitted,
+            former_keys: tables.filter(|_| table.key_columns().is_some()).map(FormerKeys::open).transpose()?,
             keys_of_rows: None,
             outranked: Vec::new(),
         })
@@ -381,7 +390,8 @@ impl LastRecords {
 
     /// The size of what is not committed.
     pub fn dirty_bytes(&self) -> usize {
-        self.rows.dirty_bytes() + self.packing.dirty_bytes() + self.omitted.dirty_bytes()
+        let former_bytes = self.former_keys.as_ref().map_or(0, FormerKeys::dirty_bytes);
+        former_bytes + self.rows.dirty_bytes() + self.packing.dirty_bytes() + self.omitted.dirty_bytes()
     }
 
     /// Frees about half of the memory, as far as it is committed.
@@ -394,6 +404,7 @@ impl LastRecords {
     /// drop this value.
     pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), RelationError> {
         self.rows.commit_into(batch)?;
+        self.former_keys.iter_mut().try_for_each(|former| former.commit_into(self.position.lsn, batch))?;
         self.packing.commit_into(batch).map_err(DataflowError::State)?;
         Ok(self.omitted.commit_into(batch).map_err(DataflowError::State)?)
     }

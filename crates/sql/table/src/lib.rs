@@ -69,7 +69,9 @@ pub use definition::{
 };
 pub use error::RelationError;
 pub use infer::Inferred;
-pub use last_records::{CommittedRows, FoundKeys, KeyVersion, KeysOfRows, LastRecords, RecordBatchChanges};
+pub use last_records::{
+    CommittedRows, DeletionCursor, FormerKey, FoundKeys, KeyVersion, KeysOfRows, LastRecords, RecordBatchChanges,
+};
 pub use parse::{CreateTable, OnCommit, UniqueConstraint, read_default};
 pub use record_encoder::{RecordEncoder, refuse_validating_topic, schema_text};
 pub use record_patcher::{Assignment, RecordPatcher};

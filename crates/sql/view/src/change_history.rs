@@ -3,6 +3,7 @@
 //! Views and sinks can also read the earlier changes that they hold. The rows of a stored change can leave the memory, and
 //! are then read from the store.
 
+mod erased;
 mod held;
 mod shortened;
 mod stored;
@@ -63,6 +64,9 @@ pub(crate) struct Window {
     pub held: HeldChanges,
     /// Only a table stores it.
     pub shortened: Option<Shortened>,
+    /// The last erasure of a table. No change removes its rows, so the earlier changes serve only queries. A reader that
+    /// followed them would keep those rows.
+    pub erased_at: Lsn,
 }
 
 /// Why an earlier LSN is unavailable.
@@ -91,6 +95,7 @@ impl Window {
             encoded_bytes: 0,
             held: HeldChanges::default(),
             shortened: None,
+            erased_at: Lsn(0),
         }
     }
 
@@ -272,7 +277,7 @@ impl Window {
 
         // If the rows can't be read, the readers that need them load their input again.
         let previous = std::mem::replace(&mut self.oldest, first.lsn);
-        let is_needed = self.held.hold.is_some_and(|hold| hold < first.lsn);
+        let is_needed = self.held.hold.is_some_and(|hold| hold < first.lsn) && self.erased_at <= first.lsn;
         let stored = || self.store.as_ref().filter(|_| is_needed)?.load(first.lsn).ok()?;
         match first.rows.clone().or_else(stored) {
             Some(rows) => self.held.push(previous, &rows),
@@ -283,13 +288,13 @@ impl Window {
 
     /// The LSN after which [`Self::pieces_after`] has all changes.
     pub fn oldest_held(&self) -> Lsn {
-        self.held.oldest().unwrap_or(self.oldest)
+        self.held.oldest().unwrap_or(self.oldest).max(self.erased_at)
     }
 
     /// Like [`Self::after`], and includes the changes that readers hold. No step may be unfinished.
     pub fn pieces_after(&self, lsn: Lsn) -> Result<impl Iterator<Item = Piece>, HistoryGap> {
         if lsn < self.oldest_held() {
-            return Err(HistoryGap::Before { oldest: self.oldest_held() });
+            return Err(HistoryGap::Before { oldest: self.first_after_erasure(self.oldest_held()) });
         }
 
         let held = self.held.after(lsn);

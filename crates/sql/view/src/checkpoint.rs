@@ -31,6 +31,7 @@ pub(crate) const FAILURES: &[u8] = b"failures";
 pub(crate) const MISSED: &[u8] = b"missed";
 pub(crate) const OLDEST: &[u8] = b"oldest";
 pub(crate) const SHORTENED: &[u8] = b"shortened";
+pub(crate) const ERASED_KEYS: &[u8] = b"erased keys";
 pub(crate) const HISTORY: &[u8] = b"history";
 pub(crate) const HISTORIES: &[u8] = b"histories";
 /// Each of these is followed by the relation's id.

@@ -82,6 +82,11 @@ impl RelationChunks {
         Self::new(&ColumnCache::default(), &[], &self.codec, self.erased, ChunkRanges::without_chunks(rows as i64))
     }
 
+    /// The successor for a table that has applied the erasure `erased`, which deletes all chunks of its topic.
+    pub fn after_erasure(&self, codec: &Arc<RowCodec>, erased: Lsn, rows: u64) -> Arc<Self> {
+        Self::new(&self.cache, &self.inputs, codec, Some(erased), ChunkRanges::without_chunks(rows as i64))
+    }
+
     /// Call it for each change of the rows, before their lock is released.
     pub fn apply(&self, rows: &EncodedRows, weights: &[i64]) {
         self.ranges.lock().apply(rows, weights);

@@ -94,6 +94,11 @@ impl Indexes {
         self.prefix_where(|key| key.has_columns(columns)).is_some()
     }
 
+    /// Whether the entries of a dropped index are still being removed.
+    pub fn has_dropped(&self) -> bool {
+        self.by_prefix.values().any(|index| index.key.is_none())
+    }
+
     pub fn has(&self, key: &IndexKey) -> bool {
         self.prefix_of(key).is_some()
     }

@@ -69,6 +69,12 @@ impl RejectedRecords {
         }
     }
 
+    /// Forgets all records that `is_kept` does not accept, also in the total.
+    pub fn retain(&mut self, is_kept: impl FnMut(&RejectedRecord) -> bool) {
+        self.latest.retain(is_kept);
+        self.total = self.latest.len() as u64;
+    }
+
     pub fn encode(&self) -> Bytes {
         let mut out = Writer::default();
         out.put(self);

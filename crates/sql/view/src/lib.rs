@@ -24,6 +24,7 @@
 //! | Which member runs a sink or a watermark | `views/leases.rs` |
 //! | How watermarks advance | `watermarks.rs` |
 //! | What an erasure does to views, changelogs and sinks | `views/erasure/` |
+//! | What it does to a table | `table/erasure.rs` finds the rows, and `live/erasure.rs` cleans the files |
 //! | Which records retention keeps | `input_retention.rs` |
 //! | **One running relation** | `runner.rs`, `run_context.rs`; its input, state and output in `live/` |
 //! | How it advances, skips ahead or stalls | `live/pass.rs`, `live/pace.rs`, `live/advance.rs`, `run_error.rs` |

@@ -7,6 +7,7 @@
 //! `pass.rs` chooses the steps, `advance.rs` takes one, and `store.rs` writes all three parts in one batch.
 
 mod advance;
+mod erasure;
 mod inherited_failures;
 mod input;
 mod output;
@@ -23,6 +24,7 @@ use std::time::{Duration, Instant};
 use daybook_handle::CLOCK_TOPIC;
 use daybook_types::TopicId;
 
+use self::erasure::Cleaning;
 use self::inherited_failures::InheritedRows;
 use self::input::LiveInput;
 use self::output::LiveOutput;
@@ -42,6 +44,7 @@ pub(crate) struct Live<'a> {
     state: LiveState<'a>,
     output: LiveOutput<'a>,
     disk: DiskBudget,
+    cleaning: Option<Cleaning>,
     inherited: InheritedRows,
     /// Whether it has reported that a table lacks a column which it reads.
     lacks_column: bool,
@@ -52,7 +55,7 @@ pub(crate) struct Live<'a> {
 impl Live<'_> {
     /// Does the work that is due. Returns whether there may be more to do.
     pub fn take_turn(&mut self) -> Result<bool, RunError> {
-        let has_moved = self.pass()?;
+        let has_moved = self.pass()? | self.clean_erased()?;
         if self.context.shared.requests.take_checkpoint() || self.is_checkpoint_due() {
             self.checkpoint()?;
         }
@@ -73,6 +76,7 @@ impl Live<'_> {
             || !self.state.is_stored()
             || self.state.uses_clock()
             || self.output.has_work()
+            || self.output.has_erased_data()
             || self.input.missed().count > 0
             || self.context.is_temporary;
 

@@ -71,6 +71,12 @@ impl Published {
         of_columns.fold(table.identity.history, u64::wrapping_add).max(1)
     }
 
+    /// Whether a scan that has begun with `codec` may continue.
+    pub fn allows_scan(&self, codec: &Arc<RowCodec>) -> bool {
+        let mut earlier = self.table.iter().flat_map(|table| &table.earlier_codecs);
+        Arc::ptr_eq(&self.codec, codec) || earlier.any(|(_, earlier)| std::ptr::eq(earlier.as_ptr(), &**codec))
+    }
+
     pub fn is_readable(&self, shard: &ShardClient) -> bool {
         self.is_exact && !self.awaits_erasure(shard)
     }

@@ -103,7 +103,7 @@ impl SharedView {
     /// run of the table, and the scan continues with its snapshot of the store.
     pub(crate) fn check_opening(&self, codec: &Arc<RowCodec>, at: Lsn) -> Result<(), SnapshotError> {
         self.registration.note_scan();
-        if !self.is_table || self.is_opened_with(codec) {
+        if !self.is_table || self.recent().is_some_and(|kept| kept.allows_scan(codec)) {
             return Ok(());
         }
 

@@ -95,7 +95,8 @@ impl ViewHandle {
     /// Whether the changes after `from` are retained, and are those of at most `steps_max` steps.
     pub fn has_changes_after(&self, from: Lsn, steps_max: usize) -> bool {
         let kept = self.shared.kept.read();
-        let later = kept.as_ref().and_then(|kept| kept.window.after(from).ok());
+        let later =
+            kept.as_ref().filter(|kept| kept.window.erased_at <= from).and_then(|kept| kept.window.after(from).ok());
         later.is_some_and(|mut later| later.nth(steps_max).is_none())
     }
 
@@ -289,6 +290,10 @@ impl Subscription {
         self.check_column_history(kept)?;
         if self.at < view.named_since() {
             return Err(self.fell_behind(view.named_since()));
+        }
+
+        if self.at < kept.window.erased_at {
+            return Err(self.fell_behind(kept.window.first_after_erasure(kept.window.oldest())));
         }
 
         self.take_from_inbox()?;

@@ -6,12 +6,13 @@
 
 mod dropped_values;
 mod earlier_changes;
+mod erasure;
 mod handle;
 mod migration;
 mod rewrite;
 mod versions;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use daybook_handle::ShardClient;
 use daybook_kv::{Table, Tables};
@@ -21,13 +22,14 @@ use daybook_types::{Lsn, TopicId};
 use parking_lot::Mutex;
 
 use self::dropped_values::DroppedValues;
+pub(crate) use self::erasure::{ErasedRows, erases_in_place};
 pub use self::handle::TableHandle;
 pub use self::versions::RowVersions;
 use crate::change_history::new_history;
 use crate::checkpoint::{IDENTITY, RESULT};
 use crate::position::Position;
 use crate::result::decode_rows;
-use crate::row_codec::storage_key_of;
+use crate::row_codec::{RowCodec, storage_key_of};
 use crate::run_error::{RunError, lost, relation_failed, state_failed};
 
 const FORMAT_VERSION: u8 = 1;
@@ -45,6 +47,8 @@ pub(crate) struct StoredTable {
     pub superseded: u64,
     /// See [`LastRecords::omitted_rows`].
     pub omitted_rows: u64,
+    /// For each erasure that is not cleaned yet, the codec of the scans that have begun before it.
+    pub earlier_codecs: Vec<(Lsn, Weak<RowCodec>)>,
 }
 
 /// What the stored rows were made from.
@@ -53,6 +57,8 @@ pub(crate) struct TableIdentity {
     pub topic: TopicId,
     /// The last erasure of the topic that the rows reflect.
     pub erased: Lsn,
+    /// The last erasure whose data is in none of the files.
+    pub cleaned: Lsn,
     /// Identifies an uninterrupted sequence of changes, also after a restart.
     pub history: u64,
     /// For each column, a number that is replaced whenever the earlier changes lack its values.
@@ -83,7 +89,7 @@ impl StoredTable {
         let topic = shard.catalog().topic(&table.topic).ok_or(RunError::Rewrite)?.id;
 
         let identity = TableIdentity::read(meta)?.unwrap_or_else(|| TableIdentity::new(shard, table, statement, topic));
-        if identity.topic != topic || identity.awaits_erasure(shard) || !identity.decodes_like(statement, table) {
+        if identity.topic != topic || !identity.decodes_like(statement, table) {
             return Err(RunError::Rewrite);
         }
 
@@ -94,7 +100,15 @@ impl StoredTable {
         let superseded = records.superseded();
         let omitted_rows = records.omitted_rows();
         let records = Arc::new(Mutex::new(records));
-        Ok(Self { identity, decoding: decoding_of(table), records, counts, superseded, omitted_rows })
+        Ok(Self {
+            identity,
+            decoding: decoding_of(table),
+            records,
+            counts,
+            superseded,
+            omitted_rows,
+            earlier_codecs: Vec::new(),
+        })
     }
 
     /// Records that the log has removed records which the table had not stored.
@@ -106,8 +120,12 @@ impl StoredTable {
 
     /// Call it when the rows become readable at `position`.
     pub fn publish(&mut self, position: &Position) {
-        let mut records = self.records.lock();
-        records.position = position.to_cut();
+        self.records.lock().position = position.to_cut();
+        self.publish_counts();
+    }
+
+    pub fn publish_counts(&mut self) {
+        let records = self.records.lock();
         self.counts = records.counts();
         self.superseded = records.superseded();
         self.omitted_rows = records.omitted_rows();
@@ -121,6 +139,7 @@ impl TableIdentity {
         Self {
             topic,
             erased,
+            cleaned: erased,
             history: new_history(),
             column_histories,
             statement: statement.to_owned(),

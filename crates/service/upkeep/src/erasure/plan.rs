@@ -39,6 +39,8 @@ pub struct Plan {
     /// The topic of the request, and then those that have its dead letters or earlier rows of its table.
     pub found: Vec<Found>,
     pub warnings: Vec<String>,
+    /// The keys whose hashes the first rule has. They must not be stored.
+    pub keys: Vec<Bytes>,
     tombstones: Vec<Command>,
     unused: Unused,
 }
@@ -103,7 +105,7 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
     let mut unused = Unused::all(&request, &rule);
     unused.remove(&matches.used_selectors, &matches.used_fields);
     let warnings = [unused.warnings(), warnings(topic, &request.fields, &matches)].concat();
-    let mut plan = Plan { warnings, unused, ..Plan::default() };
+    let mut plan = Plan { warnings, keys: keys(&selectors).cloned().collect(), unused, ..Plan::default() };
     if let Some(source) = shard.capturing_source(&request.topic) {
         plan.warnings.push(format!(
             "the source {source} captures this topic; delete or change the rows in its database first, or the erased \

@@ -114,6 +114,13 @@ async fn row_versions_has_each_version_with_its_period_until_an_erasure() {
     let rules = vec![ErasureRule::new(topic, "orders", &[Selector::Key("7".into())])];
     node.propose(Erase(Erasure { id: uuid::Uuid::new_v4(), rules, ..Erasure::default() }).into()).await;
     assert_eq!(client.sorted("SELECT id FROM audit").await, ["1", "2", "3"]);
+    assert_eq!(start_of_history(&client), "");
+    assert_eq!(client.sorted(&format!("SELECT id FROM audit AS OF LSN {changed}")).await, ["1", "2", "3"]);
+
+    let fields = vec![vec!["amount".to_owned()]];
+    let rules = vec![ErasureRule { fields, ..ErasureRule::new(topic, "orders", &[Selector::Key("1".into())]) }];
+    node.propose(Erase(Erasure { id: uuid::Uuid::new_v4(), rules, ..Erasure::default() }).into()).await;
+    assert_eq!(client.rows("SELECT id FROM audit WHERE amount IS NULL").await, ["1"]);
     assert!(start_of_history(&client).ends_with("were erased"));
     client.error(&format!("SELECT * FROM audit AS OF LSN {changed}")).await;
 }

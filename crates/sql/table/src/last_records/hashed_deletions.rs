@@ -6,15 +6,54 @@
 //! Invariant: the deletions under a hash apply only while the key itself has no versions.
 
 use daybook_dataflow::{DataflowError, RowVersion};
+use daybook_handle::ShardClient;
+use daybook_types::PartitionIndex;
 use sha2::{Digest, Sha256};
 
 use super::LastRecords;
+use crate::error::RelationError;
 
 /// Precedes the hash. Neither a decoded key nor a text begins with its first byte.
 const PREFIX: &[u8] = b"\xfddeleted key";
 const HASH_BYTES: usize = 16;
 
+/// How far [`LastRecords::hash_deletions`] has come.
+#[derive(Debug, Default)]
+pub struct DeletionCursor {
+    partition: i32,
+    within: Vec<u8>,
+}
+
 impl LastRecords {
+    /// Replaces some of the keys that were deleted before an erasure by their hashes. Returns false after the last one.
+    pub fn hash_deletions(&mut self, cursor: &mut DeletionCursor, shard: &ShardClient) -> Result<bool, RelationError> {
+        let partition = self.partition(PartitionIndex(cursor.partition));
+        if shard.catalog().topic_by_id(self.topic).is_none_or(|topic| topic.partition_ids().all(|id| id != partition)) {
+            return Ok(false);
+        }
+
+        let end = shard.erasures().end_of(partition).0;
+        let is_plain = |key: &[u8]| !key.starts_with(PREFIX);
+        for key in self.rows.take_deleted_keys(cursor.partition, (&mut cursor.within, end), &is_plain)? {
+            let records = self.remove_key(&key)?;
+            assert!(records.is_none(), "a deleted key has no records");
+        }
+        cursor.partition += i32::from(cursor.within.is_empty());
+        Ok(true)
+    }
+
+    /// Removes all versions of `key`, and keeps its deletions under its hash. Returns the records that have made its row.
+    pub(super) fn remove_key(&mut self, key: &[u8]) -> Result<Option<Box<[u8]>>, DataflowError> {
+        let mut current = None;
+        for mut version in self.rows.remove(key)? {
+            current = version.row.take();
+            if current.is_none() {
+                self.copy_deletion(key, version, true)?;
+            }
+        }
+        Ok(current)
+    }
+
     /// Takes over a deletion from the earlier state of the table.
     pub(super) fn copy_deletion(
         &mut self,

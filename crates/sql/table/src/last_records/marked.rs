@@ -27,6 +27,12 @@ impl MarkedRecords {
         marked.find_first().map(|()| marked)
     }
 
+    /// False also if the entry cannot be read.
+    pub fn contains(&self, position: RecordPosition) -> bool {
+        let is_stored = |table: &Table| table.get(&key_of(position)).is_ok_and(|entry| entry.is_some());
+        self.changed.get(&position).map_or_else(|| self.table.as_ref().is_some_and(is_stored), Option::is_some)
+    }
+
     pub fn count(&self) -> u64 {
         self.count
     }

@@ -102,7 +102,14 @@ impl Omitted {
     pub fn copy_from(&mut self, old: &Self, is_erased: bool) {
         self.read = old.read;
         self.without_key.clone_from(&old.without_key);
-        for known in self.without_key.values_mut().filter(|known| is_erased && !known.has_lost) {
+        if is_erased {
+            self.erase_reasons();
+        }
+    }
+
+    /// The reasons for records without a key can quote them, and it is not known which of these an erasure has removed.
+    pub fn erase_reasons(&mut self) {
+        for known in self.without_key.values_mut().filter(|known| !known.has_lost) {
             ERASED_REASON.clone_into(&mut known.reason);
         }
     }

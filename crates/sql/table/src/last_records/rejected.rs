@@ -100,6 +100,10 @@ impl RejectedRecords {
         Ok(outcome.reason.is_some() && entry.has_row && outcome.has_row && unfit.eq(entry.unfit_columns))
     }
 
+    pub fn contains(&self, position: RecordPosition) -> bool {
+        self.entries.contains(position)
+    }
+
     pub fn count(&self) -> u64 {
         self.entries.count()
     }

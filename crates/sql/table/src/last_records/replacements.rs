@@ -16,6 +16,7 @@ use daybook_types::PartitionIndex;
 
 use super::LastRecords;
 use super::effects::Replacement;
+use super::erasure::Leaving;
 use super::key_records::{KeyRecords, RowPlace};
 use super::rejected::UnfitRow;
 use super::rows::{KeyRows, Outcome};
@@ -39,14 +40,17 @@ impl LastRecords {
         known: Option<(PartitionIndex, &Decoded)>,
     ) -> Result<ZBatch, RelationError> {
         let mut old_rows = Vec::new();
+        let mut leaving = Vec::new();
         let mut new = Vec::with_capacity(replacements.len());
         for replacement in replacements {
             self.retire(&replacement)?;
             let Replacement { key, before, old_row, after } = replacement;
-            old_rows.extend(old_row);
-
             let was_shared = before.as_ref().is_some_and(|before| before.row == RowPlace::Shared);
-            let was_listed = before.is_some_and(|before| before.has_unread_values);
+            let was_listed = before.as_ref().is_some_and(|before| before.has_unread_values);
+
+            let successor = after.is_some().then_some(new.len());
+            leaving.extend(before.filter(|_| old_row.is_some()).map(|records| Leaving { records, successor }));
+            old_rows.extend(old_row);
             match after {
                 Some(records) => new.push(NewRecords { key, records, was_shared, was_listed }),
                 None if was_listed => self.packing.unread.set(&key, false),
@@ -61,9 +65,15 @@ impl LastRecords {
         if !new.is_empty() {
             self.packing.unpack(new.iter_mut().map(|new| (&new.key[..], &mut new.records)))?;
             let decoded = self.rows_of(new.iter_mut().map(|new| &mut new.records).collect(), known)?;
+            if let Some(old) = parts.first() {
+                let records = new.iter().map(|new| &new.records).collect();
+                self.note_former_keys((&leaving, &old.rows), Some((records, &decoded)))?;
+            }
             self.mark_invalid(&new, &decoded)?;
             self.store(new, &decoded)?;
             parts.push(ZBatch { weights: vec![1; decoded.rows.num_rows()], rows: decoded.rows });
+        } else if let Some(old) = parts.first() {
+            self.note_former_keys((&leaving, &old.rows), None)?;
         }
 
         self.omitted.find_first().map_err(DataflowError::State)?;
@@ -152,7 +162,7 @@ impl LastRecords {
     }
 
     /// `None` if the table has no primary key.
-    fn primary_keys_of(&self, rows: &RecordBatch) -> Result<Option<Rows>, DataflowError> {
+    pub(super) fn primary_keys_of(&self, rows: &RecordBatch) -> Result<Option<Rows>, DataflowError> {
         let Some((format, columns)) = self.primary_key.as_ref().zip(self.relation.key_columns()) else {
             return Ok(None);
         };

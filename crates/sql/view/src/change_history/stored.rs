@@ -8,6 +8,7 @@ use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_table::{put_varint, take_varint};
 use daybook_types::{Lsn, TimestampMs};
 
+use super::erased::ErasedKeys;
 use super::held::malformed;
 use super::{Change, ENTRY_OVERHEAD_BYTES, HeldChanges, HeldStore, Piece, Shortened, Window};
 use crate::checkpoint::{META, OLDEST};
@@ -23,14 +24,20 @@ pub(super) const HEAD_BYTES: usize = 25;
 pub(super) struct WindowStore {
     table: Table,
     codec: Arc<RowCodec>,
+    pub erased: ErasedKeys,
 }
 
 impl WindowStore {
     pub fn frozen(&self) -> Self {
-        Self { table: self.table.snapshot(), codec: Arc::clone(&self.codec) }
+        Self { table: self.table.snapshot(), codec: Arc::clone(&self.codec), erased: self.erased.clone() }
     }
 
     pub fn load(&self, lsn: Lsn) -> Result<Option<Arc<Change>>, RunError> {
+        let Some(change) = self.load_with_erased(lsn)? else { return Ok(None) };
+        Ok(Some(self.erased.remove_from(&change)?.map_or(change, Arc::new)))
+    }
+
+    pub fn load_with_erased(&self, lsn: Lsn) -> Result<Option<Arc<Change>>, RunError> {
         let value = self.table.get(&lsn.0.to_be_bytes()).map_err(state_failed)?;
         value.map(|value| decode_change(value, &self.codec).map(Arc::new).ok_or_else(malformed)).transpose()
     }
@@ -67,10 +74,11 @@ impl Window {
             });
         }
 
+        let meta = tables.table(META).map_err(lost)?;
+        let erased = ErasedKeys::open(&meta, codec)?;
         let codec = codec.without_key(Arc::clone(codec.schema()));
         let restored = Self::stored(changes, lsn, retain);
-        let mut window = Self { held, store: Some(WindowStore { table, codec: Arc::new(codec) }), ..restored };
-        let meta = tables.table(META).map_err(lost)?;
+        let mut window = Self { held, store: Some(WindowStore { table, codec: Arc::new(codec), erased }), ..restored };
         window.shortened = Shortened::read(&meta)?;
         let oldest = meta.get(OLDEST).map_err(lost)?;
         if let Some(oldest) = oldest.and_then(|mut bytes| bytes.try_get_u64().ok()) {
@@ -83,7 +91,7 @@ impl Window {
         Ok((window, store))
     }
 
-    /// Adds a change to the stored window of a relation that is not open.
+    /// Adds a change to the stored window of a relation that is not open, or replaces one that is only in the store.
     pub fn store(tables: &Tables, change: &Change, codec: &RowCodec, batch: &mut TablesBatch) -> Result<(), RunError> {
         let table = tables.table(WINDOW).map_err(state_failed)?;
         let rows = codec.encode(&change.batch.rows).map_err(cannot_encode)?;
@@ -107,6 +115,7 @@ impl Window {
 
         let meta = tables.table(META).map_err(state_failed)?;
         batch.put(&meta, OLDEST, self.oldest().0.to_be_bytes()).map_err(state_failed)?;
+        self.store.iter().try_for_each(|own| own.erased.commit_into(&meta, batch))?;
         self.held.commit_into(store, batch)
     }
 }

@@ -377,7 +377,7 @@ impl RangeRows {
         let view = &self.view;
         let bounds = std::slice::from_ref(&self.bounds);
         let kept = &*view.read_at(self.at)?;
-        if !Arc::ptr_eq(&kept.codec, &self.codec) {
+        if !kept.allows_scan(&self.codec) {
             return Err(view.changed_during_scan());
         }
 

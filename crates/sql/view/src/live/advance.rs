@@ -27,6 +27,7 @@ const APPLIED_ROW_BYTES: usize = 64;
 impl Live<'_> {
     /// Processes all records that are newly visible at the goal. `feeds` is empty, or has the input of each upstream.
     pub(super) fn advance(&mut self, goal: Goal<'_>, feeds: Vec<Feed>) -> Result<(), RunError> {
+        self.apply_erasures()?;
         self.complete_step(goal, feeds, Step::default())
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Invariant: readers see either all changes of a step or none.
 
+mod erasure;
+
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
@@ -63,13 +65,14 @@ impl<'a> LiveOutput<'a> {
         let result =
             ResultRows::open(result, &codec, progress.rows as i64, progress.result_bytes, bytes_max).map_err(lost)?;
         let is_exact = progress.phase.is_exact();
-        let (window, held) =
+        let (mut window, held) =
             Window::open(context.definition.retain, context.options.held_bytes_max, tables, &codec, (lsn, is_exact))?;
 
         let stored_history = meta.get(HISTORY).map_err(lost)?.and_then(|mut bytes| bytes.try_get_u64().ok());
         let view_history = stored_history.unwrap_or_else(new_history);
 
         let erased = table.as_ref().map(|table| table.identity.erased);
+        window.erased_at = erased.unwrap_or_default();
         let cache = &context.options.column_cache;
         let chunks = RelationChunks::open(cache, &context.compiled.all_inputs, meta, &codec, progress, erased)?;
 

@@ -35,7 +35,7 @@ impl Live<'_> {
     fn follow_inputs(&mut self) -> Result<bool, RunError> {
         let applied = self.context.shard.applied();
         self.state.check_damage()?;
-        self.check_erasures()?;
+        self.apply_erasures()?;
         self.checkpoint_if_input_trimmed()?;
         self.input.find_topics(|| self.state.records().map(|records| records.lock().topic()))?;
 
@@ -158,13 +158,6 @@ impl Live<'_> {
         cuts.sort_by_key(|cut| cut.lsn);
         cuts.dedup_by_key(|cut| cut.lsn);
         cuts
-    }
-
-    /// Fails with `Rewrite` if an erasure has changed records that the table has stored.
-    fn check_erasures(&mut self) -> Result<(), RunError> {
-        let shared = &self.context.shared;
-        let is_outdated = shared.kept.read().as_ref().is_some_and(|kept| kept.awaits_erasure(&shared.shard));
-        if is_outdated { self.checkpoint().and(Err(RunError::Rewrite)) } else { Ok(()) }
     }
 
     /// For a view that cannot go as far as the log, because it reads stored relations or was replaced.

@@ -99,6 +99,7 @@ impl<'a> Live<'a> {
             state,
             output,
             disk,
+            cleaning: None,
             inherited: Default::default(),
             lacks_column: false,
             pace: Default::default(),
@@ -114,6 +115,8 @@ impl<'a> Live<'a> {
         for partition in self.input.keyed_partitions(self.phase) {
             self.state.forget_deleted_keys(&partition)?;
         }
+
+        self.output.forget_former_keys();
 
         let shared = &self.context.shared;
         let mut batch = TablesBatch::default();

@@ -3,12 +3,16 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use daybook_handle::Presence;
 use daybook_types::Lsn;
 use parking_lot::Mutex;
 
 use super::SharedView;
 use crate::links::Links;
+
+/// Enough for several requests of the largest size. Without a key, an erasure is only slower.
+const KEYS_TO_ERASE_MAX: usize = 64 * 1024;
 
 #[derive(Default)]
 pub(crate) struct Registration {
@@ -19,6 +23,7 @@ pub(crate) struct Registration {
     earlier_run: Mutex<Weak<SharedView>>,
     has_erased_rows: AtomicBool,
     free_of_erased_up_to: Mutex<Lsn>,
+    keys_to_erase: Mutex<Vec<Bytes>>,
 }
 
 impl Registration {
@@ -76,6 +81,18 @@ impl Registration {
 
     pub fn set_has_erased_rows(&self, has_erased_rows: bool) {
         self.has_erased_rows.store(has_erased_rows, Ordering::Release);
+    }
+
+    /// Gives a table the record keys of an erasure that is about to be proposed. They stay in memory.
+    pub fn add_keys_to_erase(&self, keys: &[Vec<u8>]) {
+        let mut known = self.keys_to_erase.lock();
+        known.extend(keys.iter().cloned().map(Bytes::from));
+        let excess = known.len().saturating_sub(KEYS_TO_ERASE_MAX);
+        known.drain(..excess);
+    }
+
+    pub fn take_keys_to_erase(&self, is_selected: &dyn Fn(&Bytes) -> bool) -> Vec<Bytes> {
+        self.keys_to_erase.lock().extract_if(.., |key| is_selected(key)).collect()
     }
 
     /// The view is known to have no record that was erased up to this LSN.

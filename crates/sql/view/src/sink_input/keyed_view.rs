@@ -227,7 +227,11 @@ impl KeyedView {
         let lsn_min = lsn_min.max(self.values_from.unwrap_or_default());
         let latest = self.latest(lsn_min)?;
         if self.is_changelog() {
-            let oldest = shared.kept.read().as_ref().map_or(latest, |kept| kept.window.oldest());
+            let oldest = shared
+                .kept
+                .read()
+                .as_ref()
+                .map_or(latest, |kept| kept.window.first_after_erasure(kept.window.oldest()));
             if let Ok(snapshot) = self.view.scan_from(oldest.max(lsn_min).max(shared.named_since()), cursor, rows_max)
                 && self.check_failure(snapshot.lsn).is_ok()
             {
@@ -451,6 +455,8 @@ impl KeyedView {
         if let Role::Replaced { at, .. } = shared.links().role {
             return Err(shared.replaced(at));
         }
+        // A load before the LSN of an erasure could not continue with the later changes.
+        let kept = kept.filter(|kept| kept.window.erased_at <= kept.lsn);
         shared.readable(kept.filter(|kept| !self.uses_index || kept.indexes.is_complete(self.keys.columns())), at)
     }
 

@@ -14,8 +14,8 @@ use super::earlier_changes::CommonColumns;
 use super::{TableIdentity, open_records};
 use crate::change_history::{Shortened, ShortenedBy};
 use crate::checkpoint::{
-    FAILURES, IDENTITY, LoadedCheckpoint, META, OLDEST, PROGRESS, Progress, REJECTED, RESULT, SHORTENED, open_tables,
-    read_meta,
+    ERASED_KEYS, FAILURES, IDENTITY, LoadedCheckpoint, META, OLDEST, PROGRESS, Progress, REJECTED, RESULT, SHORTENED,
+    open_tables, read_meta,
 };
 use crate::chunks::CHUNKS;
 use crate::invalid_and_late_records::RejectedRecords;
@@ -108,7 +108,8 @@ impl RunContext {
         let old_table = TableDefinition::parse(&identity.statement).map_err(|error| relation_failed(error.into()))?;
         let old_records = open_records(&old_table, &identity.statement, identity.topic, &self.shard, &old)?;
         let mut keys = old_records.keys();
-        let erasures = is_erased.then_some(&*erasures);
+        // An erasure that was applied in place can still have deleted keys to replace.
+        let erasures = (erased > identity.cleaned).then_some(&*erasures);
         while let Some((changes, rejected)) =
             new.records.copy_keys(&old_records, &mut keys, erasures).map_err(relation_failed)?
         {
@@ -126,8 +127,11 @@ impl RunContext {
         }
         new.records.copy_counts(&old_records, is_erased);
 
-        let mut new_identity =
-            TableIdentity { erased, ..TableIdentity::new(&self.shard, table, &self.definition.select, identity.topic) };
+        let mut new_identity = TableIdentity {
+            erased,
+            cleaned: erased,
+            ..TableIdentity::new(&self.shard, table, &self.definition.select, identity.topic)
+        };
         let cause = if is_erased { ShortenedBy::Erasure } else { ShortenedBy::Columns };
         let mut shortened = progress.phase.was_exact().then_some(Shortened { time: stored.position.time, cause });
         if let Some(common) = &mut common
@@ -139,6 +143,7 @@ impl RunContext {
                 (&new.codec, &new.result),
                 (stored.position.lsn, progress.phase),
             )?;
+            new.records.copy_former_keys(&old_records, &new.tables).map_err(relation_failed)?;
             new_identity.history = identity.history;
             for (old, new) in &common.positions {
                 new_identity.column_histories[*new] = identity.column_histories[*old];
@@ -212,7 +217,7 @@ impl Rewritten<'_> {
         for entry in old.table(META).map_err(state_failed)?.scan(&[]) {
             let (key, value) = entry.map_err(lost)?;
             let has_erased_values = is_erased && key == FAILURES;
-            if !has_erased_values && ![CHUNKS, OLDEST, REJECTED, SHORTENED].contains(&&key[..]) {
+            if !has_erased_values && ![CHUNKS, ERASED_KEYS, OLDEST, REJECTED, SHORTENED].contains(&&key[..]) {
                 batch.put(&meta, &key, value).map_err(state_failed)?;
             }
         }

@@ -68,7 +68,7 @@ impl Upstreams {
             let is_readable = guard.as_ref().filter(|kept| kept.is_exact && kept.lsn >= lsn).is_none_or(|kept| {
                 let has_changes =
                     kept.window.pieces_after(lsn).is_ok() && upstream.changes(view, kept, from, lsn).is_some();
-                has_changes || kept.window.after(lsn).is_ok()
+                has_changes || kept.window.erased_at <= lsn && kept.window.after(lsn).is_ok()
             });
             is_readable && lsn >= upstream.cursor.lsn.max(*first)
         })

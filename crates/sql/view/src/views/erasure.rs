@@ -24,13 +24,14 @@ use daybook_types::Lsn;
 use futures::future::{Either, select};
 use uuid::Uuid;
 
-use self::affected::{Condition, Survey, SurveyedView, before, location_report};
+use self::affected::{Condition, Survey, SurveyedView, before, erasures_of, location_report};
 pub use self::follow_ups::FollowUps;
 pub use self::key_spellings::KeySpellings;
 pub use self::plan::{ErasurePlan, ErasureRequest, required_columns};
 pub use self::stored_records::StoredMatches;
 use super::{Inner, Views};
 use crate::state_dir::TEMPORARY;
+use crate::table::erases_in_place;
 
 /// The pause between rounds for `BUSY_FOR` after a change, and afterwards.
 const BUSY_PAUSE: Duration = Duration::from_millis(200);
@@ -40,6 +41,8 @@ const BUSY_FOR: Duration = Duration::from_secs(30);
 const ERASED_KEPT: Duration = Duration::from_secs(3);
 /// The location of the states that belong to no defined view, and of the column cache.
 const OTHER_STATES: &str = "views";
+/// Each report of a member has this many erasures at most that have discarded the history of one table.
+const DISCARDING_MAX: usize = 100;
 const REPORTER: &str = "sql";
 
 /// What one round passes to the next.
@@ -226,12 +229,27 @@ fn table_locations(survey: &Survey, reported: &BTreeMap<String, Lsn>) -> Vec<Loc
         table.shared.request(last);
 
         // A table that is closed does not show which erasures it has applied.
-        let done = table.done.max(reported.get(&name).copied().unwrap_or_default().min(before(last)));
+        let done = table.cleaned.max(reported.get(&name).copied().unwrap_or_default().min(before(last)));
         let reason = match table.shared.is_stopped() {
             true => "the table is stalled; a query of it has the reason",
-            false => "they are written again",
+            false if table.condition == Condition::Clean => "they are hidden, and their files are being written again",
+            false => "they are being removed",
         };
-        Some(location_report(name, table.topics.iter().copied().collect(), done, reason))
+        Some(LocationReport {
+            discards_history: discarding_history(survey, table),
+            ..location_report(name, table.topics.iter().copied().collect(), done, reason)
+        })
     };
     survey.tables.values().filter(|table| !table.shared.is_elsewhere()).filter_map(of_table).collect()
+}
+
+/// The latest erasures that `table` cannot apply in place.
+fn discarding_history(survey: &Survey, table: &SurveyedView) -> Vec<Lsn> {
+    let Ok(definition) = table.definition.table() else { return Vec::new() };
+    let erasures =
+        erasures_of(&survey.erasures, &table.topics).take_while(|erasure| erasure.lsn >= table.definition.created);
+    let discarding = erasures.filter(|erasure| {
+        erasure.rules.iter().any(|rule| table.topics.contains(&rule.topic) && !erases_in_place(definition, rule))
+    });
+    discarding.take(DISCARDING_MAX).map(|erasure| erasure.lsn).collect()
 }

@@ -25,6 +25,25 @@ fn commit(sorted: &mut Sorted, tables: &Tables) {
     sorted.shrink();
 }
 
+#[test]
+fn renewed_branches_have_no_copy_of_a_removed_row() {
+    let dir = tempfile::tempdir().unwrap();
+    let tables = Tables::open(dir.path(), Default::default()).unwrap();
+    let table = tables.table("sorted").unwrap();
+    let mut sorted = Sorted::new(Cache::new(Some(table.clone()), true));
+    let is_stored =
+        |row: &[u8]| table.scan(&[]).any(|entry| entry.unwrap().1.windows(row.len()).any(|part| part == row));
+
+    (1..=u8::MAX).for_each(|number| sorted.add(b"k", &row_of(number), 1).unwrap());
+    sorted.add(b"k", &row_of(1), -1).unwrap();
+    commit(&mut sorted, &tables);
+    assert!(is_stored(&row_of(1)));
+
+    sorted.renew_branches(b"k", &[], None).unwrap();
+    commit(&mut sorted, &tables);
+    assert!(!is_stored(&row_of(1)));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]
 
@@ -44,7 +63,8 @@ proptest! {
                     assert_eq!(removed, Vec::from_iter(model.extract_if(at..other.max(at), |_, _| true)));
                 }
                 1..4 => commit(&mut sorted, &tables),
-                4..30 => {
+                4 => sorted.renew_branches(b"k", &row_of(at), Some(&[other])).unwrap(),
+                5..30 => {
                     sorted.put(b"k", &row_of(at), weight, &[other]).unwrap();
                     model.insert(at, (weight, vec![other]));
                 }

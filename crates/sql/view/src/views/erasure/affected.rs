@@ -46,6 +46,8 @@ pub(super) struct SurveyedView {
     pub condition: Condition,
     /// The state has no record that was erased up to this LSN.
     pub done: Lsn,
+    /// The same for its files. A table cleans them after it has removed the rows.
+    pub cleaned: Lsn,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -141,12 +143,16 @@ impl Survey {
         let topics = BTreeSet::from_iter(definition.relation().map(|table| self.topics_of(table)).unwrap_or_default());
         let last = erasures_of(&self.erasures, &topics).next().filter(|last| last.lsn >= definition.created).cloned();
 
-        let erased = shared.kept.read().as_ref().and_then(|kept| Some(kept.table.as_ref()?.identity.erased));
-        let erased = erased.or_else(|| has_checkpoint(dir).then_some(Lsn(0)));
-        let (condition, done) = match erased.filter(|erased| last.as_ref().is_some_and(|last| *erased < last.lsn)) {
-            Some(erased) => (Condition::Outdated, erased.max(before(definition.created))),
-            None => (Condition::Clean, self.erasures.last_lsn()),
+        let identity = shared.kept.read().as_ref().and_then(|kept| Some(kept.table.as_ref()?.identity.clone()));
+        let judge = |reached: Option<Lsn>| {
+            let reached = reached.or_else(|| has_checkpoint(dir).then_some(Lsn(0)));
+            match reached.filter(|reached| last.as_ref().is_some_and(|last| *reached < last.lsn)) {
+                Some(reached) => (Condition::Outdated, reached.max(before(definition.created))),
+                None => (Condition::Clean, self.erasures.last_lsn()),
+            }
         };
+        let (condition, done) = judge(identity.as_ref().map(|identity| identity.erased));
+        let (_, cleaned) = judge(identity.map(|identity| identity.cleaned));
 
         SurveyedView {
             definition,
@@ -161,6 +167,7 @@ impl Survey {
             rebuilt_at: None,
             condition,
             done,
+            cleaned,
         }
     }
 
@@ -200,6 +207,7 @@ impl Survey {
             rebuilt_at,
             condition,
             done,
+            cleaned: done,
         }
     }
 }

@@ -301,7 +301,9 @@ impl Output<'_> {
 
     fn reason(&self, condition: Condition) -> &'static str {
         match self.view {
-            Some(view) if condition != Condition::Clean && view.shared.is_table => "its table is written again first",
+            Some(view) if condition != Condition::Clean && view.shared.is_table => {
+                "its table must first remove the rows"
+            }
             _ if condition != Condition::Clean => "its view is built again first",
             _ if self.is_changelog() => "its rows are written again, unless daybook.views shows a failure",
             Some(_) if self.topic.is_none() => {

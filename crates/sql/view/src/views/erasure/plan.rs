@@ -12,6 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::StoredMatches;
 use super::affected::{Condition, Survey, SurveyedView};
 use crate::Views;
+use crate::table::erases_in_place;
+
+const REMOVED_IN_PLACE: &str = "the selected rows are removed, with their earlier versions";
+const WRITTEN_AGAIN: &str = "are written again while queries wait, and the earlier versions of all rows are discarded";
 
 /// An erasure that is not in the log yet.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -27,6 +31,8 @@ pub struct ErasureRequest {
     pub parts_of_keys: Vec<(TopicId, PartitionIndex, Offset)>,
     /// The encoded erasure. The tables are searched with its first rule.
     pub erasure: Option<Vec<u8>>,
+    /// The keys that it selects, unless this is a dry run. With them, a table need not search for their hashes.
+    pub keys: Vec<Vec<u8>>,
 }
 
 /// The effects of an [`ErasureRequest`].
@@ -114,8 +120,14 @@ impl Views {
         }
 
         for table in survey.definitions.tables().filter(|table| table.is_keyed()) {
-            if survey.catalog.topic(&table.topic).is_some_and(|topic| erased.contains(&topic.id)) {
-                plan.steps.push((format!("rows of table {}", table.name), "are written again".to_owned()));
+            if let Some(topic) = survey.catalog.topic(&table.topic).filter(|topic| erased.contains(&topic.id)) {
+                let rule = erasure.rules.iter().find(|rule| rule.topic == topic.id && !rewritten.contains(&topic.id));
+                let effect = if rule.is_some_and(|rule| erases_in_place(table, rule)) {
+                    REMOVED_IN_PLACE
+                } else {
+                    WRITTEN_AGAIN
+                };
+                plan.steps.push((format!("rows of table {}", table.name), effect.to_owned()));
             }
         }
 
@@ -129,6 +141,13 @@ impl Views {
                      that, or --keep '{name}' to leave the erased data in it"
                 )
             }));
+        }
+
+        if let Some(rule) = erasure.rules.first().filter(|_| plan.refusals.is_empty()) {
+            let tables = survey.tables.values().filter(|table| table.topics.contains(&rule.topic));
+            for table in tables.filter(|table| !table.shared.is_elsewhere()) {
+                table.shared.registration.add_keys_to_erase(&request.keys);
+            }
         }
         Ok(plan)
     }

@@ -1,0 +1,148 @@
+//! Removes the records of erased keys in place (decision 259), and notes the keys that a later erasure must find.
+
+use bytes::Bytes;
+use datafusion::arrow::array::RecordBatch;
+use daybook_dataflow::{DataflowError, ZBatch};
+use daybook_handle::Erasures;
+use daybook_kv::Tables;
+use daybook_record::RecordChange;
+use daybook_types::{Lsn, Offset, PartitionIndex};
+
+use super::LastRecords;
+use super::effects::Replacement;
+use super::former_keys::{FormerKey, FormerKeys};
+use super::key_records::KeyRecords;
+use super::rows::KeyRows;
+use crate::error::RelationError;
+
+/// The records of a row that leaves the table.
+pub(super) struct Leaving {
+    pub records: KeyRecords,
+    /// The index of the records that replace them, among the new records of their part.
+    pub successor: Option<usize>,
+}
+
+impl LastRecords {
+    /// The keys under which records with these keys are stored.
+    pub fn stored_keys_of(&mut self, record_keys: &[Bytes]) -> Result<Vec<Bytes>, RelationError> {
+        let partition = self.partition(PartitionIndex(0));
+        self.stored_decoder.identities(record_keys, partition)
+    }
+
+    /// Whether `is_selected` accepts the key of a record that is stored under `key`. A deletion has no record that could
+    /// decide this, so it is left to [`Self::hash_deletions`].
+    pub fn has_selected_record(
+        &mut self,
+        key: &[u8],
+        is_selected: &dyn Fn(&Bytes) -> bool,
+    ) -> Result<bool, RelationError> {
+        let mut is_found = false;
+        for mut version in self.rows.versions(key)? {
+            match version.row.take() {
+                Some(row) => is_found |= record_keys(&KeyRecords::decode(row)?).any(is_selected),
+                None => self.rows.list_deletion(key, &version)?,
+            }
+        }
+        Ok(is_found)
+    }
+
+    /// Removes those of the stored `keys` whose records `erasures` remove. Returns the change of the rows, and their keys.
+    ///
+    /// Returns `None` if only some records of a key are removed. The caller must then drop this value without a commit.
+    pub fn erase(
+        &mut self,
+        keys: &[Bytes],
+        erasures: &Erasures,
+    ) -> Result<Option<(ZBatch, Vec<FormerKey>)>, RelationError> {
+        let mut replacements = Vec::new();
+        for key in keys {
+            let are_removed = self.removed_records(key, erasures)?;
+            if are_removed.contains(&false) {
+                if are_removed.contains(&true) {
+                    return Ok(None);
+                }
+                continue;
+            }
+
+            let Some(current) = self.remove_key(key)? else { continue };
+            let before = KeyRecords::decode(current)?;
+            let old_row = self.packing.row(key, &before.row)?;
+            replacements.push(Replacement { key: key.clone(), before: Some(before), old_row, after: None });
+        }
+
+        self.omitted.superseded += self.rows.take_superseded();
+        self.omitted.erase_reasons();
+        let change = self.changed_rows(replacements, None)?;
+        Ok(Some((change, self.former_keys.as_mut().map(FormerKeys::take_added).unwrap_or_default())))
+    }
+
+    /// Whether the record at this position is invalid, and is still the last one of its key.
+    pub fn is_rejected(&self, partition: PartitionIndex, offset: Offset) -> bool {
+        self.omitted.rejected.contains((partition, offset))
+    }
+
+    /// Removes and returns the keys of earlier rows that `is_selected` accepts. Call it directly after a commit.
+    pub fn take_former_keys(&mut self, is_selected: &dyn Fn(&Bytes) -> bool) -> Result<Vec<FormerKey>, RelationError> {
+        self.former_keys.as_mut().map_or(Ok(Vec::new()), |former| former.take(is_selected))
+    }
+
+    /// Call it before a commit, with the LSN after which the history of the table begins.
+    pub fn forget_former_keys(&mut self, oldest: Lsn) {
+        let Some(former) = &mut self.former_keys else { return };
+        former.forget_up_to(oldest);
+        if self.position.lsn <= oldest {
+            former.take_added();
+        }
+    }
+
+    /// For a new state in `tables` that takes over the history of `old`.
+    pub fn copy_former_keys(&mut self, old: &Self, tables: &Tables) -> Result<(), RelationError> {
+        let Some((new, old)) = self.former_keys.as_mut().zip(old.former_keys.as_ref()) else { return Ok(()) };
+        Ok(new.copy_from(old, tables)?)
+    }
+
+    /// Notes the keys of the `leaving` records, which have made `old_rows`. An ordinary update needs no entry, because its
+    /// `new` records have the same key and the same primary key.
+    pub(super) fn note_former_keys(
+        &mut self,
+        (leaving, old_rows): (&[Leaving], &RecordBatch),
+        new: Option<(Vec<&KeyRecords>, &KeyRows)>,
+    ) -> Result<(), DataflowError> {
+        let old_keys = self.primary_keys_of(old_rows)?;
+        let new_keys = new.as_ref().map(|(_, decoded)| self.primary_keys_of(&decoded.rows)).transpose()?.flatten();
+        let Some((former, old_keys)) = self.former_keys.as_mut().zip(old_keys) else { return Ok(()) };
+
+        let mut successors = Vec::new();
+        if let Some((records, decoded)) = new {
+            let mut primary_keys = new_keys.iter().flatten();
+            for (records, outcome) in records.into_iter().zip(&decoded.outcomes) {
+                successors.push((records, if outcome.has_row { primary_keys.next() } else { None }));
+            }
+        }
+
+        for (Leaving { records, successor }, primary_key) in leaving.iter().zip(&old_keys) {
+            let successor = successor.map(|at| successors[at]).filter(|(_, new_key)| *new_key == Some(primary_key));
+            for key in record_keys(records) {
+                if successor.is_none_or(|(new, _)| record_keys(new).all(|new_key| new_key != key)) {
+                    former.add(key, primary_key.data());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// For each record that is stored under `key`, whether `erasures` remove it. That does not depend on its packed value.
+    fn removed_records(&self, key: &[u8], erasures: &Erasures) -> Result<Vec<bool>, DataflowError> {
+        let mut are_removed = Vec::new();
+        for row in self.rows.versions(key)?.into_iter().filter_map(|version| version.row) {
+            let KeyRecords { partition, records, .. } = KeyRecords::decode(row)?;
+            let effects = records.iter().map(|stored| erasures.effect(self.partition(partition), &stored.record));
+            are_removed.extend(effects.map(|effect| matches!(effect, RecordChange::Remove)));
+        }
+        Ok(are_removed)
+    }
+}
+
+fn record_keys(records: &KeyRecords) -> impl Iterator<Item = &Bytes> {
+    records.records.iter().filter_map(|stored| stored.record.key.as_ref())
+}

@@ -1,0 +1,128 @@
+//! Removes erased rows from everything that a table publishes. `live/erasure.rs` decides when.
+
+use std::sync::Arc;
+
+use daybook_kv::TablesBatch;
+use daybook_table::LastRecords;
+use daybook_types::Lsn;
+use parking_lot::Mutex;
+
+use super::LiveOutput;
+use crate::change_history::new_history;
+use crate::compiled::with_output_types;
+use crate::index::builder::IndexBuilder;
+use crate::row_codec::RowCodec;
+use crate::run_error::{RunError, cannot_encode, state_failed};
+use crate::table::ErasedRows;
+
+impl LiveOutput<'_> {
+    /// For a table that has yet to apply an erasure: its records, and the last erasure that they reflect.
+    pub fn awaited_erasures(&self) -> Option<(Arc<Mutex<LastRecords>>, Lsn)> {
+        let kept = self.read();
+        let table = kept.table.as_ref().filter(|table| table.identity.awaits_erasure(&self.context.shard))?;
+        Some((Arc::clone(&table.records), table.identity.erased))
+    }
+
+    /// Removes the rows at all LSNs, and makes the table readable again. Its views and sinks then load it again, and its
+    /// subscriptions end. Everything must be stored before this call.
+    pub fn erase(&mut self, ErasedRows { lsn, change, storage_keys }: ErasedRows) -> Result<(), RunError> {
+        let shared = &self.context.shared;
+        shared.frozen.clear();
+        // It can be reading the rows from before the erasure.
+        self.index_builder = IndexBuilder::default();
+
+        let change = with_output_types(change, self.codec.schema()).map_err(cannot_encode)?;
+        let changes = self.codec.combine(vec![change]).map_err(cannot_encode)?;
+        let was_exact = self.read().is_exact;
+        let mut guard = self.apply(&changes)?;
+        let kept = &mut *guard;
+
+        // A record with another key can have the same primary key. Without its changes, its row would seem to have always
+        // existed, so the history cannot be kept.
+        for key in &storage_keys {
+            if !kept.result.get(key).map_err(state_failed)?.is_empty() {
+                return Err(RunError::Rewrite);
+            }
+        }
+        kept.window.erase(lsn, storage_keys);
+
+        let table = kept.table.as_mut().expect("only a table applies erasures");
+        table.identity.erased = lsn;
+        table.identity.history = new_history();
+        table.earlier_codecs.push((lsn, Arc::downgrade(&self.codec)));
+        table.publish_counts();
+        shared.status.failures().note_unfit_rows(table, kept.lsn, kept.lsn);
+
+        // These quote values but have no keys. Only a record that the table still has is certainly not erased.
+        let records = table.records.lock();
+        shared.status.rejected().retain(|record| records.is_rejected(record.partition.index, record.offset));
+        drop(records);
+
+        self.codec = Arc::new(RowCodec::clone(&self.codec));
+        self.chunks = self.chunks.after_erasure(&self.codec, lsn, kept.result.count());
+        kept.codec = Arc::clone(&self.codec);
+        kept.chunks = Arc::clone(&self.chunks);
+        kept.is_exact = was_exact;
+        drop(guard);
+
+        shared.lsn.send_modify(|_| {});
+        Ok(())
+    }
+
+    /// Call it before a checkpoint.
+    pub fn forget_former_keys(&self) {
+        let kept = self.read();
+        kept.table.iter().for_each(|table| table.records.lock().forget_former_keys(kept.window.oldest()));
+    }
+
+    /// Whether the files can have data that an applied erasure has hidden.
+    pub fn has_erased_data(&self) -> bool {
+        self.read().table.as_ref().is_some_and(|table| table.identity.cleaned < table.identity.erased)
+    }
+
+    /// The last erasure, if its data can now be removed from the files. The table must have read all records before it.
+    pub fn uncleaned_erasure(&self) -> Option<Lsn> {
+        let kept = self.read();
+        let identity = &kept.table.as_ref()?.identity;
+        let is_reached = || kept.is_exact && identity.erased <= kept.lsn.min(self.context.shard.applied());
+        (identity.cleaned < identity.erased && is_reached()).then_some(identity.erased)
+    }
+
+    /// Removes erased rows from some stored changes after the LSN `after`. Returns how far it has come, or `None` at the end.
+    pub fn clean_history(&self, after: Lsn) -> Result<Option<Lsn>, RunError> {
+        let mut batch = TablesBatch::default();
+        let kept = self.read();
+        let reached = kept.window.clean_part(after, &kept.tables, &mut batch)?;
+        if !batch.is_empty() {
+            kept.tables.commit(batch, false).map_err(state_failed)?;
+        }
+        drop(kept);
+
+        if reached.is_none() {
+            self.write().window.forget_erased_keys();
+        }
+        Ok(reached)
+    }
+
+    /// Whether a dropped index or column is still being removed. Until then, the store can have erased rows that no read
+    /// returns: in the entries of that index, or in an update of only that column.
+    pub fn has_dropped_data(&self) -> bool {
+        let kept = self.read();
+        kept.indexes.has_dropped() || kept.table.as_ref().is_some_and(|table| table.identity.dropped_values.is_some())
+    }
+
+    /// Whether a scan that has begun before the erasure `erased` can still be running.
+    pub fn has_scans_from_before(&self, erased: Lsn) -> bool {
+        let kept = self.read();
+        let mut codecs = kept.table.iter().flat_map(|table| &table.earlier_codecs);
+        codecs.any(|(erasure, codec)| *erasure <= erased && codec.strong_count() > 0)
+    }
+
+    /// Records that no file has data of the erasures up to `erased`. The scans that have begun before them fail.
+    pub fn note_cleaned(&self, erased: Lsn) {
+        if let Some(table) = &mut self.write().table {
+            table.identity.cleaned = erased;
+            table.earlier_codecs.retain(|(erasure, _)| *erasure > erased);
+        }
+    }
+}
