@@ -18,6 +18,9 @@ use crate::error::CleanerError;
 use crate::key_map::KeyMap;
 use crate::rewrite::Pace;
 
+/// A decoded key can be much larger than its bytes, so only this many are in memory at once.
+const RECORDS_MAX: usize = 64;
+
 /// Returns bytes for each record, which are equal for the records that change the same row of a table.
 pub type IdentifyRows = Box<dyn FnMut(&[Record], PartitionId) -> Result<Vec<Bytes>, String>>;
 
@@ -108,7 +111,7 @@ impl Worker {
                 pace.worked(header.batch_bytes as u64)?;
                 if !header.is_control() {
                     // Invalid records are not rows of any table.
-                    each(decode(&batch)?.records)?;
+                    decode(&batch)?.records.chunks(RECORDS_MAX).try_for_each(|part| each(part.to_vec()))?;
                 }
             }
             next = fetched.next_offset;

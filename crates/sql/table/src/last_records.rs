@@ -11,11 +11,12 @@
 //! - `effects`, `replacements`, `rows`: applying new records, and decoding them into the changes of rows.
 //! - `key_records`, `packing`, `templates`, `notation`, `shared_rows`, `key_list`: the stored form.
 //! - `reading`: the rows and the restored records of many keys.
-//! - `omitted`, `rejected`, `marked`, `hashed_deletions`: what is known about invalid and deleted keys.
+//! - `omitted`, `rejected`, `marked`, `duplicates`, `hashed_deletions`: what is known about invalid and deleted keys.
 //! - `erasure`, `former_keys`: removing erased keys, and finding their rows in the history.
 //!
 //! Invariant: the sum of all returned changes is the rows of the records that are stored now.
 
+mod duplicates;
 mod effects;
 mod erasure;
 mod former_keys;
@@ -45,6 +46,7 @@ use daybook_kv::{Tables, TablesBatch};
 use daybook_record::{DecodedRecords, Record};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
+use self::duplicates::StrayRows;
 use self::effects::Effects;
 pub use self::former_keys::FormerKey;
 use self::former_keys::FormerKeys;
@@ -89,6 +91,7 @@ pub struct LastRecords {
     omitted: Omitted,
     /// Only for a stored table with a primary key.
     former_keys: Option<FormerKeys>,
+strays: StrayRows,
     keys_of_rows: Option<KeysOfRows>,
     /// The changes since [`Self::take_outranked`] that have lost against another partition.
     outranked: Vec<KeyedChange>,
@@ -153,6 +156,7 @@ impl LastRecords {
             primary_key: primary_key.map_err(DataflowError::from)?,
             omitted,
             former_keys: tables.filter(|_| table.key_columns().is_some()).map(FormerKeys::open).transpose()?,
+strays: StrayRows::open(tables)?,
             keys_of_rows: None,
             outranked: Vec::new(),
         })
@@ -215,6 +219,7 @@ impl LastRecords {
         } else {
             while let Some(change) = batch.changes.pop_front_if(|change| !change.clears) {
                 if self.rows.apply(&change, &mut effects)? {
+effects.inherit_again(&change.key, &self.rows)?;
                     self.outranked.push(change);
                 }
             }
@@ -307,8 +312,8 @@ impl LastRecords {
                     deletions.push((key.clone(), version));
                     continue;
                 };
+lsns.extend(records.iter().map(|stored| ((partition.0, stored.record.offset.0), stored.lsn)));
                 let mut records = Vec::from_iter(records.into_iter().map(|stored| stored.record));
-                lsns.extend(records.iter().map(|record| ((partition.0, record.offset.0), version.lsn)));
                 erasures.inspect(|erasures| erasures.apply_all(self.partition(partition), &mut records));
                 by_partition.entry(partition).or_default().extend(records.into_iter().map(|each| (each.offset, each)));
             }
@@ -366,7 +371,7 @@ impl LastRecords {
         std::mem::take(&mut self.omitted.rejected.has_changed).then(|| self.unfit_rows())
     }
 
-    /// The number of rows that a record in another partition has replaced or deleted.
+    /// The number of rows that a record in another partition has replaced or deleted because of its timestamp.
     pub fn superseded(&self) -> u64 {
         self.omitted.superseded.max(0).unsigned_abs()
     }
@@ -385,13 +390,13 @@ impl LastRecords {
 
     /// The approximate size in memory.
     pub fn bytes(&self) -> usize {
-        self.rows.bytes() + self.packing.bytes()
+        self.rows.bytes() + self.packing.bytes() + self.strays.dirty_bytes()
     }
 
     /// The size of what is not committed.
     pub fn dirty_bytes(&self) -> usize {
         let former_bytes = self.former_keys.as_ref().map_or(0, FormerKeys::dirty_bytes);
-        former_bytes + self.rows.dirty_bytes() + self.packing.dirty_bytes() + self.omitted.dirty_bytes()
+        former_bytes + self.strays.dirty_bytes() + self.rows.dirty_bytes() + self.packing.dirty_bytes() + self.omitted.dirty_bytes()
     }
 
     /// Frees about half of the memory, as far as it is committed.
@@ -405,6 +410,7 @@ impl LastRecords {
     pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), RelationError> {
         self.rows.commit_into(batch)?;
         self.former_keys.iter_mut().try_for_each(|former| former.commit_into(self.position.lsn, batch))?;
+self.strays.commit_into(batch).map_err(DataflowError::State)?;
         self.packing.commit_into(batch).map_err(DataflowError::State)?;
         Ok(self.omitted.commit_into(batch).map_err(DataflowError::State)?)
     }

@@ -29,6 +29,8 @@ pub(super) struct KeyRecords {
 #[derive(Clone, Debug)]
 pub(super) struct StoredRecord {
     pub record: Record,
+/// Orders it among the records of other partitions.
+pub lsn: u64,
     /// Whether the value of `record` is a packed value. Its key and its headers are always the real ones.
     pub is_packed: bool,
     /// The columns that keep their earlier values.
@@ -48,10 +50,10 @@ pub(super) enum RowPlace {
 
 impl KeyRecords {
     /// A new record, without any earlier ones.
-    pub fn new(partition: PartitionIndex, record: Record, omitted: Vec<ColumnId>) -> Self {
+    pub fn new(partition: PartitionIndex, record: Record, lsn: u64, omitted: Vec<ColumnId>) -> Self {
         Self {
             partition,
-            records: vec![StoredRecord { record, is_packed: false, omitted }],
+            records: vec![StoredRecord { record, lsn, is_packed: false, omitted }],
             row: RowPlace::Absent,
             is_stray: false,
             has_unread_values: true,
@@ -130,9 +132,10 @@ impl KeyRecords {
 impl StoredRecord {
     /// The parts that most records have in common are next to each other, where the store compresses them best.
     fn put(&self, out: &mut Vec<u8>) {
-        let Self { record, is_packed, omitted } = self;
+        let Self { record, lsn, is_packed, omitted } = self;
         varint::put_signed(out, record.offset.0.into());
         varint::put_signed(out, record.timestamp.0.into());
+varint::put_unsigned(out, (*lsn).into());
         varint::put_unsigned(out, 2 * omitted.len() as u128 + u128::from(*is_packed));
         omitted.iter().for_each(|column| varint::put_unsigned(out, column.0.into()));
 
@@ -149,6 +152,7 @@ impl StoredRecord {
     fn take(whole: &Bytes, rest: &mut &[u8]) -> Option<Self> {
         let offset = Offset(varint::take_i64(rest)?);
         let timestamp = TimestampMs(varint::take_i64(rest)?);
+let lsn = varint::take_unsigned(rest)?.try_into().ok()?;
         let count_and_flag = varint::take_unsigned(rest)?;
         let mut omitted = Vec::new();
         for _ in 0..count_and_flag / 2 {
@@ -162,7 +166,7 @@ impl StoredRecord {
         let value = take_part(whole, rest)?;
         let key = take_part(whole, rest)?;
         let record = Record { offset, timestamp, key, value, headers };
-        Some(Self { record, is_packed: count_and_flag & 1 == 1, omitted })
+        Some(Self { record, lsn, is_packed: count_and_flag & 1 == 1, omitted })
     }
 }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use daybook_dataflow::{AffectedCounts, AffectedRows, DataflowError};
 use daybook_kv::{Table, TablesBatch, TablesError};
-use daybook_types::ColumnId;
+use daybook_types::{ColumnId, Offset};
 use daybook_types::codec::{Codec, Reader};
 
 use super::marked::{MarkedRecords, RecordPosition};
@@ -22,6 +22,8 @@ use crate::unfit_rows::{ColumnTags, UnfitRows, WHOLE_ROW};
 /// It does not have the length of a position.
 const SUMMARY: &[u8] = b"summary";
 const FORMAT_VERSION: u8 = 1;
+/// See [`as_duplicate`].
+const DUPLICATE_BIT: i64 = 1 << 61;
 
 pub(super) struct RejectedRecords {
     entries: MarkedRecords,
@@ -118,8 +120,9 @@ impl RejectedRecords {
 
     /// The first record and its reason. It is valid after [`Self::find_first`].
     pub fn first(&self) -> Option<(RecordPosition, String)> {
-        let (position, entry) = self.entries.first()?;
-        Some((*position, decode::<Entry>(entry.clone()).map_or_else(|error| error.to_string(), |entry| entry.reason)))
+        let ((partition, offset), entry) = self.entries.first()?;
+let position = (*partition, Offset(offset.0 & !DUPLICATE_BIT));
+        Some((position, decode::<Entry>(entry.clone()).map_or_else(|error| error.to_string(), |entry| entry.reason)))
     }
 
     pub fn find_first(&mut self) -> Result<(), TablesError> {
@@ -174,6 +177,11 @@ impl RejectedRecords {
         unfit.retain(|_, counts| !counts.is_empty());
         Ok(())
     }
+}
+
+/// The position for the entry of a duplicate primary key. The same record can also have an entry for an invalid value.
+pub(super) fn as_duplicate((partition, offset): RecordPosition) -> RecordPosition {
+(partition, Offset(offset.0 | DUPLICATE_BIT))
 }
 
 fn decode<T: Codec>(bytes: Bytes) -> Result<T, DataflowError> {

@@ -15,6 +15,7 @@ use daybook_dataflow::{DataflowError, ZBatch};
 use daybook_types::PartitionIndex;
 
 use super::LastRecords;
+use super::duplicates::RowOrigin;
 use super::effects::Replacement;
 use super::erasure::Leaving;
 use super::key_records::{KeyRecords, RowPlace};
@@ -22,6 +23,7 @@ use super::rejected::UnfitRow;
 use super::rows::{KeyRows, Outcome};
 use crate::decode::Decoded;
 use crate::error::RelationError;
+use crate::relation::Relation;
 
 /// The records that determine the row of a key from now on.
 struct NewRecords {
@@ -41,6 +43,7 @@ impl LastRecords {
     ) -> Result<ZBatch, RelationError> {
         let mut old_rows = Vec::new();
         let mut leaving = Vec::new();
+let mut come = Vec::new();
         let mut new = Vec::with_capacity(replacements.len());
         for replacement in replacements {
             self.retire(&replacement)?;
@@ -64,20 +67,23 @@ impl LastRecords {
         }
         if !new.is_empty() {
             self.packing.unpack(new.iter_mut().map(|new| (&new.key[..], &mut new.records)))?;
-            let decoded = self.rows_of(new.iter_mut().map(|new| &mut new.records).collect(), known)?;
+            let decoded = self.rows_of(new.iter_mut().map(|new| (&new.key[..], &mut new.records)).collect(), known)?;
             if let Some(old) = parts.first() {
                 let records = new.iter().map(|new| &new.records).collect();
                 self.note_former_keys((&leaving, &old.rows), Some((records, &decoded)))?;
             }
             self.mark_invalid(&new, &decoded)?;
-            self.store(new, &decoded)?;
+            come = self.store(new, &decoded)?;
             parts.push(ZBatch { weights: vec![1; decoded.rows.num_rows()], rows: decoded.rows });
         } else if let Some(old) = parts.first() {
             self.note_former_keys((&leaving, &old.rows), None)?;
         }
 
+let changes = ZBatch::concat(self.relation.schema(), parts).map_err(DataflowError::from)?;
+let gone = Vec::from_iter(leaving.iter().map(|leaving| RowOrigin::of(&leaving.records)));
+self.mark_duplicates(&changes.rows, &gone, &come)?;
         self.omitted.find_first().map_err(DataflowError::State)?;
-        Ok(ZBatch::concat(self.relation.schema(), parts).map_err(DataflowError::from)?)
+Ok(changes)
     }
 
     /// Decodes stored rows.
@@ -101,7 +107,7 @@ impl LastRecords {
 
     /// Notes which of the new records are rejected, and which have another key than SQL would write.
     fn mark_invalid(&mut self, new: &[NewRecords], decoded: &KeyRows) -> Result<(), RelationError> {
-        let expected_keys = self.keys_of_rows.as_ref().map(|keys_of| keys_of(&decoded.rows));
+        let expected_keys = self.keys_of_rows.as_ref().filter(|_| !self.has_key_format()).map(|keys_of| keys_of(&decoded.rows));
         let mut row = 0;
         for (NewRecords { records, .. }, Outcome { has_row, reason, unfit_columns }) in
             new.iter().zip(&decoded.outcomes)
@@ -120,20 +126,25 @@ impl LastRecords {
         Ok(())
     }
 
-    /// Replaces the new records by their packed form.
-    fn store(&mut self, mut new: Vec<NewRecords>, decoded: &KeyRows) -> Result<(), RelationError> {
+    /// Replaces the new records by their packed form. Returns the origins of the rows.
+    fn store(&mut self, mut new: Vec<NewRecords>, decoded: &KeyRows) -> Result<Vec<RowOrigin>, RelationError> {
         let KeyRows { rows, outcomes } = decoded;
         let encoded = self.packing.present.format.encode(rows.columns(), rows.num_rows());
         let encoded = encoded.map_err(DataflowError::from)?;
         let cells = self.packing.present.cells(rows.columns())?;
 
         let primary_keys = self.primary_keys_of(rows)?;
+let mut origins = Vec::new();
         let with_rows = new.iter_mut().zip(outcomes).filter(|(_, outcome)| outcome.has_row);
         for ((new, _), primary_key) in with_rows.zip(primary_keys.iter().flatten()) {
             new.records.is_stray = primary_key.data() != &new.key[..];
             if new.records.is_stray {
                 self.note_stray(primary_key.data())?;
+if self.has_key_format() && self.keys_of_rows.is_some() {
+self.omitted.misplaced.set(new.records.position(), Some(Bytes::new())).map_err(DataflowError::State)?;
+}
             }
+origins.push(RowOrigin::of(&new.records));
         }
 
         let mut row = 0;
@@ -158,8 +169,13 @@ impl LastRecords {
             }
             self.rows.replace_row(&key, records.partition.0, records.encode())?;
         }
-        Ok(())
+        Ok(origins)
     }
+
+/// If so, SQL can change a row whose key has any spelling, because the consumers of such a topic decode keys too.
+fn has_key_format(&self) -> bool {
+matches!(&*self.relation, Relation::Table { definition, .. } if definition.key_format.is_some())
+}
 
     /// `None` if the table has no primary key.
     pub(super) fn primary_keys_of(&self, rows: &RecordBatch) -> Result<Option<Rows>, DataflowError> {

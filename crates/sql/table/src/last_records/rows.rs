@@ -1,5 +1,6 @@
 //! Decodes the stored records of keys into their rows.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -46,12 +47,19 @@ impl LastRecords {
     /// so this notes again which columns they omit.
     pub(super) fn rows_of(
         &mut self,
-        mut keys: Vec<&mut KeyRecords>,
+        keys: Vec<(&[u8], &mut KeyRecords)>,
         known: Option<(PartitionIndex, &Decoded)>,
     ) -> Result<KeyRows, RelationError> {
+let mut elsewhere = Vec::with_capacity(keys.len());
+for (key, records) in &keys {
+let can_inherit = known.is_none() || !records.records[0].omitted.is_empty();
+elsewhere.push(if can_inherit { self.in_other_partitions(key)? } else { Vec::new() });
+}
+let mut keys = Vec::from_iter(keys.into_iter().map(|(_, records)| records));
+
         let known_parts = DecodedParts::new(Vec::from_iter(known));
         let mut unknown = BTreeMap::<PartitionIndex, BTreeMap<Offset, Record>>::new();
-        for key in &keys {
+        for key in keys.iter().map(|key| &**key).chain(elsewhere.iter().flatten()) {
             for StoredRecord { record, .. } in &key.records {
                 if known_parts.row(key.partition, record).is_none() {
                     unknown.entry(key.partition).or_default().insert(record.offset, record.clone());
@@ -64,7 +72,8 @@ impl LastRecords {
         for (index, records) in unknown {
             let records = Vec::from_iter(records.into_values());
             let part = self.stored_decoder.decode(&records, PartitionId { topic: self.topic, index })?;
-            for key in keys.iter_mut().filter(|key| key.partition == index) {
+            let all = keys.iter_mut().map(|key| &mut **key).chain(elsewhere.iter_mut().flatten());
+for key in all.filter(|key| key.partition == index) {
                 key.records.iter_mut().for_each(|stored| note_omitted(stored, &part, table_columns));
             }
             decoded.push((index, part));
@@ -77,9 +86,9 @@ impl LastRecords {
         let primary_key = self.relation.key_columns().unwrap_or_default();
         let mut locations = Vec::new();
         let mut outcomes = Vec::new();
-        for records in keys {
+        for (records, elsewhere) in keys.into_iter().zip(&elsewhere) {
             let mut taken = Vec::new();
-            let (reason, unfit_columns) = parts.inherit(records, table_columns, &mut taken);
+            let (reason, unfit_columns) = parts.inherit(records, elsewhere, table_columns, &mut taken);
             let has_key = !unfit_columns.iter().any(|column| primary_key.contains(column));
             let location = parts.row(records.partition, records.last()).filter(|_| has_key);
             if let Some(location) = location {
@@ -102,6 +111,15 @@ impl LastRecords {
         let rows = columns.and_then(|columns| RecordBatch::try_new(Arc::clone(schema), columns));
         Ok(KeyRows { rows: rows.map_err(DataflowError::from)?, outcomes })
     }
+
+/// The restored records that `key` has in the partitions that do not determine its row, since its last deletion.
+/// When a topic gets more partitions, a key moves, and its next update can omit a value that only these have.
+fn in_other_partitions(&self, key: &[u8]) -> Result<Vec<KeyRecords>, RelationError> {
+let earlier = self.rows.versions(key)?.into_iter().rev().skip(1).map_while(|version| version.row);
+let mut earlier = earlier.map(KeyRecords::decode).collect::<Result<Vec<_>, _>>()?;
+self.packing.unpack(earlier.iter_mut().map(|records| (key, records)))?;
+Ok(earlier)
+}
 }
 
 impl<'d> DecodedParts<'d> {
@@ -120,6 +138,7 @@ impl<'d> DecodedParts<'d> {
     fn inherit(
         &self,
         key: &KeyRecords,
+elsewhere: &[KeyRecords],
         columns: &[Column],
         taken: &mut Vec<(usize, RowLocation)>,
     ) -> (Option<String>, Vec<usize>) {
@@ -131,14 +150,20 @@ impl<'d> DecodedParts<'d> {
 
         let mut needed =
             Vec::from_iter(omitted.iter().filter_map(|id| columns.iter().position(|column| column.id == *id)));
-        for StoredRecord { record: earlier, omitted, .. } in &key.records[1..] {
+let mut chain = Vec::from_iter(key.records[1..].iter().map(|stored| (key.partition, stored)));
+for other in elsewhere {
+chain.extend(other.records.iter().map(|stored| (other.partition, stored)));
+}
+chain.sort_by_key(|(_, stored)| Reverse(stored.lsn));
+
+for (partition, StoredRecord { record: earlier, omitted, .. }) in chain {
             for column in needed.extract_if(.., |column| !omitted.contains(&columns[*column].id)) {
                 let has_lost = |rejected: &&Rejected| !rejected.has_row || rejected.unfit_columns.contains(&column);
-                if let Some(rejected) = rejection(earlier).filter(has_lost) {
+                if let Some(rejected) = self.rejected.get(&(partition, earlier.offset)).copied().filter(has_lost) {
                     reason.get_or_insert_with(|| rejected.reason.clone());
                     unfit.push(column);
                 }
-                taken.extend(self.row(key.partition, earlier).map(|from| (column, from)));
+                taken.extend(self.row(partition, earlier).map(|from| (column, from)));
             }
         }
 

@@ -128,6 +128,6 @@ fn misplaced(table: &TableDefinition, partition: PartitionIndex, offset: Offset)
         table.topic
     );
     SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-        .with_detail("a key must be the text of its only column, or a JSON object of its columns without spaces")
+        .with_detail("without a KEY FORMAT, a key must be the text of its only column, or a JSON object of its columns without spaces")
         .with_hint("delete that record with a tombstone, and write it with the right key")
 }

@@ -72,7 +72,7 @@ impl Views {
         for table in survey.tables.values().filter(|table| has_expired && table.topics.contains(&id)) {
             let Some(stored) = records_of(&table.shared)? else { continue };
             let found = stored.lock().find(keys).map_err(failed)?;
-            for version in found.into_versions().map_err(failed)?.into_iter().flatten() {
+            for version in found.into_versions().into_iter().flatten() {
                 search(version.record.as_slice(), PartitionId { topic: id, index: version.partition })?;
             }
         }

@@ -1,0 +1,133 @@
+//! Finds the primary keys that several live records have (decision 254).
+//!
+//! Suppose that a producer uses mail addresses as keys, and the table declares `id` as its primary key. Nothing prevents two
+//! addresses from having the same `id`, and neither record replaces the other. The table cannot know which one is right, so
+//! that primary key fails its readers until only one record has it.
+//!
+//! Only a *stray* row can cause this, which is one whose primary key is not its identity. So only those are counted.
+
+use std::collections::BTreeMap;
+
+use datafusion::arrow::array::RecordBatch;
+use daybook_dataflow::DataflowError;
+use daybook_kv::{Table, Tables, TablesBatch, TablesError};
+use daybook_types::codec::{Codec, Reader};
+use sha2::{Digest, Sha256};
+
+use super::LastRecords;
+use super::key_records::{KeyRecords, RowPlace};
+use super::marked::RecordPosition;
+use super::rejected::{UnfitRow, as_duplicate};
+
+const TABLE: &str = "stray rows";
+const FORMAT_VERSION: u8 = 1;
+/// The approximate memory of a changed entry.
+const ENTRY_BYTES: usize = 96;
+const REASON: &str = "a record with another key has the same primary key; correct one of them, or delete it with a tombstone";
+
+type PrimaryKeyHash = [u8; 16];
+
+/// The stray rows of each primary key.
+pub(super) struct StrayRows {
+    table: Option<Table>,
+    changed: BTreeMap<PrimaryKeyHash, Strays>,
+}
+
+#[derive(Clone, Copy, Default, Codec)]
+struct Strays {
+    count: u64,
+    /// The record that has made the primary key a duplicate, while it is one.
+    duplicate: Option<RecordPosition>,
+}
+
+/// The record of a row that has come or gone.
+pub(super) struct RowOrigin {
+    position: RecordPosition,
+    is_stray: bool,
+}
+
+impl RowOrigin {
+    pub fn of(records: &KeyRecords) -> Self {
+        Self { position: records.position(), is_stray: records.is_stray }
+    }
+}
+
+impl LastRecords {
+    /// Call it after the records of a part are stored. `rows` has first the rows that have gone, and then those that have come.
+    pub(super) fn mark_duplicates(&mut self, rows: &RecordBatch, gone: &[RowOrigin], come: &[RowOrigin]) -> Result<(), DataflowError> {
+        // A database guarantees its key. Its rows are stray only until the table has followed a migration.
+        let has_strays = self.packing.counts.stray > 0 || gone.iter().any(|origin| origin.is_stray);
+        if !has_strays || self.stored_decoder.of_table().is_captured() {
+            return Ok(());
+        }
+        let Some(keys) = self.primary_keys_of(rows)? else { return Ok(()) };
+        assert_eq!(rows.num_rows(), gone.len() + come.len(), "each row has an origin");
+
+        // For each primary key: the change in the number of its stray rows, and its last row.
+        let mut changes = BTreeMap::new();
+        for (row, origin) in gone.iter().chain(come).enumerate() {
+            let weight: i64 = if row < gone.len() { -1 } else { 1 };
+            let (change, last) = changes.entry(keys.row(row).data()).or_insert((0_i64, (row, origin.position)));
+            *change += weight * i64::from(origin.is_stray);
+            *last = (row, origin.position);
+        }
+
+        let mut new = Vec::new();
+        for (key, (change, (row, position))) in changes {
+            let digest = Sha256::digest(key);
+            let hash: PrimaryKeyHash = std::array::from_fn(|at| digest[at]);
+            let before = self.strays.get(&hash)?;
+            let count = before.count.checked_add_signed(change).ok_or(DataflowError::Malformed)?;
+
+            let is_duplicate = count > 1 || (count == 1 && self.has_own_row(key)?);
+            let duplicate = is_duplicate.then(|| before.duplicate.unwrap_or(position));
+            match (before.duplicate, duplicate) {
+                (None, Some(position)) => new.push((position, row)),
+                (Some(position), None) => self.omitted.rejected.remove(as_duplicate(position))?,
+                _ if change == 0 => continue,
+                _ => {}
+            }
+            self.strays.changed.insert(hash, Strays { count, duplicate });
+        }
+
+        new.into_iter().try_for_each(|(position, row)| {
+            self.omitted.rejected.insert(as_duplicate(position), REASON.to_owned(), Some(UnfitRow { rows, row, columns: None }))
+        })
+    }
+
+    /// Whether the records whose identity is `primary_key` make a row with that primary key.
+    fn has_own_row(&self, primary_key: &[u8]) -> Result<bool, DataflowError> {
+        let current = self.rows.versions(primary_key)?.pop().and_then(|version| version.row);
+        let records = current.map(KeyRecords::decode).transpose()?;
+        Ok(records.is_some_and(|records| records.row != RowPlace::Absent && !records.is_stray))
+    }
+}
+
+impl StrayRows {
+    pub fn open(tables: Option<&Tables>) -> Result<Self, DataflowError> {
+        let table = tables.map(|tables| tables.table(TABLE)).transpose().map_err(DataflowError::State)?;
+        Ok(Self { table, changed: BTreeMap::new() })
+    }
+
+    pub fn dirty_bytes(&self) -> usize {
+        self.changed.len() * ENTRY_BYTES
+    }
+
+    pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), TablesError> {
+        let Some(table) = &self.table else { return Ok(()) };
+        std::mem::take(&mut self.changed).into_iter().try_for_each(|(hash, strays)| match strays.count {
+            0 => batch.remove(table, &hash),
+            _ => batch.put(table, &hash, daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(&strays))),
+        })
+    }
+
+    fn get(&self, hash: &PrimaryKeyHash) -> Result<Strays, DataflowError> {
+        if let Some(strays) = self.changed.get(hash) {
+            return Ok(*strays);
+        }
+
+        let stored = self.table.as_ref().map(|table| table.get(hash)).transpose().map_err(DataflowError::State)?;
+        let Some(stored) = stored.flatten() else { return Ok(Strays::default()) };
+        daybook_types::codec::decode(stored, FORMAT_VERSION, Reader::get::<Strays>).map_err(|_| DataflowError::Malformed)
+    }
+}
