@@ -39,7 +39,7 @@ def to_rows(world, table, records, versions):
     if table.is_captured:
         objects = [from_ids(table, versions, row) for row in apply_changes(world, versions, records)]
     elif table.id in KEYED:
-        latest = {key: value for key, value, _ in records}
+        latest = {key.split(b":")[-1].strip(b" }"): value for key, value, _ in records}
         objects = [from_fields(table, json.loads(value)) for value in latest.values() if value]
     else:
         objects = [json.loads(value) for _, value, _ in records]

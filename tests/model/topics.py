@@ -1,24 +1,25 @@
 """Configures topics, and writes and reads them with a real Kafka client, in small batches."""
 
 import contextlib
+import zlib
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from harness import WAIT_SECONDS_MAX
 
 
-def produce(node, topic, records, ending, codec):
-    """Writes pairs of a key and a value. `ending` is as in `World.write`."""
+def produce(node, topic, records, ending, codec, spelling="%s"):
+    """Writes pairs of a key and a value. `ending` is as in `World.write`. All spellings of a key have the same partition."""
     is_transactional = ending != "autocommit"
     if (is_transactional, codec) not in node.producers:
         node.producers[is_transactional, codec] = new_producer(node, is_transactional, codec)
     producer = node.producers[is_transactional, codec]
     # Without this, the client looks for a new topic only once a second.
-    producer.list_topics(topic, WAIT_SECONDS_MAX)
+    partitions = len(producer.list_topics(topic, WAIT_SECONDS_MAX).topics[topic].partitions)
 
     if is_transactional:
         producer.begin_transaction()
     for key, value in records:
-        producer.produce(topic, value, key, on_delivery=check_delivery)
+        producer.produce(topic, value, spelling % key, partition=zlib.crc32(key.encode()) % partitions, on_delivery=check_delivery)
     if producer.flush(WAIT_SECONDS_MAX):
         raise TimeoutError(f"records for {topic} were not acknowledged")
 

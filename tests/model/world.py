@@ -142,7 +142,7 @@ class World:
                 if table.writer is Writer.SQL:
                     self.in_daybook(statement)
 
-    def produce(self, table, statements, ending, codec="none"):
+    def produce(self, table, statements, ending, codec="none", spelling="%s"):
         """Makes a record of each row that the statements change in the model."""
         fields = ", ".join(f"'{column.field}', {column.name}" for column in table.columns.values())
         records = []
@@ -150,7 +150,7 @@ class World:
             for statement in statements:
                 for key, row in self.in_model(f"{statement} RETURNING {table.key}::text, json_build_object({fields})::text"):
                     records.append((key, None if statement.startswith("DELETE") else row))
-        topics.produce(self.node, table.id, records, ending, codec)
+        topics.produce(self.node, table.id, records, ending, codec, spelling)
         self.changed.add(table.id)
 
     @contextlib.contextmanager

@@ -28,6 +28,13 @@ def produce_compressed(world, table, seed, codec):
     world.produce(table, random_changes(table, seed), "autocommit", codec)
 
 
+@operation(weight=2, table=("stock",), seed=SEEDS)
+def produce_with_other_spelling(world, table, seed):
+    """The keys are objects instead of numbers, and must still change the same rows."""
+    field = next(column.field for column in table.columns.values() if column.name == table.key)
+    world.produce(table, random_changes(table, seed), "autocommit", spelling=f'{{"{field}": %s}}')
+
+
 @operation(weight=2, table=(*CAPTURED, "products"), seed=SEEDS)
 def change_key(world, table, seed):
     """In `customers`, the change cascades to the orders. In `payments`, the row can move to another partition."""

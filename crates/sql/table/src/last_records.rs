@@ -335,6 +335,7 @@ lsns.extend(records.iter().map(|stored| ((partition.0, stored.record.offset.0), 
             while let Some(change) = self.apply_part(&mut batch)? {
                 changes.push(change);
             }
+            rejected.extend(self.duplicates_in(&batch));
             rejected.append(&mut batch.decoded.rejected);
         }
         self.outranked.clear();

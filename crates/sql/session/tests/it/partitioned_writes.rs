@@ -85,14 +85,14 @@ async fn a_write_replaces_the_values_in_all_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_finds_the_row_that_an_early_timestamp_has_uncovered() {
+async fn a_write_finds_the_last_record_whatever_its_timestamp() {
     let (node, topic, mut client) = with_table().await;
     produce(&node, topic, 1, 200, Some(10)).await;
     produce(&node, topic, 2, 300, Some(20)).await;
     client.done("INSERT INTO t VALUES (1, 0) ON CONFLICT DO NOTHING").await;
 
     produce(&node, topic, 2, 100, Some(30)).await;
-    check(&mut client, "UPDATE t SET n = n + 1 WHERE id = 1", &["1|11"]).await;
+    check(&mut client, "UPDATE t SET n = n + 1 WHERE id = 1", &["1|31"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,8 +1,5 @@
 //! The option `retain` of tables, `AS OF` after a compaction, and `row_versions`.
 
-use std::time::Duration;
-
-use daybook_auth::PutUser;
 use daybook_command::{AppendBatch, CompactedTo, Erase, Outcome};
 use daybook_handle::{Erasure, ErasureRule, Selector};
 use daybook_record::{BatchBuilder, Compression};
@@ -258,31 +255,4 @@ async fn a_table_without_a_key_stores_equal_rows_and_their_versions() {
 
     assert_eq!(client.rows("SELECT * FROM visits").await, ["home", "home"]);
     assert_eq!(client.rows("SELECT count(*), count(version_end) FROM row_versions(visits)").await, ["3|1"]);
-}
-
-#[tokio::test]
-async fn tombstones_do_not_expire_once_a_key_has_had_two_encodings() {
-    let (node, _, mut client) = secured().await;
-    node.sql.access().internal().put_user(PutUser::new("ann")).await.unwrap();
-    for (name, deleted) in [("lent", r#"{"id": 1}"#), ("same", r#"{"id":1}"#), ("spaced", r#"{"id": 1}"#)] {
-        let topic = compacted_topic(&node, name).await;
-        let columns = "(id INT PRIMARY KEY FROM KEY '$.id')";
-        client.done(&format!("CREATE TABLE {name} {columns} FROM TOPIC {name} ENVELOPE UPSERT")).await;
-        if name == "lent" {
-            client.done("GRANT READ ON TOPIC lent TO ann; ALTER TABLE lent OWNER TO ann").await;
-        }
-        node.append(topic, r#"{"id":1}"#, Some("{}")).await;
-        node.append(topic, deleted, None).await;
-        assert_eq!(client.rows(&format!("SELECT count(*) FROM {name}")).await, ["0"]);
-    }
-
-    let is_unlimited = |name| node.shard.catalog().topic(name).unwrap().settings.delete_retention_ms == i64::MAX;
-    let until_unlimited = async {
-        while !is_unlimited("spaced") {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), until_unlimited).await.unwrap();
-    assert!(!is_unlimited("same"));
-    assert!(!is_unlimited("lent"), "its owner may only read the topic");
 }

@@ -15,11 +15,11 @@ async fn a_key_in_several_partitions_is_one_row() {
     for (partition, time_ms, n, expected, rule) in [
         (2, 10, Some(1), "1", "the first row"),
         (0, 20, Some(2), "2", "a correction in another partition"),
-        (1, 15, Some(3), "2", "between partitions, the timestamp decides"),
-        (0, 5, Some(4), "3", "in a partition, the offset decides"),
-        (2, 30, None, "", "a deletion in another partition"),
-        (0, 30, Some(5), "5", "a row ranks above a deletion of the same time"),
-        (1, 30, Some(6), "6", "then the higher partition decides"),
+        (1, 15, Some(3), "3", "between partitions, the log decides"),
+        (0, 5, Some(4), "4", "in a partition, the offset decides"),
+        (2, 1, None, "", "a deletion in another partition"),
+        (0, 30, Some(5), "5", "a row after a deletion"),
+        (1, 30, Some(6), "6", "the same timestamp"),
         (0, 40, None, "", "a deletion in a lower partition"),
     ] {
         let value = n.map(|n| format!(r#"{{"n": {n}}}"#));

@@ -14,16 +14,18 @@ use daybook_kv::{Table, Tables, TablesBatch, TablesError};
 use daybook_types::codec::{Codec, Reader};
 use sha2::{Digest, Sha256};
 
-use super::LastRecords;
 use super::key_records::{KeyRecords, RowPlace};
 use super::marked::RecordPosition;
 use super::rejected::{UnfitRow, as_duplicate};
+use super::{LastRecords, RecordBatchChanges};
+use crate::decode::Rejected;
 
 const TABLE: &str = "stray rows";
 const FORMAT_VERSION: u8 = 1;
 /// The approximate memory of a changed entry.
 const ENTRY_BYTES: usize = 96;
-const REASON: &str = "a record with another key has the same primary key; correct one of them, or delete it with a tombstone";
+const REASON: &str =
+    "a record with another key has the same primary key; correct one of them, or delete it with a tombstone";
 
 type PrimaryKeyHash = [u8; 16];
 
@@ -54,7 +56,12 @@ impl RowOrigin {
 
 impl LastRecords {
     /// Call it after the records of a part are stored. `rows` has first the rows that have gone, and then those that have come.
-    pub(super) fn mark_duplicates(&mut self, rows: &RecordBatch, gone: &[RowOrigin], come: &[RowOrigin]) -> Result<(), DataflowError> {
+    pub(super) fn mark_duplicates(
+        &mut self,
+        rows: &RecordBatch,
+        gone: &[RowOrigin],
+        come: &[RowOrigin],
+    ) -> Result<(), DataflowError> {
         // A database guarantees its key. Its rows are stray only until the table has followed a migration.
         let has_strays = self.packing.counts.stray > 0 || gone.iter().any(|origin| origin.is_stray);
         if !has_strays || self.stored_decoder.of_table().is_captured() {
@@ -91,8 +98,28 @@ impl LastRecords {
         }
 
         new.into_iter().try_for_each(|(position, row)| {
-            self.omitted.rejected.insert(as_duplicate(position), REASON.to_owned(), Some(UnfitRow { rows, row, columns: None }))
+            self.omitted.rejected.insert(
+                as_duplicate(position),
+                REASON.to_owned(),
+                Some(UnfitRow { rows, row, columns: None }),
+            )
         })
+    }
+
+    /// The records of an applied `batch` that have made a primary key a duplicate, for the list of errors.
+    pub fn duplicates_in(&self, batch: &RecordBatchChanges) -> Vec<Rejected> {
+        if self.packing.counts.stray == 0 || self.omitted.rejected.count() == 0 {
+            return Vec::new();
+        }
+
+        let partition = self.partition(batch.partition);
+        let records = batch
+            .records
+            .iter()
+            .filter(|record| self.omitted.rejected.contains(as_duplicate((batch.partition, record.offset))));
+        records
+            .map(|record| Rejected { has_row: true, ..Rejected::new(record, partition, REASON.to_owned()) })
+            .collect()
     }
 
     /// Whether the records whose identity is `primary_key` make a row with that primary key.
@@ -128,6 +155,7 @@ impl StrayRows {
 
         let stored = self.table.as_ref().map(|table| table.get(hash)).transpose().map_err(DataflowError::State)?;
         let Some(stored) = stored.flatten() else { return Ok(Strays::default()) };
-        daybook_types::codec::decode(stored, FORMAT_VERSION, Reader::get::<Strays>).map_err(|_| DataflowError::Malformed)
+        daybook_types::codec::decode(stored, FORMAT_VERSION, Reader::get::<Strays>)
+            .map_err(|_| DataflowError::Malformed)
     }
 }

@@ -70,15 +70,15 @@ impl<'e> Effects<'e> {
         self.replacements.len()
     }
 
-/// Call it after a change of `key` that has lost against another partition. Partitions are read one after another, so
-/// that change can have a value which the current record omits.
-pub fn inherit_again(&mut self, key: &[u8], rows: &LastRows) -> Result<(), DataflowError> {
-let Some(current) = rows.versions(key)?.pop().and_then(|version| version.row) else { return Ok(()) };
-if KeyRecords::decode(current.clone())?.records[0].omitted.is_empty() {
-return Ok(());
-}
-self.replace(key, Some(current.clone()), Some(&current))
-}
+    /// Call it after a change of `key` that has lost against another partition. Partitions are read one after another, so
+    /// that change can have a value which the current record omits.
+    pub fn inherit_again(&mut self, key: &[u8], rows: &LastRows) -> Result<(), DataflowError> {
+        let Some(current) = rows.versions(key)?.pop().and_then(|version| version.row) else { return Ok(()) };
+        if KeyRecords::decode(current.clone())?.records[0].omitted.is_empty() {
+            return Ok(());
+        }
+        self.replace(key, Some(current.clone()), Some(&current))
+    }
 
     /// Each key occurs once.
     pub fn finish(self) -> Result<Vec<Replacement>, DataflowError> {
@@ -169,7 +169,8 @@ self.replace(key, Some(current.clone()), Some(&current))
 impl RowChanges for Effects<'_> {
     fn row(&mut self, change: &KeyedChange, index: usize, previous: Option<&[u8]>) -> Result<Box<[u8]>, DataflowError> {
         let omitted = change.kept.iter().map(|column| self.packing.present.columns[*column].id).collect();
-        let mut records = KeyRecords::new(PartitionIndex(change.partition), self.records[index].clone(), change.lsn, omitted);
+        let mut records =
+            KeyRecords::new(PartitionIndex(change.partition), self.records[index].clone(), change.lsn, omitted);
         if let Some(previous) = previous {
             self.keep_earlier(&mut records, previous)?;
         }

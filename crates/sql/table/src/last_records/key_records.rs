@@ -29,8 +29,8 @@ pub(super) struct KeyRecords {
 #[derive(Clone, Debug)]
 pub(super) struct StoredRecord {
     pub record: Record,
-/// Orders it among the records of other partitions.
-pub lsn: u64,
+    /// Orders it among the records of other partitions.
+    pub lsn: u64,
     /// Whether the value of `record` is a packed value. Its key and its headers are always the real ones.
     pub is_packed: bool,
     /// The columns that keep their earlier values.
@@ -135,7 +135,7 @@ impl StoredRecord {
         let Self { record, lsn, is_packed, omitted } = self;
         varint::put_signed(out, record.offset.0.into());
         varint::put_signed(out, record.timestamp.0.into());
-varint::put_unsigned(out, (*lsn).into());
+        varint::put_unsigned(out, (*lsn).into());
         varint::put_unsigned(out, 2 * omitted.len() as u128 + u128::from(*is_packed));
         omitted.iter().for_each(|column| varint::put_unsigned(out, column.0.into()));
 
@@ -152,7 +152,7 @@ varint::put_unsigned(out, (*lsn).into());
     fn take(whole: &Bytes, rest: &mut &[u8]) -> Option<Self> {
         let offset = Offset(varint::take_i64(rest)?);
         let timestamp = TimestampMs(varint::take_i64(rest)?);
-let lsn = varint::take_unsigned(rest)?.try_into().ok()?;
+        let lsn = varint::take_unsigned(rest)?.try_into().ok()?;
         let count_and_flag = varint::take_unsigned(rest)?;
         let mut omitted = Vec::new();
         for _ in 0..count_and_flag / 2 {

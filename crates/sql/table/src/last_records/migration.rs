@@ -35,7 +35,9 @@ impl LastRecords {
         let stored = Vec::from_iter(part.iter().filter_map(KeyVersions::row));
         self.unpack(&mut part)?;
 
-        let current = Vec::from_iter(part.iter_mut().filter_map(|found| Some((&*found.key, found.versions.last_mut()?.1.as_mut()?))));
+        let current = Vec::from_iter(
+            part.iter_mut().filter_map(|found| Some((&*found.key, found.versions.last_mut()?.1.as_mut()?))),
+        );
         let positions = Vec::from_iter(current.iter().map(|(_, records)| records.position()));
         let decoded = self.rows_of(current, None)?;
         for (position, outcome) in positions.into_iter().zip(&decoded.outcomes) {

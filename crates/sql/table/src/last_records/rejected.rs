@@ -11,8 +11,8 @@ use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use daybook_dataflow::{AffectedCounts, AffectedRows, DataflowError};
 use daybook_kv::{Table, TablesBatch, TablesError};
-use daybook_types::{ColumnId, Offset};
 use daybook_types::codec::{Codec, Reader};
+use daybook_types::{ColumnId, Offset};
 
 use super::marked::{MarkedRecords, RecordPosition};
 use super::rows::Outcome;
@@ -121,7 +121,7 @@ impl RejectedRecords {
     /// The first record and its reason. It is valid after [`Self::find_first`].
     pub fn first(&self) -> Option<(RecordPosition, String)> {
         let ((partition, offset), entry) = self.entries.first()?;
-let position = (*partition, Offset(offset.0 & !DUPLICATE_BIT));
+        let position = (*partition, Offset(offset.0 & !DUPLICATE_BIT));
         Some((position, decode::<Entry>(entry.clone()).map_or_else(|error| error.to_string(), |entry| entry.reason)))
     }
 
@@ -181,7 +181,7 @@ let position = (*partition, Offset(offset.0 & !DUPLICATE_BIT));
 
 /// The position for the entry of a duplicate primary key. The same record can also have an entry for an invalid value.
 pub(super) fn as_duplicate((partition, offset): RecordPosition) -> RecordPosition {
-(partition, Offset(offset.0 | DUPLICATE_BIT))
+    (partition, Offset(offset.0 | DUPLICATE_BIT))
 }
 
 fn decode<T: Codec>(bytes: Bytes) -> Result<T, DataflowError> {

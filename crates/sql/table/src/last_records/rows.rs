@@ -50,12 +50,12 @@ impl LastRecords {
         keys: Vec<(&[u8], &mut KeyRecords)>,
         known: Option<(PartitionIndex, &Decoded)>,
     ) -> Result<KeyRows, RelationError> {
-let mut elsewhere = Vec::with_capacity(keys.len());
-for (key, records) in &keys {
-let can_inherit = known.is_none() || !records.records[0].omitted.is_empty();
-elsewhere.push(if can_inherit { self.in_other_partitions(key)? } else { Vec::new() });
-}
-let mut keys = Vec::from_iter(keys.into_iter().map(|(_, records)| records));
+        let mut elsewhere = Vec::with_capacity(keys.len());
+        for (key, records) in &keys {
+            let can_inherit = known.is_none() || !records.records[0].omitted.is_empty();
+            elsewhere.push(if can_inherit { self.in_other_partitions(key)? } else { Vec::new() });
+        }
+        let mut keys = Vec::from_iter(keys.into_iter().map(|(_, records)| records));
 
         let known_parts = DecodedParts::new(Vec::from_iter(known));
         let mut unknown = BTreeMap::<PartitionIndex, BTreeMap<Offset, Record>>::new();
@@ -73,7 +73,7 @@ let mut keys = Vec::from_iter(keys.into_iter().map(|(_, records)| records));
             let records = Vec::from_iter(records.into_values());
             let part = self.stored_decoder.decode(&records, PartitionId { topic: self.topic, index })?;
             let all = keys.iter_mut().map(|key| &mut **key).chain(elsewhere.iter_mut().flatten());
-for key in all.filter(|key| key.partition == index) {
+            for key in all.filter(|key| key.partition == index) {
                 key.records.iter_mut().for_each(|stored| note_omitted(stored, &part, table_columns));
             }
             decoded.push((index, part));
@@ -112,14 +112,14 @@ for key in all.filter(|key| key.partition == index) {
         Ok(KeyRows { rows: rows.map_err(DataflowError::from)?, outcomes })
     }
 
-/// The restored records that `key` has in the partitions that do not determine its row, since its last deletion.
-/// When a topic gets more partitions, a key moves, and its next update can omit a value that only these have.
-fn in_other_partitions(&self, key: &[u8]) -> Result<Vec<KeyRecords>, RelationError> {
-let earlier = self.rows.versions(key)?.into_iter().rev().skip(1).map_while(|version| version.row);
-let mut earlier = earlier.map(KeyRecords::decode).collect::<Result<Vec<_>, _>>()?;
-self.packing.unpack(earlier.iter_mut().map(|records| (key, records)))?;
-Ok(earlier)
-}
+    /// The restored records that `key` has in the partitions that do not determine its row, since its last deletion.
+    /// When a topic gets more partitions, a key moves, and its next update can omit a value that only these have.
+    fn in_other_partitions(&self, key: &[u8]) -> Result<Vec<KeyRecords>, RelationError> {
+        let earlier = self.rows.versions(key)?.into_iter().rev().skip(1).map_while(|version| version.row);
+        let mut earlier = earlier.map(KeyRecords::decode).collect::<Result<Vec<_>, _>>()?;
+        self.packing.unpack(earlier.iter_mut().map(|records| (key, records)))?;
+        Ok(earlier)
+    }
 }
 
 impl<'d> DecodedParts<'d> {
@@ -138,7 +138,7 @@ impl<'d> DecodedParts<'d> {
     fn inherit(
         &self,
         key: &KeyRecords,
-elsewhere: &[KeyRecords],
+        elsewhere: &[KeyRecords],
         columns: &[Column],
         taken: &mut Vec<(usize, RowLocation)>,
     ) -> (Option<String>, Vec<usize>) {
@@ -150,13 +150,13 @@ elsewhere: &[KeyRecords],
 
         let mut needed =
             Vec::from_iter(omitted.iter().filter_map(|id| columns.iter().position(|column| column.id == *id)));
-let mut chain = Vec::from_iter(key.records[1..].iter().map(|stored| (key.partition, stored)));
-for other in elsewhere {
-chain.extend(other.records.iter().map(|stored| (other.partition, stored)));
-}
-chain.sort_by_key(|(_, stored)| Reverse(stored.lsn));
+        let mut chain = Vec::from_iter(key.records[1..].iter().map(|stored| (key.partition, stored)));
+        for other in elsewhere {
+            chain.extend(other.records.iter().map(|stored| (other.partition, stored)));
+        }
+        chain.sort_by_key(|(_, stored)| Reverse(stored.lsn));
 
-for (partition, StoredRecord { record: earlier, omitted, .. }) in chain {
+        for (partition, StoredRecord { record: earlier, omitted, .. }) in chain {
             for column in needed.extract_if(.., |column| !omitted.contains(&columns[*column].id)) {
                 let has_lost = |rejected: &&Rejected| !rejected.has_row || rejected.unfit_columns.contains(&column);
                 if let Some(rejected) = self.rejected.get(&(partition, earlier.offset)).copied().filter(has_lost) {

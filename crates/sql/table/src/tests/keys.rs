@@ -106,7 +106,8 @@ fn debezium_changes_are_read_with_and_without_their_schema() {
         .collect();
     let decoded = decoder(sql).decode(&with_key, partition(0)).unwrap();
     assert_eq!(rows(&decoded), ["1|a", "2|b", "1|c", "1|∅", "1|∅", "1|∅"]);
-    let k = || "k".to_owned();
+    // The first byte says that the key is not a primary key.
+    let k = || "\u{fffd}k".to_owned();
     assert_eq!(
         changes(&decoded),
         [
@@ -321,4 +322,58 @@ fn deletions_outlast_erasures_without_their_keys() {
     let records = vec![Record { timestamp: TimestampMs(1000), ..row(0, "eve", 3) }];
     last.apply(DecodedRecords { records, ..DecodedRecords::default() }, partition(1).index).unwrap();
     assert_eq!(rows_left(last), ["2"]);
+}
+
+#[test]
+fn the_spellings_of_a_key_have_one_identity() {
+    let wrapped = r#"{"schema": {"type": "struct"}, "payload": {"id": 7}}"#;
+    let cases: [(&str, &[&str], &[&str]); 5] = [
+        (
+            "(id INT PRIMARY KEY) FROM TOPIC x",
+            &["7", r#"{"id":7}"#, r#"{"v": 2, "ID": "7"}"#, wrapped],
+            &["8", r#"{"other":7}"#],
+        ),
+        ("(id TEXT PRIMARY KEY) FROM TOPIC x", &["a", r#"{"id": "\u0061"}"#], &["A", " a", r#""a""#]),
+        ("(id TEXT PRIMARY KEY)", &[r#"{"id":"a"}"#], &["a", r#"{"id": "a"}"#]),
+        (
+            "(a INT, b NUMERIC, PRIMARY KEY (a, b))",
+            &[r#"{"a":1,"b":2}"#, r#"{"b": 2.0, "a": 1}"#],
+            &[r#"{"b":1,"a":2}"#],
+        ),
+        (
+            "(n INT) FROM TOPIC x",
+            &[r#"{"id":7}"#, r#"{"new": null, "id": 7.0}"#, wrapped],
+            &["7", r#"{"id":70}"#, r#"{"id":"7"}"#],
+        ),
+    ];
+    for (table, same, others) in cases {
+        let keys = Vec::from_iter(same.iter().chain(others).map(|key| Bytes::copy_from_slice(key.as_bytes())));
+        let identities =
+            decoder(&format!("CREATE TABLE t {table} ENVELOPE UPSERT")).identities(&keys, partition(0)).unwrap();
+        for (at, identity) in identities.iter().enumerate() {
+            assert_eq!(*identity == identities[0], at < same.len(), "{table}: {:?}", keys[at]);
+        }
+    }
+}
+
+proptest! {
+    /// Some keys are the primary keys of their rows, and others are not.
+    #[test]
+    fn a_primary_key_is_a_duplicate_while_several_live_records_have_it(
+        writes in proptest::collection::vec((0..5_u8, proptest::option::weighted(0.7, 0..3_u8)), 0..30), size in 1..5_usize
+    ) {
+        let mut last = last_records("CREATE TABLE t (id INT PRIMARY KEY) FROM TOPIC x ENVELOPE UPSERT");
+        let mut model = [None; 5];
+        for chunk in Vec::from_iter((0..).zip(writes)).chunks(size) {
+            let records = Vec::from_iter(chunk.iter().map(|&(offset, (key, id))| {
+                model[usize::from(key)] = id;
+                record(offset, Some(&key.to_string()), id.map(|id| format!("{{\"id\": {id}}}")).as_deref())
+            }));
+            apply(&mut last, &records);
+
+            let duplicates = (0..3).filter(|id| model.iter().filter(|row| **row == Some(*id)).count() > 1).count();
+            prop_assert_eq!(last.counts().rejected, duplicates as u64);
+            prop_assert_eq!(last.unfit_rows().is_empty(), duplicates == 0);
+        }
+    }
 }

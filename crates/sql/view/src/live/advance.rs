@@ -286,7 +286,11 @@ impl Live<'_> {
 
         loop {
             let change = table.lock().apply_part(&mut batch).map_err(relation_failed)?;
-            let Some(change) = change else { return Ok(()) };
+            let Some(change) = change else {
+                let duplicates = table.lock().duplicates_in(&batch);
+                self.context.reject(|| self.context.shared.name(), &duplicates);
+                return Ok(());
+            };
             step.inputs.push((SourceId(0), Input::Changes(change)));
 
             if batch.is_in_truncation() {

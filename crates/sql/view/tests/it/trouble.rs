@@ -161,19 +161,17 @@ async fn invalid_views_are_refused_with_the_cause() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_correction_that_loses_to_another_partition_is_reported() {
+async fn a_correction_in_another_partition_is_not_reported() {
     let node = Node::start(options()).await;
     let orders = node.topic("orders", 3).await;
     node.table(ORDERS).await;
     let view = node.view(SPEND).await;
     node.rows("spend").await;
-    // All records have the same timestamp, so the highest partition determines the row.
     for (partition, amount) in [(1, 1), (2, 2), (0, 2), (0, 3)] {
         node.append(orders, partition, &[("1", Some(&order("ada", amount)))]).await;
     }
     node.rows("spend").await;
-    let rejected = view.rejected_summary().unwrap();
-    assert_eq!((rejected.total, rejected.oldest.partition.index.0, rejected.oldest.offset.0), (1, 0, 1));
+    assert!(view.rejected_summary().is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]
