@@ -91,7 +91,7 @@ pub struct LastRecords {
     omitted: Omitted,
     /// Only for a stored table with a primary key.
     former_keys: Option<FormerKeys>,
-strays: StrayRows,
+    strays: StrayRows,
     keys_of_rows: Option<KeysOfRows>,
     /// The changes since [`Self::take_outranked`] that have lost against another partition.
     outranked: Vec<KeyedChange>,
@@ -156,7 +156,7 @@ impl LastRecords {
             primary_key: primary_key.map_err(DataflowError::from)?,
             omitted,
             former_keys: tables.filter(|_| table.key_columns().is_some()).map(FormerKeys::open).transpose()?,
-strays: StrayRows::open(tables)?,
+            strays: StrayRows::open(tables)?,
             keys_of_rows: None,
             outranked: Vec::new(),
         })
@@ -219,7 +219,7 @@ strays: StrayRows::open(tables)?,
         } else {
             while let Some(change) = batch.changes.pop_front_if(|change| !change.clears) {
                 if self.rows.apply(&change, &mut effects)? {
-effects.inherit_again(&change.key, &self.rows)?;
+                    effects.inherit_again(&change.key, &self.rows)?;
                     self.outranked.push(change);
                 }
             }
@@ -312,7 +312,7 @@ effects.inherit_again(&change.key, &self.rows)?;
                     deletions.push((key.clone(), version));
                     continue;
                 };
-lsns.extend(records.iter().map(|stored| ((partition.0, stored.record.offset.0), stored.lsn)));
+                lsns.extend(records.iter().map(|stored| ((partition.0, stored.record.offset.0), stored.lsn)));
                 let mut records = Vec::from_iter(records.into_iter().map(|stored| stored.record));
                 erasures.inspect(|erasures| erasures.apply_all(self.partition(partition), &mut records));
                 by_partition.entry(partition).or_default().extend(records.into_iter().map(|each| (each.offset, each)));
@@ -397,7 +397,11 @@ lsns.extend(records.iter().map(|stored| ((partition.0, stored.record.offset.0), 
     /// The size of what is not committed.
     pub fn dirty_bytes(&self) -> usize {
         let former_bytes = self.former_keys.as_ref().map_or(0, FormerKeys::dirty_bytes);
-        former_bytes + self.strays.dirty_bytes() + self.rows.dirty_bytes() + self.packing.dirty_bytes() + self.omitted.dirty_bytes()
+        former_bytes
+            + self.strays.dirty_bytes()
+            + self.rows.dirty_bytes()
+            + self.packing.dirty_bytes()
+            + self.omitted.dirty_bytes()
     }
 
     /// Frees about half of the memory, as far as it is committed.
@@ -411,7 +415,7 @@ lsns.extend(records.iter().map(|stored| ((partition.0, stored.record.offset.0), 
     pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), RelationError> {
         self.rows.commit_into(batch)?;
         self.former_keys.iter_mut().try_for_each(|former| former.commit_into(self.position.lsn, batch))?;
-self.strays.commit_into(batch).map_err(DataflowError::State)?;
+        self.strays.commit_into(batch).map_err(DataflowError::State)?;
         self.packing.commit_into(batch).map_err(DataflowError::State)?;
         Ok(self.omitted.commit_into(batch).map_err(DataflowError::State)?)
     }

@@ -1,5 +1,7 @@
 //! Removes the records of erased keys in place (decision 259), and notes the keys that a later erasure must find.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use daybook_dataflow::{DataflowError, ZBatch};
@@ -27,6 +29,19 @@ impl LastRecords {
     pub fn stored_keys_of(&mut self, record_keys: &[Bytes]) -> Result<Vec<Bytes>, RelationError> {
         let partition = self.partition(PartitionIndex(0));
         self.stored_decoder.identities(record_keys, partition)
+    }
+
+    /// The keys of the records that have made the rows of `keys`, now or in the history of the table.
+    pub fn record_keys_of(&mut self, keys: &[Bytes]) -> Result<BTreeSet<Bytes>, RelationError> {
+        let stored = BTreeSet::from_iter(self.stored_keys_of(keys)?);
+        let mut found =
+            self.former_keys.as_ref().map(|former| former.of_rows(&stored)).transpose()?.unwrap_or_default();
+        for key in &stored {
+            for row in self.rows.versions(key)?.into_iter().filter_map(|version| version.row) {
+                found.extend(record_keys(&KeyRecords::decode(row)?).cloned());
+            }
+        }
+        Ok(found)
     }
 
     /// Whether `is_selected` accepts the key of a record that is stored under `key`. A deletion has no record that could

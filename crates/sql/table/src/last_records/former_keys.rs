@@ -76,6 +76,17 @@ impl FormerKeys {
         Ok(taken)
     }
 
+    /// The keys of the records that have made rows with these primary keys.
+    pub fn of_rows(&self, primary_keys: &BTreeSet<Bytes>) -> Result<BTreeSet<Bytes>, RelationError> {
+        let selected =
+            |key: &FormerKey| primary_keys.contains(&key.primary_key).then(|| Bytes::copy_from_slice(&key.record_key));
+        let mut found = BTreeSet::from_iter(self.added.iter().filter_map(selected));
+        for lsn in &self.lsns {
+            found.extend(self.list(*lsn)?.iter().filter_map(selected));
+        }
+        Ok(found)
+    }
+
     /// Removes the keys whose rows were removed at or before `oldest`.
     pub fn forget_up_to(&mut self, oldest: Lsn) {
         let expired = self.lsns.extract_if(..=oldest, |_| true);

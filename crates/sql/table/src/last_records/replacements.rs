@@ -43,7 +43,7 @@ impl LastRecords {
     ) -> Result<ZBatch, RelationError> {
         let mut old_rows = Vec::new();
         let mut leaving = Vec::new();
-let mut come = Vec::new();
+        let mut come = Vec::new();
         let mut new = Vec::with_capacity(replacements.len());
         for replacement in replacements {
             self.retire(&replacement)?;
@@ -79,11 +79,11 @@ let mut come = Vec::new();
             self.note_former_keys((&leaving, &old.rows), None)?;
         }
 
-let changes = ZBatch::concat(self.relation.schema(), parts).map_err(DataflowError::from)?;
-let gone = Vec::from_iter(leaving.iter().map(|leaving| RowOrigin::of(&leaving.records)));
-self.mark_duplicates(&changes.rows, &gone, &come)?;
+        let changes = ZBatch::concat(self.relation.schema(), parts).map_err(DataflowError::from)?;
+        let gone = Vec::from_iter(leaving.iter().map(|leaving| RowOrigin::of(&leaving.records)));
+        self.mark_duplicates(&changes.rows, &gone, &come)?;
         self.omitted.find_first().map_err(DataflowError::State)?;
-Ok(changes)
+        Ok(changes)
     }
 
     /// Decodes stored rows.
@@ -107,7 +107,8 @@ Ok(changes)
 
     /// Notes which of the new records are rejected, and which have another key than SQL would write.
     fn mark_invalid(&mut self, new: &[NewRecords], decoded: &KeyRows) -> Result<(), RelationError> {
-        let expected_keys = self.keys_of_rows.as_ref().filter(|_| !self.has_key_format()).map(|keys_of| keys_of(&decoded.rows));
+        let expected_keys =
+            self.keys_of_rows.as_ref().filter(|_| !self.has_key_format()).map(|keys_of| keys_of(&decoded.rows));
         let mut row = 0;
         for (NewRecords { records, .. }, Outcome { has_row, reason, unfit_columns }) in
             new.iter().zip(&decoded.outcomes)
@@ -134,17 +135,20 @@ Ok(changes)
         let cells = self.packing.present.cells(rows.columns())?;
 
         let primary_keys = self.primary_keys_of(rows)?;
-let mut origins = Vec::new();
+        let mut origins = Vec::new();
         let with_rows = new.iter_mut().zip(outcomes).filter(|(_, outcome)| outcome.has_row);
         for ((new, _), primary_key) in with_rows.zip(primary_keys.iter().flatten()) {
             new.records.is_stray = primary_key.data() != &new.key[..];
             if new.records.is_stray {
                 self.note_stray(primary_key.data())?;
-if self.has_key_format() && self.keys_of_rows.is_some() {
-self.omitted.misplaced.set(new.records.position(), Some(Bytes::new())).map_err(DataflowError::State)?;
-}
+                if self.has_key_format() && self.keys_of_rows.is_some() {
+                    self.omitted
+                        .misplaced
+                        .set(new.records.position(), Some(Bytes::new()))
+                        .map_err(DataflowError::State)?;
+                }
             }
-origins.push(RowOrigin::of(&new.records));
+            origins.push(RowOrigin::of(&new.records));
         }
 
         let mut row = 0;
@@ -172,10 +176,10 @@ origins.push(RowOrigin::of(&new.records));
         Ok(origins)
     }
 
-/// If so, SQL can change a row whose key has any spelling, because the consumers of such a topic decode keys too.
-fn has_key_format(&self) -> bool {
-matches!(&*self.relation, Relation::Table { definition, .. } if definition.key_format.is_some())
-}
+    /// If so, SQL can change a row whose key has any spelling, because the consumers of such a topic decode keys too.
+    fn has_key_format(&self) -> bool {
+        matches!(&*self.relation, Relation::Table { definition, .. } if definition.key_format.is_some())
+    }
 
     /// `None` if the table has no primary key.
     pub(super) fn primary_keys_of(&self, rows: &RecordBatch) -> Result<Option<Rows>, DataflowError> {

@@ -156,13 +156,24 @@ impl KeyDecoder {
 
     /// The identities that new records with these keys would have.
     pub fn identities_of_keys(&mut self, keys: &[Bytes], partition: PartitionId) -> Result<Vec<Bytes>, ArrowError> {
-        self.identities(Vec::from_iter(keys.iter().map(new_record)).iter(), partition)
+        self.identities(Vec::from_iter(keys.iter().map(Self::new_record)).iter(), partition)
+    }
+
+    /// A tombstone for `key` that follows all records and schemas of the log.
+    pub fn new_record(key: &Bytes) -> Record {
+        Record {
+            offset: UNCOMMITTED_OFFSET,
+            timestamp: TimestampMs::NONE,
+            key: Some(key.clone()),
+            value: None,
+            headers: Vec::new(),
+        }
     }
 
     /// Whether `other` has all values of `key`. Two keys with one identity need not, because the primary key can be only
     /// a part of them.
     pub fn is_spelling_of(&mut self, key: &Bytes, other: &Bytes, partition: PartitionId) -> bool {
-        let [key, other] = [key, other].map(|key| self.canonical_form(&new_record(key), partition));
+        let [key, other] = [key, other].map(|key| self.canonical_form(&Self::new_record(key), partition));
         has_values_of(&key, &other)
     }
 
@@ -349,16 +360,6 @@ fn reader_for(id: SchemaId, subject: &str, created: Lsn, shard: &ShardClient) ->
     let schema_type = shard.schema(SchemaKey::Id(id))?.source.schema.schema_type;
     let format = Format::Registry(RegistryFormat { schema_type, reader: None, subject: None, message: None });
     Reader::new(&format, subject.to_owned(), created, shard).ok()
-}
-
-fn new_record(key: &Bytes) -> Record {
-    Record {
-        offset: UNCOMMITTED_OFFSET,
-        timestamp: TimestampMs::NONE,
-        key: Some(key.clone()),
-        value: None,
-        headers: Vec::new(),
-    }
 }
 
 /// The values of a key column in a form in which equal values have equal bytes: 1.0 and 1.00, and also 0 and -0.

@@ -68,13 +68,11 @@ impl Views {
         }
 
         // A table also has the rows whose records have expired.
-        let has_expired = self.shard().topic_history(id).trimmed.0 > 0;
+        let has_expired = self.shard().last_removal(id, true).0 > 0;
         for table in survey.tables.values().filter(|table| has_expired && table.topics.contains(&id)) {
             let Some(stored) = records_of(&table.shared)? else { continue };
-            let found = stored.lock().find(keys).map_err(failed)?;
-            for version in found.into_versions().into_iter().flatten() {
-                search(version.record.as_slice(), PartitionId { topic: id, index: version.partition })?;
-            }
+            let found = stored.lock().record_keys_of(keys).map_err(failed)?;
+            search(&Vec::from_iter(found.iter().map(KeyDecoder::new_record)), first)?;
         }
         Ok(spellings)
     }
