@@ -123,9 +123,10 @@ def test_queries_of_a_view_wait_for_the_values_of_a_successor():
         locker.execute("BEGIN; LOCK orders")
         app.sql("ALTER SOURCE app RESUME")
         app.wait_for_rows("SELECT name FROM daybook.views WHERE state = 'catching up'", [(view,) for view in VIEWS])
-        assert "waits for the values of a column" in str(app.refusal("SET daybook.wait_ms = 500", "SELECT * FROM revenue"))
+        assert "waits for the values of a column" in str(app.refusal("SET daybook.wait_ms = 500", "SET daybook.source_lag_ms_max = 0", "SELECT * FROM revenue"))
 
         locker.execute("COMMIT")
+        app.wait()
         app.expect(TOTALS, [(3, 1, 1)])
 
 

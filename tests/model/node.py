@@ -100,6 +100,9 @@ class Node:
     def connect(self, user=ADMINISTRATOR):
         session = connect(f"postgresql://{user}:{PASSWORD}@{self.running().addresses['sql']}/daybook")
         session.execute(f"SET daybook.wait_ms = '{WAIT_SECONDS_MAX}s'")
+        if len(self.members) > 1:
+            # WAIT FOR SOURCE covers only the sessions of the member that has run it.
+            session.execute("SET daybook.source_lag_ms_max = 0")
         session.execute(f"SET statement_timeout = '{2 * WAIT_SECONDS_MAX}s'")
         return session
 
