@@ -29,6 +29,10 @@ use super::version::{Version, interleave};
 const INPUTS_MIN: usize = 4;
 /// Less removed content is not worth a merge.
 const REMOVED_BYTES_MIN: u64 = 256 * 1024;
+/// Enough for several files of the log.
+const SPARE_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// After this many entries, a merge checks whether it should stop.
+const ENTRIES_PER_CHECK: usize = 256;
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// The merges of one directory.
@@ -74,7 +78,7 @@ pub(super) fn start_if_due(directory: &Arc<Directory>, writer: &mut Writer) {
 
     let runs = &directory.current().runs;
     let first_free = runs.iter().rposition(|run| merges.has_input(run)).map_or(0, |last| last + 1);
-    let can_begin_at = |first: &usize| is_due(runs, *first) && has_space(directory, &runs[*first..]);
+    let can_begin_at = |first: &usize| is_due(runs, *first) && has_space(directory, &runs[*first..], *first == 0);
     let Some(first) = (first_free..runs.len()).find(can_begin_at) else { return };
 
     let merge = merges.register(runs, first);
@@ -118,8 +122,8 @@ pub(super) fn purge(directory: &Arc<Directory>, should_continue: &dyn Fn() -> bo
 
     let runs = directory.current().runs.clone();
     if !runs.is_empty() {
-        if !has_space(directory, &runs) {
-            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
+        if !has_space(directory, &runs, true) {
+            return Err(disk_is_full());
         }
         let merge = writer.merges.register(&runs, 0);
         drop(writer);
@@ -148,10 +152,27 @@ fn is_due(runs: &[Arc<Run>], first: usize) -> bool {
 }
 
 /// The inputs stay until the output is complete. The log is on the same disk, so a merge must not fill it.
-fn has_space(directory: &Directory, inputs: &[Arc<Run>]) -> bool {
-    let input_bytes: u64 = inputs.iter().map(|run| run.disk_bytes()).sum();
-    let free_bytes = rustix::fs::statvfs(&directory.path).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-    free_bytes.unwrap_or(u64::MAX) > input_bytes + input_bytes / 4
+fn has_space(directory: &Directory, inputs: &[Arc<Run>], includes_oldest: bool) -> bool {
+    let removed_bytes = if includes_oldest { removed_bytes(inputs) } else { 0 };
+    let kept_percent = 100_u64.saturating_sub(100 * removed_bytes / content_bytes(inputs).max(1));
+    free_bytes(directory) > disk_bytes(inputs) * kept_percent / 100 + spare_bytes(inputs)
+}
+
+/// The free space that a merge of `inputs` must leave.
+fn spare_bytes(inputs: &[Arc<Run>]) -> u64 {
+    disk_bytes(inputs).min(SPARE_BYTES_MAX)
+}
+
+fn free_bytes(directory: &Directory) -> u64 {
+    rustix::fs::statvfs(&directory.path).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+fn disk_is_full() -> lsm_tree::Error {
+    io::Error::new(io::ErrorKind::StorageFull, "the disk has no space for a second copy of the files").into()
+}
+
+fn disk_bytes(runs: &[Arc<Run>]) -> u64 {
+    runs.iter().map(|run| run.disk_bytes()).sum()
 }
 
 fn content_bytes(runs: &[Arc<Run>]) -> u64 {
@@ -182,11 +203,14 @@ impl Merge {
     }
 
     fn write(&self, directory: &Directory, should_continue: &dyn Fn() -> bool) -> lsm_tree::Result<Run> {
+let spare_bytes = spare_bytes(&self.inputs);
         let mut previous_key = None;
         let changes = interleave(self.inputs.iter().map(|run| run.scan()).collect());
         let kept = changes.enumerate().filter_map(|(count, change)| match change {
             Err(error) => Some(Err(io::Error::other(directory.integrity.noted(error.into())).into())),
-            Ok(_) if count % 256 == 0 && !should_continue() => Some(Err(io::Error::other("it was stopped").into())),
+            Ok(_) if count % ENTRIES_PER_CHECK == 0 && !should_continue() => Some(Err(io::Error::other("it was stopped").into())),
+// Other relations can be merging too.
+Ok(_) if count % ENTRIES_PER_CHECK == 0 && free_bytes(directory) < spare_bytes => Some(Err(disk_is_full())),
             Ok(change) if previous_key.as_ref() == Some(&change.key.user_key) => None,
             Ok(change) => {
                 previous_key = Some(change.key.user_key.clone());
