@@ -12,7 +12,7 @@ MIB = 2**20
 # A resource may grow by a tenth, plus this amount.
 SLACK = {"Memory of the server (MiB)": 4, "Memory of its SQL process (MiB)": 4, "Threads": 2, "Open files": 4, "Disk without journals (MiB)": 2}
 # These are shown but not judged, because one cycle takes hours at this load.
-JOURNALS = "Journals of the index and the views (MiB), each reused after 64 MB"
+JOURNALS = "Journals of the index and the views (MiB)"
 
 
 class Usage:
@@ -65,5 +65,5 @@ def measure(process, data):
     for directory, _, names in os.walk(data):
         for name in names:
             with contextlib.suppress(FileNotFoundError):
-                disk["journals" if name.endswith(".jnl") else "other"] += os.stat(f"{directory}/{name}").st_blocks * 512
+                disk["journals" if name.endswith((".jnl", "journal")) else "other"] += os.stat(f"{directory}/{name}").st_blocks * 512
     return memory[0] / MIB, sum(memory[1:]) / MIB, threads, files, disk["other"] / MIB, disk["journals"] / MIB

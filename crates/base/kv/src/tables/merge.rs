@@ -203,14 +203,16 @@ impl Merge {
     }
 
     fn write(&self, directory: &Directory, should_continue: &dyn Fn() -> bool) -> lsm_tree::Result<Run> {
-let spare_bytes = spare_bytes(&self.inputs);
+        let spare_bytes = spare_bytes(&self.inputs);
         let mut previous_key = None;
         let changes = interleave(self.inputs.iter().map(|run| run.scan()).collect());
         let kept = changes.enumerate().filter_map(|(count, change)| match change {
             Err(error) => Some(Err(io::Error::other(directory.integrity.noted(error.into())).into())),
-            Ok(_) if count % ENTRIES_PER_CHECK == 0 && !should_continue() => Some(Err(io::Error::other("it was stopped").into())),
-// Other relations can be merging too.
-Ok(_) if count % ENTRIES_PER_CHECK == 0 && free_bytes(directory) < spare_bytes => Some(Err(disk_is_full())),
+            Ok(_) if count % ENTRIES_PER_CHECK == 0 && !should_continue() => {
+                Some(Err(io::Error::other("it was stopped").into()))
+            }
+            // Other relations can be merging too.
+            Ok(_) if count % ENTRIES_PER_CHECK == 0 && free_bytes(directory) < spare_bytes => Some(Err(disk_is_full())),
             Ok(change) if previous_key.as_ref() == Some(&change.key.user_key) => None,
             Ok(change) => {
                 previous_key = Some(change.key.user_key.clone());
