@@ -21,6 +21,7 @@ pub(crate) struct Measurement<'a> {
     pub shards: &'a Shards,
     pub catalog: &'a Catalog,
     pub partitions: &'a HashMap<PartitionId, Partition>,
+    pub has_access_rules: bool,
     pub schedule: Schedule,
     pub timing: Timing,
     /// The time of the last sample.
@@ -185,8 +186,7 @@ impl Measurement<'_> {
 
         let mut retention = self.schedule.retention(&topic.settings);
         if seen.kind.holds_retention() {
-            let has_access_rules = self.shards.of_metadata().has_access_rules();
-            retention.age = topic.settings.sink_retention_ms_limit(has_access_rules).map(seconds);
+            retention.age = topic.settings.sink_retention_ms_limit(self.has_access_rules).map(seconds);
         }
         let read_rate = track.cursor.read_rate(timing);
         let write_rate = log.shape.write_rate;

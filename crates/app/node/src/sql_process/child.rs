@@ -48,6 +48,8 @@ const NICE_INCREMENT: i32 = 5;
 const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 /// A report visits every table and view, so it is made less often if there are many.
 const REPORT_INTERVAL_PER_RELATION: Duration = Duration::from_millis(1);
+/// Each report without a change adds that interval once more, up to this multiple.
+const REPORT_SLOWDOWN_MAX: u32 = 5;
 /// How long clients have to receive their responses after shutdown begins.
 const GRACE: Duration = Duration::from_secs(5);
 
@@ -214,15 +216,18 @@ fn scrub_views(views: Views, settings: &Settings) {
 fn report_views(views: Views, link: Arc<Link>) -> io::Result<()> {
     let mut sent = Vec::new();
     let mut sent_offsets = None;
+    let mut slowdown = 1;
     spawn_detached("view-reports", move || {
         loop {
             let reports = views.reports();
-            let pause = REPORT_INTERVAL.max(REPORT_INTERVAL_PER_RELATION * reports.len() as u32);
+            let stored = views.stored_offsets();
+            let is_unchanged = reports == sent && sent_offsets.as_ref() == Some(&stored);
+            slowdown = if is_unchanged { REPORT_SLOWDOWN_MAX.min(slowdown + 1) } else { 1 };
+            let pause = REPORT_INTERVAL.max(REPORT_INTERVAL_PER_RELATION * reports.len() as u32 * slowdown);
+
             if reports != sent && link.call(ToNode::view_reports(reports.clone())).is_ok() {
                 sent = reports;
             }
-
-            let stored = views.stored_offsets();
             if sent_offsets.as_ref() != Some(&stored) && link.call(ToNode::stored_offsets(stored.clone())).is_ok() {
                 sent_offsets = Some(stored);
             }

@@ -23,6 +23,8 @@ use super::messages::Start;
 use super::node_services::{NodeServices, ToNode};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Reading the memory of the child costs much more than the other checks. The child also limits its memory itself.
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Limits the work and the log lines of a process that fails at every start.
 const START_INTERVAL_MIN: Duration = Duration::from_millis(500);
 /// A child that needs longer is killed. Its views then continue from their previous checkpoints.
@@ -135,12 +137,16 @@ impl Supervisor {
 
         let mut stopping_since = None;
         let mut silent_checks = 0;
+        let mut memory_checked = Instant::now();
         loop {
             if let Some(status) = child.try_wait()? {
                 return Ok(status);
             }
-            if memory_limit::is_exceeded(child.id(), self.start.memory_bytes_max) {
-                return Err(io::Error::other("its resident memory exceeded sql.process_memory_bytes_max"));
+            if memory_checked.elapsed() >= MEMORY_CHECK_INTERVAL {
+                memory_checked = Instant::now();
+                if memory_limit::is_exceeded(child.id(), self.start.memory_bytes_max) {
+                    return Err(io::Error::other("its resident memory exceeded sql.process_memory_bytes_max"));
+                }
             }
 
             let is_silent = self.counters.values[HEARTBEAT].swap(0, Ordering::Relaxed) == 0;

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use daybook_world::platform;
 use parking_lot::Mutex;
@@ -21,6 +21,8 @@ use crate::ipc::{AsyncStream, Call, Channel, Stream};
 
 /// Each unused channel keeps a thread in the other process.
 const IDLE_CHANNELS_MAX: usize = 64;
+/// A call closes the channels that have been unused for this long, so that the threads of a burst end and free their memory.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a send waits for a process that does not accept its channels.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -28,7 +30,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Link {
     socket: UnixStream,
-    idle: Mutex<Vec<Channel>>,
+    /// Each with the time of its last use, oldest first.
+    idle: Mutex<Vec<(Channel, Instant)>>,
 }
 
 impl From<OwnedFd> for Link {
@@ -47,14 +50,17 @@ impl Link {
 
     /// Sends a request on an unused channel, and waits for its answer.
     pub fn call<R: Serialize, A: DeserializeOwned>(&self, call: Call<R, A>) -> io::Result<A> {
-        let reused = self.idle.lock().pop();
+        let reused = self.idle.lock().pop().map(|(channel, _)| channel);
         let mut channel = reused.map_or_else(|| self.open_channel(), Ok)?;
         channel.send(&call.request)?;
         let answer = channel.receive()?;
 
         let mut idle = self.idle.lock();
+        let now = Instant::now();
+        let expired = idle.partition_point(|(_, used)| now - *used > IDLE_TIME_MAX);
+        idle.drain(..expired);
         if idle.len() < IDLE_CHANNELS_MAX {
-            idle.push(channel);
+            idle.push((channel, now));
         }
         Ok(answer)
     }
