@@ -6,7 +6,7 @@ import json
 import os
 import subprocess
 
-from .daybook import PROGRAM
+from harness.paths import PROGRAM
 
 
 def files_with(text, directory):

@@ -88,6 +88,7 @@ async fn written_topics_lose_their_history_and_later_their_tombstones() {
     node.sql("CREATE TABLE copied (v text, n bigint) FROM TOPIC a FORMAT JSON ENVELOPE UPSERT").await;
     node.sql("CREATE MATERIALIZED VIEW reader AS SELECT v FROM copied").await;
     assert_eq!(node.sql("SELECT min(v) FROM reader").await, [SECRET]);
+    assert!(is_in_views(&node).await);
 
     let lsn = erase(&node, "e", 0, Erasure::default()).await;
     until_waiting(&node, lsn, &["tombstones of topic a", "tombstones of topic b"]).await;

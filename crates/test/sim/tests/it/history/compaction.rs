@@ -256,6 +256,24 @@ async fn random_histories_keep_the_latest_of_each_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compaction_merges_small_batches_although_no_key_is_superseded() {
+    let mut log = Log::open(1, &[COMPACT, EAGER, ("daybook.compaction.delay.ms", "0")]).await;
+    for number in 0..60 {
+        let record = (Some(Bytes::from(format!("account-{number}"))), Some(Bytes::from(vec![7; 400])));
+        log.append(&[record], Compression::None, number % 20 == 5).await;
+    }
+    log = log.restart().await;
+    let bytes_before = log.bytes_on_disk();
+
+    log.compact(PLENTY).await;
+    log = log.cut_power(1).await;
+    assert!(log.bytes_on_disk() < bytes_before / 2);
+    assert_eq!(log.read(Offset(0)), log.written);
+    log.check(true);
+    log.running.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_stored_form_changes_wherever_records_are_removed() {
     let mut log = Log::open(1, &[COMPACT, EAGER, NO_GRACE]).await;
     let rewrite_at = |log: &Log, offset: &Offset| {

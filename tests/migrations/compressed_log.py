@@ -1,0 +1,144 @@
+"""The batches of the log are compressed, merged and compacted early, and their readers lose nothing by that."""
+
+import collections
+import contextlib
+import struct
+
+from confluent_kafka import Consumer, Producer, TopicPartition
+from deployment import Deployment
+from harness import WAIT_SECONDS_MAX, long_tier, wait_until
+from harness.files import files_of, files_with
+
+SETTINGS = {"checkpoint.interval_ms": 200, "cleaner.compaction_interval_ms": 100, "sql.view_checkpoint_interval_ms": 100}
+CODECS = ("uncompressed", "gzip", "snappy", "lz4", "zstd")
+# Daybook rewrites a partition only for 4 MiB, which are 210 of these rows.
+LARGE = "repeat('x', 20000)"
+EARLY = """"compression.type" = 'uncompressed', "daybook.compaction.delay.ms" = '0'"""
+
+Batch = collections.namedtuple("Batch", "codec records")
+
+
+def test_sources_sql_and_sinks_write_gzip():
+    with Deployment(settings=SETTINGS) as app:
+        app.upstream.sql("CREATE TABLE captured (id int PRIMARY KEY, name text)", "INSERT INTO captured SELECT i, 'person-' || i FROM generate_series(1, 200) i")
+        app.capture()
+        app.sql(
+            "CREATE TABLE own (id int PRIMARY KEY, name text)",
+            "INSERT INTO own SELECT * FROM captured",
+            "CREATE SINK sent FROM own INTO TOPIC (topic = 'sent', partitions = 1)",
+        )
+
+        for topic in ("app.public.captured", "own", "sent"):
+            assert {batch.codec for batch in stored_batches(app, topic, 200)} == {"gzip"}, topic
+            assert any(b"person-177" in record.value() for record in consume(app, topic, 0, 200))
+            assert files_with("person-177", directory_of(app, topic)), "the search for erased values must decompress"
+
+
+def test_a_topic_converts_the_batches_of_producers():
+    with Deployment(settings=SETTINGS) as app:
+        for codec in (*CODECS, "producer"):
+            app.sql(f"""CREATE TOPIC '{codec}' WITH (partitions = 1, "compression.type" = '{codec}', "max.message.bytes" = '5000')""")
+
+        errors = {}
+        producer = Producer({"bootstrap.servers": app.addresses["kafka"], "compression.type": "lz4", "enable.idempotence": True})
+        for topic in (*CODECS, "producer"):
+            producer.produce(topic, b"x" * 1000)
+        producer.flush(WAIT_SECONDS_MAX)
+        producer.produce("uncompressed", b"x" * 6000, on_delivery=lambda error, _: errors.update(large=error))
+        producer.flush(WAIT_SECONDS_MAX)
+        assert errors["large"].name() == "MSG_SIZE_TOO_LARGE"
+
+        for topic, codec in [*zip(CODECS, CODECS), ("producer", "lz4")]:
+            assert stored_batches(app, topic, 1) == [Batch(codec, 1)]
+            assert consume(app, topic, 0, 1)[0].value() == b"x" * 1000
+
+
+def test_early_compaction_waits_for_a_consumer_group():
+    with Deployment(settings=SETTINGS) as app, contextlib.closing(new_consumer(app)) as group:
+        def commit(offset):
+            group.commit(offsets=[TopicPartition("t", 0, offset)], asynchronous=False)
+
+        app.sql(f"CREATE TABLE t (id int PRIMARY KEY, n int, text text) WITH ({EARLY})")
+        commit(0)
+        app.sql(f"INSERT INTO t SELECT i, 0, {LARGE} FROM generate_series(1, 100) i", *["UPDATE t SET n = n + 1"] * 4)
+
+        # This offset is inside a batch.
+        commit(253)
+        stored_batches(app, "t", 347)
+        assert [record.offset() for record in consume(app, "t", 253, 247)] == list(range(253, 500))
+
+        commit(500)
+        stored_batches(app, "t", 100)
+        app.kill()
+        app.start()
+        app.sql("UPDATE t SET n = 0 WHERE id = 1")
+        app.expect("SELECT count(*), sum(n) FROM t", [(100, 396)])
+        assert [record.offset() for record in consume(app, "t", 0, 101)] == list(range(400, 501))
+
+
+@long_tier
+def test_merged_batches_keep_late_rows_and_the_position_of_a_mirror():
+    with Deployment(settings=SETTINGS) as app, Deployment() as copy:
+        def insert(n, day):
+            return f"INSERT INTO t VALUES ({n}, '2020-01-{day}', {LARGE})"
+
+        app.sql(
+            f"CREATE TABLE t (n int, at timestamp, text text) WITH ({EARLY})",
+            "CREATE TABLE timed (n int, at timestamp, WATERMARK FOR at AS at) FROM TOPIC t",
+            "CREATE MATERIALIZED VIEW days AS SELECT count(*) FROM TUMBLE(timed, at, INTERVAL '1' DAY) GROUP BY window_start EMIT ON WINDOW CLOSE",
+            insert(0, 10),
+            insert(1, 20),
+        )
+        app.wait_for_rows("SELECT * FROM days", [(1,)])
+        app.sql(insert(2, 15))
+
+        copy.sql(f"CREATE SOURCE old FROM KAFKA (brokers = '{app.addresses['kafka']}', topics = 't')")
+        copied = "SELECT end_offset FROM daybook.partitions WHERE topic = 't'"
+        copy.wait_for_rows(copied, [(3,)])
+        copy.stop()
+
+        app.sql(*(insert(n, 21) for n in range(3, 220)))
+        wait_until("merged batches", lambda: stored_batches(app, "t", 220)[0].records > 3)
+        app.expect("SELECT n FROM late_rows(timed)", [(2,)])
+        app.expect("SELECT n FROM t", [(n,) for n in range(220)])
+
+        copy.start()
+        copy.wait_for_rows(copied, [(220,)])
+        original, mirrored = ([(record.offset(), record.timestamp(), record.value()) for record in consume(each, "t", 0, 220)] for each in (app, copy))
+        assert original == mirrored
+
+
+def directory_of(app, topic):
+    [(topic_id,)] = wait_until(f"the topic {topic}", lambda: app.sql(f"SELECT id FROM daybook.topics WHERE name = '{topic}'"))
+    return app.data / "shard-0" / "partitions" / f"{topic_id}-0"
+
+
+def stored_batches(app, topic, records):
+    """Waits until the segments of the topic have exactly that many records, and returns their batches."""
+    directory = directory_of(app, topic)
+    batches = []
+
+    def has_records():
+        batches.clear()
+        for name, content in sorted(files_of(directory)):
+            at = 0
+            while name.endswith(".seg") and at + 61 <= len(content):
+                length, attributes, count = struct.unpack_from(">8xi9xh34xi", content, at)
+                batches.append(Batch(CODECS[attributes & 7], count))
+                at += 12 + length
+        return sum(batch.records for batch in batches) == records
+
+    wait_until(lambda: f"{records} records in the segments of {topic}, not {batches}", has_records)
+    return batches
+
+
+def new_consumer(app):
+    return Consumer({"bootstrap.servers": app.addresses["kafka"], "group.id": "readers", "enable.auto.commit": False, "check.crcs": True, "fetch.wait.max.ms": 10})
+
+
+def consume(app, topic, offset, count):
+    with contextlib.closing(new_consumer(app)) as consumer:
+        consumer.assign([TopicPartition(topic, 0, offset)])
+        records = consumer.consume(count, WAIT_SECONDS_MAX)
+    assert len(records) == count and not any(record.error() for record in records)
+    return records
