@@ -253,6 +253,11 @@ pub(crate) fn open(dir: &Path, options: Options) -> fjall::Result<Files> {
     let [keys_bytes, events_bytes] = memtable_shares(MEMTABLE_BYTES_MAX);
     let keys = database.keyspace(KEYSPACE, || keyspace_options(keys_bytes))?;
     let events = database.keyspace(EVENTS_KEYSPACE, || keyspace_options(events_bytes))?;
+    // The engine syncs the files of a new keyspace, but neither the name of its directory nor that of the database.
+    for parent in ["keyspaces", ".."] {
+        std::fs::File::open(dir.join(parent))?.sync_all()?;
+    }
+
     let integrity = Integrity::open(&[&keys, &events])?.into();
     let memtable_bytes_max = memtable_shares(options.memtable_bytes_max);
     Ok(Files { database, keys, events, memtable_bytes_max, integrity, dir: dir.to_owned() })
