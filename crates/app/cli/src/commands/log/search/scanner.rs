@@ -49,6 +49,9 @@ impl Scanner {
         for (number, text) in texts.iter().enumerate() {
             let all = spellings_of(text).into_iter();
             spellings.extend(all.map(|spelling| Spelling { text: number, bytes: spelling.into_bytes() }));
+            // Tables and views store a uuid as its 16 bytes.
+            let uuid = uuid::Uuid::try_parse(text).ok();
+            spellings.extend(uuid.map(|uuid| Spelling { text: number, bytes: uuid.as_bytes().to_vec() }));
         }
         Self { spellings }
     }

@@ -48,6 +48,13 @@ fn text_is_found_at_every_position_of_an_encoded_row() {
 }
 
 #[test]
+fn a_uuid_is_found_as_its_bytes() {
+    let stored = 0xa0ee_bc99_9c0b_4ef8_bb6d_6bb9_bd38_ff11_u128.to_be_bytes();
+    assert_eq!(form_in(&stored, "a0eebc99-9c0b-4ef8-bb6d-6bb9bd38ff11"), Some("plain"));
+    assert_eq!(form_in(&stored, "a0eebc99-9c0b-4ef8-bb6d-6bb9bd38ff12"), None);
+}
+
+#[test]
 fn text_is_found_with_the_escapes_of_json() {
     for stored in [r#"Müller \"M\""#, r#"M\u00fcller \"M\""#, r#"M\u00FCller \"M\""#] {
         assert_eq!(form_in(stored.as_bytes(), "Müller \"M\""), Some("plain"), "{stored}");
