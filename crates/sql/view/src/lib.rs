@@ -38,6 +38,7 @@
 //! | What a sink reads | `sink_input/`, `changelog.rs`; for a result that only grows, `sink_batch_marks.rs` and `sink_outbox.rs` |
 //! | **The stored parts** | `published.rs`; the rows in `result.rs` and `row_codec.rs`; indexes in `index/` |
 //! | Tables with keys, and `row_versions` | `table/` |
+//! | What a migration does to the rows of its table | `table/migration.rs`, `table/dropped_values.rs`, `table/rewrite.rs` |
 //! | Past changes, and which ones stay for readers | `change_history/`, `retain_option.rs`, `holds.rs` |
 //! | Failing rows and rejected records | `failing_rows.rs`, `failure_history.rs`, `needed_rows.rs`, `invalid_and_late_records.rs` |
 //! | Chunks in the column cache, and parallel scans | `chunks/`; for events and tables that only grow, `log_chunks.rs` |

@@ -67,3 +67,6 @@ impl DroppedValues {
         Ok(Some(next))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -63,6 +63,9 @@ pub(super) async fn set_type(
     let altered =
         session.definitions().get(&item.name).cloned().ok_or_else(|| SqlError::unknown_relation(&item.name))?;
     indexes.retain(|_, index| index.is_unique() && !column.has_type_of(&old.columns[at]));
+    // An integer has the same hash in each width.
+    let keeps_hashes = change == TypeChange::Widening && column.data_type.is_integer();
+    indexes.retain(|_, index| !keeps_hashes || index.parts.iter().any(|part| part.column().is_none()));
     for (name, index) in &indexes {
         validate_unique(session, &altered, name, index).await?;
     }
