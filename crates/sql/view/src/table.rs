@@ -18,7 +18,7 @@ use daybook_handle::ShardClient;
 use daybook_kv::{Table, Tables};
 use daybook_table::{CommittedRows, LastRecords, RecordCounts, Rejected, TableDefinition};
 use daybook_types::codec::{Codec, Reader};
-use daybook_types::{Lsn, TopicId};
+use daybook_types::{ColumnId, Lsn, TopicId};
 use parking_lot::Mutex;
 
 use self::dropped_values::DroppedValues;
@@ -72,6 +72,8 @@ pub(crate) struct TableIdentity {
     pub earlier_decodings: Vec<(u64, Lsn)>,
     /// Set while the store can have the values of dropped columns.
     pub dropped_values: Option<DroppedValues>,
+    /// The columns of a captured topic whose values the rows have lost in that way.
+    forgotten_fields: Vec<ColumnId>,
 }
 
 impl StoredTable {
@@ -146,6 +148,7 @@ impl TableIdentity {
             defined_at: shard.applied(),
             earlier_decodings: Vec::new(),
             dropped_values: None,
+            forgotten_fields: Vec::new(),
         }
     }
 

@@ -5,8 +5,8 @@
 //! row would change, `rewrite.rs` writes the table again instead.
 
 use daybook_kv::{Table, Tables, TablesBatch};
-use daybook_table::{ColumnChanges, TableDefinition};
-use daybook_types::Lsn;
+use daybook_table::{Column, ColumnChanges, ColumnOrigin, TableDefinition};
+use daybook_types::{ColumnId, Lsn};
 
 use super::dropped_values::DroppedValues;
 use super::{TableIdentity, decoding_of, open_records};
@@ -33,6 +33,11 @@ impl RunContext {
 
         let has_topic = self.shard.catalog().topic(&new.topic).is_some_and(|topic| topic.id == identity.topic);
         let old = TableDefinition::parse(&identity.statement).ok().filter(|_| has_topic).ok_or(RunError::Rewrite)?;
+        // A source can get a column back. It compares only the topic, whose records can still have the values.
+        if new.columns.iter().filter_map(captured_field).any(|field| identity.forgotten_fields.contains(&field)) {
+            return Err(RunError::Rebuild("a dropped column is captured again".to_owned()));
+        }
+
         let changes = ColumnChanges::between(&old, new).ok_or(RunError::Rewrite)?;
         self.require_same_rows(new, &identity, tables, &changes)?;
 
@@ -44,6 +49,8 @@ impl RunContext {
         identity.earlier_decodings.truncate(EARLIER_DECODINGS_MAX);
         if !changes.dropped.is_empty() {
             identity.dropped_values = Some(DroppedValues::default());
+            let dropped = old.columns.iter().filter(|column| changes.dropped.contains(&column.id));
+            identity.forgotten_fields.extend(dropped.filter_map(captured_field));
         }
 
         let mut batch = TablesBatch::default();
@@ -80,4 +87,8 @@ impl RunContext {
         }
         if keeps_rows { Ok(()) } else { Err(RunError::Rewrite) }
     }
+}
+
+fn captured_field(column: &Column) -> Option<ColumnId> {
+    if let ColumnOrigin::Captured(field) = column.origin { Some(field) } else { None }
 }

@@ -132,6 +132,7 @@ impl RunContext {
             cleaned: erased,
             ..TableIdentity::new(&self.shard, table, &self.definition.select, identity.topic)
         };
+        new_identity.forgotten_fields.clone_from(&identity.forgotten_fields);
         let cause = if is_erased { ShortenedBy::Erasure } else { ShortenedBy::Columns };
         let mut shortened = progress.phase.was_exact().then_some(Shortened { time: stored.position.time, cause });
         if let Some(common) = &mut common
