@@ -75,7 +75,7 @@ impl Scanner {
             }
             for (at, length) in daybook_kv::find_blocks(&window) {
                 // A crash can leave a block without its end.
-                let length = length.min((bytes - start) as usize - at);
+                let length = length.min(((bytes - start) as usize).saturating_sub(at));
                 daybook_kv::visit_block(&whole(at, length)?, &mut |part| {
                     self.search(part, &mut found, |_, _| (start + at as u64, "block of a store"));
                 });
