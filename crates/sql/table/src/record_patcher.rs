@@ -1,15 +1,15 @@
 //! Changes some fields of a stored value for `UPDATE` (decision 140).
 //!
 //! Every field that is not assigned keeps its name and its value, whether the table declares it or not. If that is not
-//! possible, the change is refused.
+//! possible, the change is refused. Only the dropped columns of a table with its own topic are not kept.
 
 mod notation;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use daybook_format::json::{Kind, Slot, WantedPaths};
-use daybook_format::{Codec, Format, JsonPath, Mismatch, Payload, RegistryFormat, split_prefix};
+use daybook_format::json::{Kind, Slot, WantedPaths, eq_ignore_case};
+use daybook_format::{Codec, Format, JsonPath, Mismatch, Payload, RegistryFormat, Step, split_prefix};
 use daybook_handle::ShardClient;
 use daybook_record::Record;
 use daybook_text::{SqlError, sqlstate};
@@ -30,6 +30,8 @@ pub struct RecordPatcher<'a> {
     has_own_json: bool,
     /// The fields of dropped columns, if the latest schema omits them for that reason.
     dropped_fields: &'a [String],
+    /// Those that an update removes. The stored row can have lost their values, so the restored record can have wrong ones.
+    forgotten_fields: Vec<JsonPath>,
     columns: &'a [Column],
     schemas: WriterSchemas<'a>,
     /// For a value whose own schema cannot have the change.
@@ -69,6 +71,7 @@ impl<'a> RecordPatcher<'a> {
             reader,
             has_own_json: table.has_own_json(),
             dropped_fields,
+            forgotten_fields: forgotten_fields(table),
             columns: &table.columns,
             schemas,
             encoder,
@@ -98,7 +101,8 @@ impl<'a> RecordPatcher<'a> {
         assignments: &[Assignment<'_>],
     ) -> Result<Vec<u8>, Mismatch> {
         let (payload, body) = self.reader.open(value, partition, offset)?;
-        let edits = edits(payload, body, assignments, self.has_own_json)?;
+        let mut edits = edits(payload, body, assignments, self.has_own_json)?;
+        edits.extend(self.forgotten_fields.iter().map(|path| (path, None)));
         let writer = self.schemas.of(value)?;
 
         let patched = edits.iter().try_fold(body.to_vec(), |body, (path, json)| match (payload, writer) {
@@ -147,6 +151,18 @@ impl WriterSchemas<'_> {
             }
         }))
     }
+}
+
+/// The dropped fields of a table that owns a topic of plain JSON, unless another column can read them.
+fn forgotten_fields(table: &TableDefinition) -> Vec<JsonPath> {
+    let is_unread = |field: &&String| {
+        let mut paths = table.columns.iter().flat_map(Column::value_paths);
+        paths.all(
+            |path| matches!(path.steps.first(), Some(Step::Field(name)) if !eq_ignore_case(name, field.as_bytes())),
+        )
+    };
+    let dropped = if table.has_own_json() { &table.dropped_fields[..] } else { &[] };
+    dropped.iter().filter(is_unread).map(String::as_str).map(JsonPath::field).collect()
 }
 
 /// The changes to `body` that the assignments need, in the notation of the values that they replace.

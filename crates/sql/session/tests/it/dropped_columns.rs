@@ -8,6 +8,17 @@ use crate::privileges::{secured, user};
 use crate::writes::run;
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_update_omits_a_dropped_field() {
+    let node = Node::start().await;
+    let script = r#"CREATE TABLE t (id int PRIMARY KEY, note text, n int) WITH (topic = 't') => CREATE TABLE
+        INSERT INTO t VALUES (1, 'old', 1) => INSERT 0 1
+        ALTER TABLE t DROP COLUMN note => ALTER TABLE
+        UPDATE t SET n = 2 => UPDATE 1
+        SELECT count(*), count(*) FILTER (WHERE value LIKE '%"note"%') FROM records('t') => 2|1"#;
+    run(&node, script).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn old_values_do_not_return_in_any_format() {
     let node = Node::start().await;
     for format in ["JSON", "AVRO", "PROTOBUF", "JSON USING REGISTRY"] {

@@ -52,7 +52,8 @@ impl TableDecoder {
     /// For a change event with a new row, returns whether it is an update, and the names of the fields whose values it has.
     pub(crate) fn given_fields(&mut self, record: &Record, partition: PartitionId) -> Option<(bool, Vec<String>)> {
         let Enveloped::Debezium { debezium, .. } = &self.envelope else { return None };
-        let text = self.value_reader.json_of(record, partition)?;
+        let prefixed = self.schema_headers.with_prefixes(std::slice::from_ref(record));
+        let text = self.value_reader.json_of(&prefixed[0], partition)?;
         json::scan(&text, &self.value, &mut self.value_slots).ok()?;
         let Ok(Operation::Put { is_update, .. }) = debezium.operation(&text, &self.value_slots) else { return None };
 

@@ -229,7 +229,7 @@ fn a_new_column_has_the_value_that_later_updates_omit() {
 
     stored.apply(0, &[event(4, "c", r#"{"id":1,"likes":0}"#)]);
     stored.reopen(TABLE);
-assert_eq!(stored.values_of(UNREAD).len(), 0);
+    assert_eq!(stored.values_of(UNREAD).len(), 0);
     assert_eq!(stored.rewritten(&wider).rows(), ["1|0|∅|∅"]);
 }
 
