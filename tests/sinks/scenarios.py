@@ -36,7 +36,7 @@ def types(test):
             sink.parked_ids |= {id for id, name in enumerate(rows, first) if name in sink.target.parks}
         test.compare()
 
-    assert len(test.daybook.sql(f"SELECT id FROM {tables[0].view}")) == 2 * (len(rows) - 1), "only the zero byte is rejected"
+    assert len(test.daybook.sql(f"SELECT id FROM {tables[0].view}")) == 2 * len(rows), "no value is rejected"
 
 
 @scenario("upserts")

@@ -42,7 +42,6 @@ EXTREMES = {
     "special_characters": {"note": "a\tb\nc\r\\N \\. ' \" , { } é 漢 🙂 "},
     "forbidden": {"n": -13},
     # The table rejects this record, so it must reach no target and stop none.
-    "zero_byte": {"note": "a\0b"},
     "large_text": {"note": "0123456789" * 60_000},
     "null_element": {"numbers": [1, None]},
     "other_document": {"doc": {"a": "now a text", "b": 2, "": {"x.y": 1}}},

@@ -25,7 +25,7 @@ def time(text):
 
 
 def moment(text):
-    """A date that does not exist is NULL in Daybook."""
+    """A date that does not exist gives None. Daybook cannot read it."""
     try:
         return datetime.datetime.fromisoformat(text).replace(tzinfo=None)
     except ValueError:

@@ -1,10 +1,14 @@
 """Writes by SQL, by a Kafka producer and in the captured database. The table determines which is used."""
 
+import json
 import random
 
+import psycopg
 import statements
+import topics
+from compare import expect_rows
 from schema import CAPTURED, KEYED, KEYS, TABLES
-from steps import SEEDS, operation, require
+from steps import SEEDS, Failure, operation, require
 
 
 @operation(weight=14, table=TABLES, seed=SEEDS)
@@ -33,6 +37,25 @@ def produce_with_other_spelling(world, table, seed):
     """The keys are objects instead of numbers, and must still change the same rows."""
     field = next(column.field for column in table.columns.values() if column.name == table.key)
     world.produce(table, random_changes(table, seed), "autocommit", spelling=f'{{"{field}": %s}}')
+
+
+@operation(weight=2, table=("stock",))
+def produce_unfit_value(world, table):
+    """No text can have the character U+0000. Only the readers of that value must fail, until the row is produced again."""
+    fields = ", ".join(f"'{column.field}', {column.name}" for column in table.columns.values())
+    rows = world.in_model(f"SELECT {table.key}::text, json_build_object({fields})::text FROM {table.name} ORDER BY 1 LIMIT 1")
+    require(rows)
+    [(key, row)] = rows
+    unfit = json.loads(row, parse_float=str) | {table.columns["label"].field: "\0"}
+    topics.produce(world.node, table.id, [(key, json.dumps(unfit))], "autocommit", "none")
+
+    for query in ("SELECT {stock.id}, {stock.score} FROM {stock}", "SELECT {stock.label} FROM {stock} WHERE {stock.id} <> " + key):
+        expect_rows("a table with an unfit value", world.in_daybook(query), world.in_model(query))
+    try:
+        raise Failure("an unfit value was read", str(world.in_daybook("SELECT {stock.label} FROM {stock}")))
+    except psycopg.errors.SystemError:
+        topics.produce(world.node, table.id, rows, "autocommit", "none")
+    world.changed.add(table.id)
 
 
 @operation(weight=2, table=(*CAPTURED, "products"), seed=SEEDS)

@@ -95,8 +95,11 @@ class CapturedDatabase(Upstream):
 
         def compare():
             selected = ", ".join(f"c{at} + 0e0" if name == "FLOAT" else f"c{at}" for at, name in enumerate(types))
-            for expected, found in zip(self.sql(f"SELECT {selected} FROM types ORDER BY id"), self.rows("types ORDER BY id"), strict=True):
-                for name, convert, *pair in zip(types, comparable, expected, found[1:], strict=True):
+            assert len(self.rows("types", "id")) == len(self.sql("SELECT id FROM types"))
+            for id, *expected in self.sql(f"SELECT id, {selected} FROM types"):
+                unfit = [at for at, value in enumerate(expected) if value and comparable[at] is mysql_values.moment and not mysql_values.moment(value)]
+                [found] = self.rows(f"types WHERE id = {id}", ", ".join(f"NULL AS c{at}" if at in unfit else f"c{at}" for at in range(len(types))))
+                for name, convert, *pair in zip(types, comparable, expected, found, strict=True):
                     left, right = (None if value is None else convert(value) for value in pair)
                     assert left == right, f"{name:.40}: {left!r:.300} became {right!r:.300}"
 

@@ -57,7 +57,7 @@ impl RepeatedErasures {
             if let Some((table, column)) = daybook_view::required_columns(&definitions, is_erased, &rule.fields).pop() {
                 bail!(
                     "a later erasure sets column \"{column}\" of table \"{table}\" to NULL, which the restored table does \
-                     not allow, so it would omit those rows; repeat with --allow-rejected-rows, and then define the table \
+                     not allow, so those records would be invalid; repeat with --allow-rejected-rows, and then define the table \
                      again without NOT NULL"
                 );
             }

@@ -36,7 +36,7 @@ pub struct RestoreArguments {
     /// The newest file of `daybook erasure export`. Without it, a backup brings back what was erased after it was taken.
     #[arg(long, value_name = "FILE")]
     erasures: Option<PathBuf>,
-    /// Continue although an erasure removes a field that a restored table declares NOT NULL. That table omits those rows.
+    /// Continue although an erasure removes a field that a restored table declares NOT NULL. Those records become invalid.
     #[arg(long)]
     allow_rejected_rows: bool,
     #[command(flatten)]

@@ -408,7 +408,7 @@ async fn copies_of_the_invalid_records_of_a_table_are_named() {
     let mut node = Node::start().await;
     node.sql(&format!("INSERT INTO t VALUES (1, '{SECRET}')")).await;
     node.sql("CREATE TABLE numbers (id int PRIMARY KEY, v int) FROM TOPIC t ENVELOPE UPSERT").await;
-    node.sql("SELECT * FROM numbers").await;
+    node.sql("SELECT id FROM numbers").await;
 
     node.sql("CREATE TABLE reasons AS SELECT reason FROM daybook.table_errors").await;
     assert_eq!(node.sql("SELECT count(*) FROM reasons").await, ["1"]);

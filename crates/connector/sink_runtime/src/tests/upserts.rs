@@ -190,7 +190,7 @@ async fn an_added_column_reaches_the_target() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_row_that_not_null_has_omitted_reaches_the_target_when_that_is_dropped() {
+async fn a_row_that_violates_not_null_reaches_the_target_when_that_is_dropped() {
     let mut node = Node::start().await;
     node.sql("ALTER TABLE t ALTER COLUMN v SET NOT NULL").await;
     let mut batch = BatchBuilder::new(Compression::None);

@@ -121,7 +121,7 @@ async fn the_batches_of_producers_are_checked() {
     for (value, reason) in [
         (r#"{"id": 1, "n": 20}"#, "t_n_check"),
         (r#"{"id": 1, "n": 0}"#, "division by zero"),
-        (r#"{"id": 1}"#, "column \"n\": the value is null"),
+        (r#"{"id": 1}"#, ": the value is null"),
         ("not JSON", "JSON"),
     ] {
         let (index, found) = check(&node, "t", &[valid, "", valid, value, valid, "{}"]).await.unwrap().unwrap();

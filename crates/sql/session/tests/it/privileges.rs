@@ -141,7 +141,7 @@ async fn each_statement_needs_exactly_its_privileges() {
 #[tokio::test]
 async fn catalogs_and_errors_reveal_no_names() {
     let (node, topic, mut admin) = secured().await;
-    node.order(topic, 9, "eve", "\"invalid\"").await;
+    node.append(topic, "nine", Some(r#"{"id": "invalid"}"#)).await;
     node.append(node.shard.catalog().topic("account").unwrap().id, "account-1", Some("{}")).await;
     admin.done("SELECT * FROM spend; GRANT SELECT ON orders TO other; GRANT DESCRIBE ON ordres TO bob").await;
     let mut bob = user(&node, "bob");
@@ -179,7 +179,7 @@ async fn catalogs_and_errors_reveal_no_names() {
 async fn notices_and_errors_do_not_quote_the_inputs_of_a_view() {
     let (node, topic, mut admin) = secured().await;
     node.order(topic, 8, "hidden", "0.01").await;
-    node.order(topic, 9, "eve", "\"hidden\"").await;
+    node.append(topic, "nine", Some(r#"{"id": "hidden"}"#)).await;
     admin.done("GRANT SELECT ON spend, large TO bob").await;
     for (mut client, sees_values) in [(admin, true), (user(&node, "bob"), false)] {
         for query in ["SELECT n FROM spend", "SELECT id FROM large"] {

@@ -56,10 +56,8 @@ async fn as_of_reads_the_retained_changes_and_refuses_an_incomplete_replay() {
     client.done("ALTER TABLE orders ADD COLUMN note TEXT").await;
     assert_eq!(client.sorted(&format!("SELECT id FROM orders AS OF LSN {before}")).await, ["1", "2", "3"]);
 
-    // The new column makes a row invalid, which ends the history.
-    node.append(topic, "4", Some(r#"{"id": 4, "customer": "eve", "amount": 4, "rank": "high"}"#)).await;
-    client.rows("SELECT * FROM orders").await;
-    client.done("ALTER TABLE orders ADD COLUMN rank INT").await;
+    // Another type gives the rows other values, which ends the history.
+    client.done("ALTER TABLE orders ALTER COLUMN amount TYPE numeric").await;
     let error = client.error(&format!("SELECT id FROM orders AS OF LSN {before}")).await;
     assert!(error.message.contains("no longer has all records"), "{error:?}");
 }
@@ -78,15 +76,16 @@ async fn a_new_column_is_decoded_from_the_stored_records_and_views_continue() {
 }
 
 #[tokio::test]
-async fn a_view_loses_a_row_that_a_new_column_makes_invalid() {
+async fn a_row_stays_if_its_value_does_not_fit_a_new_column() {
     let (node, topic, mut client) = Node::with_orders().await;
     node.append(topic, "4", Some(r#"{"id": 4, "customer": "eve", "amount": 4, "rank": "high"}"#)).await;
     assert_eq!(client.rows("SELECT count(*) FROM spend").await, ["3"]);
 
     client.done("ALTER TABLE orders ADD COLUMN rank INT").await;
-    assert_eq!(client.rows("SELECT count(*) FROM orders").await, ["3"]);
+    assert_eq!(client.rows("SELECT count(*) FROM orders").await, ["4"]);
     assert!(client.notices()[0].contains("rejected 1 of 4 records"));
-    assert_eq!(client.rows("SELECT count(*) FROM spend").await, ["2"]);
+    assert_eq!(client.rows("SELECT count(*) FROM spend").await, ["3"]);
+    assert_eq!(client.error("SELECT rank FROM orders").await.sqlstate, "58000");
 }
 
 #[tokio::test]

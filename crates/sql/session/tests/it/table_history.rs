@@ -178,7 +178,11 @@ async fn row_versions_says_why_the_history_is_short() {
     assert!(start_of_history(&client).ends_with("that retain allows"));
 
     client.done("ALTER TABLE t ADD COLUMN rank INT").await;
-    assert_eq!(client.rows("SELECT count(*) FROM row_versions(t)").await, ["0"]);
+    assert_eq!(client.sorted("SELECT n FROM row_versions(t)").await, ["1", "2"]);
+    assert!(start_of_history(&client).ends_with("that retain allows"));
+
+    client.done("ALTER TABLE t ALTER COLUMN rank TYPE text").await;
+    assert_eq!(client.rows("SELECT count(*) FROM row_versions(t)").await, ["1"]);
     assert!(start_of_history(&client).ends_with("do not fit its new columns"));
 }
 

@@ -59,11 +59,11 @@ async fn every_result_reports_rejected_records() {
     client.done("CREATE VIEW plain AS SELECT id FROM orders").await;
     client.rows("SELECT * FROM orders, spend").await;
     assert!(!client.notices().concat().contains("rejected"));
-    node.order(topic, 4, "cy", "true").await;
-    node.append(topic, "5", Some("broken")).await;
-    let table =
-        r#"table "orders" rejected 2 of 5 records read; the first is at partition 0, offset 3: column "amount""#;
-    let view = r#"view "spend" rejected 2 records; the first is in "orders" at partition 0, offset 3: column "amount""#;
+    // Neither record gives a primary key, so the table omits both.
+    node.append(topic, "four", Some(r#"{"id": "four", "customer": "cy", "amount": 1}"#)).await;
+    node.append(topic, "five", Some("broken")).await;
+    let table = r#"table "orders" rejected 2 of 5 records read; the first is at partition 0, offset 3: column "id""#;
+    let view = r#"view "spend" rejected 2 records; the first is in "orders" at partition 0, offset 3: column "id""#;
     for (query, expected) in [
         ("SELECT count(*) FROM orders", table),
         ("SELECT * FROM orders a JOIN orders b USING (id)", table),
@@ -143,8 +143,12 @@ async fn inferred_columns_are_shown_and_stored() {
     assert_eq!(notice, Some(format!("the columns were inferred from 2 records:\n{stored}")));
     assert_eq!(client.sorted("SELECT orderId, price FROM t").await, ["1|2.0", "NULL|2.5"]);
     client.done("CREATE TABLE IF NOT EXISTS t FROM TOPIC missing").await;
-    assert_eq!(client.rows("CREATE TABLE d FROM TOPIC t ENVELOPE DEBEZIUM; SELECT * FROM d").await, ["7"]);
     assert_eq!(client.rows("CREATE TABLE s FROM TOPIC t FORMAT TEXT; SELECT min(value) FROM s").await, [first]);
+
+    // The first record is not a valid change event, so its row cannot be read until it is deleted.
+    client.done("CREATE TABLE d FROM TOPIC t ENVELOPE DEBEZIUM").await;
+    node.append_to(topic, 0, 2, "a", None).await;
+    assert_eq!(client.rows("SELECT * FROM d").await, ["7"]);
 }
 
 #[tokio::test]

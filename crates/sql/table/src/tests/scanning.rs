@@ -36,6 +36,10 @@ async fn a_keyed_scan_sees_the_last_row_of_each_key() {
     log.append("orders", 0, &[(Some("a"), Some(r#"{"n": 3}"#)), (Some("b"), None), (Some("c"), Some(r#"{"n": "x"}"#))]);
     log.append("orders", 1, &[(Some("d"), Some(r#"{"n": 4}"#))]);
     assert_eq!(log.query(orders(), early, "SELECT n FROM t").await.unwrap(), ["1", "2"]);
+    assert!(log.query(orders(), log.shard.cut(), "SELECT n FROM t").await.unwrap_err().contains("cannot be read"));
+    assert_eq!(log.query(orders(), log.shard.cut(), "SELECT count(*) FROM t").await.unwrap(), ["3"]);
+
+    log.append("orders", 0, &[(Some("c"), None)]);
     assert_eq!(log.query(orders(), log.shard.cut(), "SELECT n FROM t").await.unwrap(), ["3", "4"]);
     assert_eq!(log.query(orders(), log.shard.cut(), "SELECT count(*) FROM t").await.unwrap(), ["2"]);
 }

@@ -251,7 +251,7 @@ fn rejected_rows(survey: &Survey, request: &ErasureRequest) -> Vec<String> {
     let is_erased = |name: &str| survey.catalog.topic(name).is_some_and(|topic| request.topics.contains(&topic.id));
     let refusal = |(table, column): (String, String)| {
         format!(
-            "table \"{table}\" would lose whole rows, because its column \"{column}\" is NOT NULL; define it without that, \
+            "table \"{table}\" would get invalid records, because its column \"{column}\" is NOT NULL; define it without that, \
              or erase whole records and write them again without the data"
         )
     };

@@ -174,8 +174,8 @@ async fn types_grow_with_values_and_what_cannot_fit_is_reported() {
     for (column, value) in others {
         let reset = "UPDATE t SET n = 1, a = '{}', s = '2020-01-01', i = '0', j = '1' WHERE id = 1";
         pair.change(&format!("{reset}; UPDATE t SET {column} = '{value}' WHERE id = 1")).await;
-        let found = rows(&pair.here, &format!("SELECT {column}, length(long) FROM t WHERE id = 1")).await;
-        assert_eq!(found, ["NULL|9000"], "{value}");
+        assert!(try_rows(&pair.here, &format!("SELECT {column} FROM t WHERE id = 1")).await.is_err(), "{value}");
+        assert_eq!(rows(&pair.here, "SELECT length(long) FROM t WHERE id = 1").await, ["9000"], "{value}");
         let report =
             rows(&pair.here, "SELECT rejected_rows, rejected_reason FROM daybook.source_tables").await.remove(0);
         assert!(report.starts_with("1|") && report.contains(&format!("column \"{column}\"")), "{report}");
