@@ -45,6 +45,7 @@ def test_a_key_keeps_its_row_with_a_new_schema_and_sql_can_write_it():
         app.expect("SELECT * FROM t", [(3, 35)])
 
 
+@long_tier
 def test_sql_writes_each_key_format():
     formats = ("JSON", "AVRO", "PROTOBUF", "JSON USING REGISTRY", """AVRO SCHEMA '"long"'""")
     with Deployment() as app:
@@ -86,6 +87,7 @@ def test_compaction_keeps_the_tombstone_of_another_spelling():
         app.expect(f"SELECT * FROM {new_table(app)}", [])
 
 
+@long_tier
 def test_an_omitted_value_survives_added_partitions_and_another_placeholder():
     table = "(id int PRIMARY KEY, n int, body text) FROM TOPIC t ENVELOPE DEBEZIUM"
     with Deployment(settings=CLEANER) as app:

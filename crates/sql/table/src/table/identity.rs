@@ -107,7 +107,7 @@ impl KeyDecoder {
 
     /// A decoder for each of `tables` that can take two spellings in `topic` for one key. A source has only one spelling.
     ///
-    /// If there is no such table yet, but the keys have several schemas, the result is a decoder that compares their fields.
+    /// If no such table exists yet, but the keys have several schemas, the result is a decoder that compares their fields.
     pub fn all_of_topic<'t>(
         topic: &str,
         tables: impl Iterator<Item = &'t TableDefinition>,
