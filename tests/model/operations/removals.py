@@ -68,7 +68,11 @@ def erase(world, table, key):
     if remaining := offsets(world, topic, key):
         raise Failure(f"erased records of {table.id} remain", f"offsets {remaining} of {topic}")
     table.has_erasure = True
+    # The table keeps the history of its other rows, but its views are built again.
+    position = table.column_names.index(table.key)
+    kept = [(lsn, [row for row in rows if row[position] != key]) for lsn, rows in world.snapshots[table.id]]
     world.snapshots.clear()
+    world.snapshots[table.id] = kept
     world.backup = None
 
 
