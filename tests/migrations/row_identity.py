@@ -40,7 +40,7 @@ def test_a_key_keeps_its_row_with_a_new_schema_and_sql_can_write_it():
         for relation in "early", "t", "v", new_table(app):
             app.expect(f"SELECT * FROM {relation}", [(1, 12), (3, 35)])
 
-        app.run("erase", "--topic", "t", "--key", "1")
+        app.run("erase", "--topic", "t", "--key", '{"id":1}')
         app.expect("""SELECT value FROM records('t') WHERE value::jsonb ->> 'id' = '1'""", [])
         app.expect("SELECT * FROM t", [(3, 35)])
 

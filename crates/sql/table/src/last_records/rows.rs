@@ -189,9 +189,9 @@ fn note_omitted(stored: &mut StoredRecord, decoded: &Decoded, columns: &[Column]
 
 /// The reason for a column that no stored record has, if the record says that it has a value. A record also lacks the
 /// columns that were added after it. A table that reads by name cannot distinguish these, and reports both.
-fn unavailable(record: &Record, Column { name, origin, nullable, .. }: &Column) -> Option<String> {
+fn unavailable(record: &Record, Column { name, origin, nullable, missing_value, .. }: &Column) -> Option<String> {
     let omitted = omitted_ids(record);
     let has_value = if let ColumnOrigin::Captured(id) = origin { omitted.contains(id) } else { !omitted.is_empty() };
-    (has_value || !nullable)
+    (has_value || !nullable && missing_value.is_none())
         .then(|| format!("column \"{name}\": an update has omitted its large value, and no earlier record has it"))
 }

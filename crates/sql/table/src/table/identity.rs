@@ -30,6 +30,7 @@ use crate::columns::{Builder, Cell};
 use crate::decode::Change;
 use crate::definition::{Column, ColumnOrigin, Envelope, TableDefinition};
 use crate::reader::Reader;
+use crate::schema_headers::SchemaHeaders;
 use crate::subject::Part;
 use crate::{PrimaryKeyFormat, UNCOMMITTED_OFFSET};
 
@@ -42,6 +43,8 @@ const SCHEMAS_MAX: usize = 256;
 #[derive(Debug)]
 pub struct KeyDecoder {
     formats: KeyFormats,
+    /// `None` unless the keys have a format that uses the registry.
+    headers: Option<SchemaHeaders>,
     /// `None` if the table has no primary key that a record's key could contain.
     primary: Option<PrimaryKeyReader>,
     has_primary_key: bool,
@@ -76,6 +79,11 @@ struct PrimaryKeyReader {
 }
 
 impl TableDefinition {
+    /// Whether its `KEY FORMAT` uses the registry. The identity of a record then also depends on its headers.
+    pub fn has_registered_keys(&self) -> bool {
+        matches!(self.key_format.as_deref(), Some(Format::Registry(_)))
+    }
+
     pub(crate) fn has_captured_key(&self) -> bool {
         self.primary_key.iter().any(|at| matches!(self.columns[*at].origin, ColumnOrigin::Captured(_)))
     }
@@ -102,7 +110,13 @@ impl KeyDecoder {
             }
             None => KeyFormats::Detected { shard: shard.clone(), subject, created, readers: BTreeMap::new() },
         };
-        Ok(Self { formats, primary: PrimaryKeyReader::of(table), has_primary_key: !table.primary_key.is_empty() })
+        let headers = table.has_registered_keys().then(|| SchemaHeaders::of(table, shard));
+        Ok(Self {
+            formats,
+            headers,
+            primary: PrimaryKeyReader::of(table),
+            has_primary_key: !table.primary_key.is_empty(),
+        })
     }
 
     /// A decoder for each of `tables` that can take two spellings in `topic` for one key. A source has only one spelling.
@@ -121,13 +135,27 @@ impl KeyDecoder {
         if decoders.is_empty() && shard.subject(subject.clone()).versions.len() > 1 {
             let formats =
                 KeyFormats::Detected { shard: shard.clone(), subject, created: Lsn(0), readers: BTreeMap::new() };
-            decoders.push(Self { formats, primary: None, has_primary_key: false });
+            decoders.push(Self { formats, headers: None, primary: None, has_primary_key: false });
         }
         Ok(decoders)
     }
 
     /// The identity of each of `records`. A record without a key is treated like one with an empty key.
     pub fn identities<'r>(
+        &mut self,
+        records: impl Iterator<Item = &'r Record> + Clone,
+        partition: PartitionId,
+    ) -> Result<Vec<Bytes>, ArrowError> {
+        let has_headers = |record: &Record| !record.headers.is_empty();
+        let Some(headers) = self.headers.as_mut().filter(|_| records.clone().any(has_headers)) else {
+            return self.identities_of_prefixed(records, partition);
+        };
+        let records = Vec::from_iter(records.cloned());
+        let records = headers.with_prefixes(&records);
+        self.identities_of_prefixed(records.iter(), partition)
+    }
+
+    fn identities_of_prefixed<'r>(
         &mut self,
         records: impl Iterator<Item = &'r Record> + Clone,
         partition: PartitionId,
@@ -170,10 +198,13 @@ impl KeyDecoder {
         }
     }
 
-    /// Whether `other` has all values of `key`. Two keys with one identity need not, because the primary key can be only
+    /// Whether the key of `other` has all values of `key`. Two keys with one identity need not, because the primary key can be only
     /// a part of them.
-    pub fn is_spelling_of(&mut self, key: &Bytes, other: &Bytes, partition: PartitionId) -> bool {
-        let [key, other] = [key, other].map(|key| self.canonical_form(&Self::new_record(key), partition));
+    pub fn is_spelling_of(&mut self, key: &Bytes, other: &Record, partition: PartitionId) -> bool {
+        let records = [Self::new_record(key), other.clone()];
+        let records =
+            self.headers.as_mut().map_or(Cow::Borrowed(&records[..]), |headers| headers.with_prefixes(&records));
+        let [key, other] = [0, 1].map(|at| self.canonical_form(&records[at], partition));
         has_values_of(&key, &other)
     }
 
@@ -222,6 +253,7 @@ impl KeyFormats {
     /// The decoder for the key of `record`, and the bytes after its schema id.
     fn open<'r>(&mut self, record: &'r Record, partition: PartitionId) -> (&Payload, &'r [u8]) {
         let key = record.key.as_deref().unwrap_or_default();
+        let needs_schema = matches!(self, Self::Declared(Reader::Registry(_)));
         let reader = match self {
             Self::Whole => return (&Payload::Whole, key),
             Self::Declared(reader) => Some(reader),
@@ -239,6 +271,9 @@ impl KeyFormats {
         match reader.and_then(|reader| reader.open(key, partition, record.offset).ok()) {
             Some(opened) => opened,
             None if key.trim_ascii_start().starts_with(b"{") => (&Payload::Json, key),
+            // The tombstones of an erasure lack the header with the schema. Avro writes 25 as the byte "2", and that must
+            // not delete row 2, so such a key has no values.
+            None if needs_schema => (&Payload::Json, &[]),
             None => (&Payload::Whole, key),
         }
     }

@@ -65,7 +65,8 @@ impl RunContext {
             }
         }
 
-        let keys = match rules.iter().all(|rule| has_all_keys(rule, &known)) {
+        // If the schema of a key was in a header, or was not registered yet, its bytes do not give the key of its row.
+        let keys = match !table.has_registered_keys() && rules.iter().all(|rule| has_all_keys(rule, &known)) {
             true => records.lock().stored_keys_of(&Vec::from_iter(known)).map_err(relation_failed)?,
             false => self.search_keys(records, &is_selected)?,
         };

@@ -52,7 +52,7 @@ impl Views {
                     let Some((given, key)) = wanted.get(identity).zip(record.key.as_ref()) else { continue };
                     let matching = given
                         .iter()
-                        .filter(|at| keys[**at] != *key && decoder.is_spelling_of(&keys[**at], key, partition));
+                        .filter(|at| keys[**at] != *key && decoder.is_spelling_of(&keys[**at], record, partition));
                     spellings.extend(matching.map(|at| (*at, Bytes::copy_from_slice(key))));
                 }
             }
