@@ -202,8 +202,19 @@ impl DefinedNames {
         Ok(Arc::clone(&self.asked.lock().results.entry(name.to_owned()).or_insert(result).table))
     }
 
-    /// The relation of a captured table in a binding. Only a source changes a column that a view reads.
-    fn captured(&self, name: &str, bound: &TableDefinition) -> Relation {
+    /// Whether a column that a view reads from the `bound` table can have got another type. A source causes that, and so
+    /// does a user who widens a table over the topic of producers.
+    fn follows_types(&self, name: &str, bound: &CatalogItem) -> bool {
+        let present = self.present_table(name).and_then(|table| table.table().ok());
+        let is_widened = bound.table().ok().zip(present).is_some_and(|(bound, present)| {
+            let is_of_producers = present.replaces_by_key() && present.own_topic.is_none();
+            is_of_producers && bound.columns.iter().any(|column| is_retyped(column, present))
+        });
+        is_widened || bound.captured().is_some()
+    }
+
+    /// The relation of such a table in a binding.
+    fn with_followed_types(&self, name: &str, bound: &TableDefinition) -> Relation {
         let present = self.present_table(name).and_then(|table| table.table().ok()).unwrap_or(bound);
         let id = |column: &str| (name.to_owned(), column.to_owned());
         let table = captured_table(bound, present, |column| self.present_types.contains(&id(column)));
@@ -234,8 +245,8 @@ impl Names for DefinedNames {
         let Some(definition) = self.definitions.get(name) else { return Ok(None) };
         self.asked.lock().definitions.insert(name.to_owned());
         match definition.kind {
-            DefinitionKind::Table if definition.captured().is_some() && self.bound.contains_key(name) => {
-                Ok(Some(Named::Table(self.input(self.captured(name, definition.table()?)))))
+            DefinitionKind::Table if self.bound.contains_key(name) && self.follows_types(name, definition) => {
+                Ok(Some(Named::Table(self.input(self.with_followed_types(name, definition.table()?)))))
             }
             DefinitionKind::Table => {
                 let relation = definition.relation().map_err(|error| {

@@ -220,8 +220,11 @@ impl Privileges {
     pub fn redact(&self, error: SqlError, inputs: &[Readable]) -> SqlError {
         let is_about_resources = error.sqlstate.starts_with("53") || error.sqlstate.starts_with("57");
         if error.sqlstate == STALLED && !self.identity.is_administrator() {
-            SqlError::new(STALLED, "a view that this statement reads is stalled or has failing rows")
-                .with_hint("daybook.views shows its state")
+            SqlError::new(
+                STALLED,
+                "a view that this statement reads is stalled or has failing rows, or a value does not fit its column",
+            )
+            .with_hint("daybook.views and daybook.table_errors have the reason")
         } else if !is_about_resources && self.first_denied(inputs).is_some() {
             SqlError::new(error.sqlstate, format!("the query failed with SQLSTATE {}", error.sqlstate))
                 .with_detail("the message is hidden, because it can contain values from the inputs of a view, or rows that a policy hides")

@@ -7,7 +7,7 @@ use daybook_value::{COMPARISON_KEY, PG_TYPE_KEY};
 
 use crate::columns::{has_same_type, without_labels};
 
-/// Adapts the `bound` statement of a captured table. The columns that `takes_type` accepts get their present types.
+/// Adapts the `bound` statement of a captured or widened table. The columns that `takes_type` accepts get their present types.
 pub(super) fn captured_table(
     bound: &TableDefinition,
     present: &TableDefinition,
