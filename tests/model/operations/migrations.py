@@ -87,7 +87,8 @@ def change_type(world, table, column):
     changed = table.columns.get(column)
     require(changed and changed.type != "text")
     change = f"ALTER COLUMN {changed.name} TYPE {other_type(changed.type)}"
-    if not table.is_captured and dependents(f"{table.id}.{column}"):
+    follows_producers = table.id == "stock" and changed.type == "int"
+    if not table.is_captured and not follows_producers and dependents(f"{table.id}.{column}"):
         expect_refusal(world, table, change)
         return
     world.alter(table, change)
