@@ -25,6 +25,7 @@ use datafusion::arrow::datatypes::Field;
 use datafusion::arrow::error::ArrowError;
 
 pub use self::key::{PrimaryKeyFormat, primary_key_values, widened};
+pub(crate) use self::values::printed_uuid;
 use self::values::{NULL, PackedValues, contents, take_value, unpack};
 pub use self::values::{put_varint, take_varint};
 use crate::columns::Builder;

@@ -4,6 +4,10 @@ use bytes::Bytes;
 use daybook_dataflow::{DataflowError, varint};
 use daybook_record::Record;
 use daybook_types::{ColumnId, Offset, PartitionIndex, TimestampMs};
+use uuid::Uuid;
+use uuid::fmt::Hyphenated;
+
+use crate::row_format::printed_uuid;
 
 /// The flags in the first byte.
 const INLINE: u8 = 1;
@@ -12,6 +16,8 @@ const STRAY: u8 = 4;
 const UNREAD_VALUES: u8 = 8;
 /// Usually enough for the numbers and the lengths of one record.
 const NUMBERS_BYTES: usize = 32;
+/// The digits of a uuid before its first hyphen.
+const UUID_FIRST_DIGITS: usize = 8;
 
 #[derive(Clone, Debug)]
 pub(super) struct KeyRecords {
@@ -145,7 +151,7 @@ impl StoredRecord {
             put_part(out, value.as_ref());
         }
         put_part(out, record.value.as_ref());
-        put_part(out, record.key.as_ref());
+        put_key(out, record.key.as_ref());
     }
 
     /// `rest` is the end of `whole`.
@@ -164,10 +170,42 @@ impl StoredRecord {
             headers.push((take_part(whole, rest)??, take_part(whole, rest)?));
         }
         let value = take_part(whole, rest)?;
-        let key = take_part(whole, rest)?;
+        let key = take_key(whole, rest)?;
         let record = Record { offset, timestamp, key, value, headers };
         Some(Self { record, lsn, is_packed: count_and_flag & 1 == 1, omitted })
     }
+}
+
+/// The text of a uuid cannot be compressed. Its 16 bytes can, because the decoded key beside them has them too.
+fn put_key(out: &mut Vec<u8>, key: Option<&Bytes>) {
+    let Some((before, uuid, after)) = key.and_then(|key| split_at_uuid(key)) else {
+        out.push(0);
+        return put_part(out, key);
+    };
+    out.push(1);
+    varint::put_bytes(out, before);
+    varint::put_bytes(out, after);
+    out.extend_from_slice(uuid.as_bytes());
+}
+
+fn take_key(whole: &Bytes, rest: &mut &[u8]) -> Option<Option<Bytes>> {
+    if *rest.split_off_first()? == 0 {
+        return take_part(whole, rest);
+    }
+    let before = varint::take_bytes(rest)?;
+    let after = varint::take_bytes(rest)?;
+    let uuid = Uuid::from_slice(rest.split_off(..size_of::<Uuid>())?).ok()?;
+
+    let mut buffer = Uuid::encode_buffer();
+    let text = uuid.hyphenated().encode_lower(&mut buffer);
+    Some(Some([before, text.as_bytes(), after].concat().into()))
+}
+
+/// `None` unless the first hyphen of `key` belongs to a uuid in lower case.
+fn split_at_uuid(key: &[u8]) -> Option<(&[u8], Uuid, &[u8])> {
+    let start = key.iter().position(|byte| *byte == b'-')?.checked_sub(UUID_FIRST_DIGITS)?;
+    let (text, after) = key[start..].split_at_checked(Hyphenated::LENGTH)?;
+    Some((&key[..start], printed_uuid(str::from_utf8(text).ok()?)?, after))
 }
 
 /// Writes the length plus one, or 0 for null, and then the bytes.

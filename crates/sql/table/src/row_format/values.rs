@@ -256,7 +256,7 @@ fn put_uuid(out: &mut Vec<u8>, text: &str) {
 }
 
 /// `None` unless PostgreSQL prints a `uuid` as exactly this text.
-pub(super) fn printed_uuid(text: &str) -> Option<Uuid> {
+pub(crate) fn printed_uuid(text: &str) -> Option<Uuid> {
     let is_printed = text.len() == Hyphenated::LENGTH && !text.bytes().any(|byte| byte.is_ascii_uppercase());
     Uuid::try_parse(text).ok().filter(|_| is_printed)
 }

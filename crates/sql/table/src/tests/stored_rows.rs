@@ -193,6 +193,20 @@ fn a_record_is_restored_byte_for_byte() {
 }
 
 #[test]
+fn a_key_with_a_uuid_keeps_its_spelling() {
+    const TABLE: &str = "CREATE TABLE t (id TEXT PRIMARY KEY FROM KEY) FROM TOPIC x ENVELOPE UPSERT";
+    let uuid = "0b7e1c52-9f3a-4c11-8d2e-5a6b7c8d9e0f";
+    let keys =
+        [uuid.to_owned(), uuid.to_uppercase(), format!("a/{uuid}/b"), uuid[1..].to_owned(), uuid[..35].to_owned()];
+    let records = Vec::from_iter((0..).zip(&keys).map(|(at, key)| record(at, Some(key), Some("{}"))));
+
+    let mut stored = Stored::new(TABLE);
+    stored.apply(0, &records);
+    stored.reopen(TABLE);
+    assert_eq!(stored.records(), records);
+}
+
+#[test]
 fn the_templates_have_a_limited_size() {
     const TABLE: &str = "CREATE TABLE t (id INT PRIMARY KEY) FROM TOPIC x ENVELOPE UPSERT";
     let with_spaces = |id: i64| {
