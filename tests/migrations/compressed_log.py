@@ -3,10 +3,13 @@
 import collections
 import contextlib
 import struct
+import tempfile
 
+import psycopg
 from confluent_kafka import Consumer, Producer, TopicPartition
-from deployment import Deployment
-from harness import WAIT_SECONDS_MAX, long_tier, wait_until
+from databases import run_all
+from deployment import ADMINISTRATOR, PASSWORD, WAIT_MS_MAX, Deployment
+from harness import WAIT_SECONDS_MAX, Cluster, long_tier, wait_until
 from harness.files import files_of, files_with
 
 SETTINGS = {"checkpoint.interval_ms": 200, "cleaner.compaction_interval_ms": 100, "sql.view_checkpoint_interval_ms": 100}
@@ -40,7 +43,7 @@ def test_a_topic_converts_the_batches_of_producers():
             app.sql(f"""CREATE TOPIC '{codec}' WITH (partitions = 1, "compression.type" = '{codec}', "max.message.bytes" = '5000')""")
 
         errors = {}
-        producer = Producer({"bootstrap.servers": app.addresses["kafka"], "compression.type": "lz4", "enable.idempotence": True})
+        producer = Producer({"bootstrap.servers": app.addresses["kafka"], "compression.type": "lz4", "enable.idempotence": True, "log_level": 0})
         for topic in (*CODECS, "producer"):
             producer.produce(topic, b"x" * 1000)
         producer.flush(WAIT_SECONDS_MAX)
@@ -108,8 +111,35 @@ def test_merged_batches_keep_late_rows_and_the_position_of_a_mirror():
         assert original == mirrored
 
 
+@long_tier
+def test_every_member_compacts_early_also_after_an_outage():
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory, contextlib.ExitStack() as cleanup:
+        cluster = Cluster(directory, SETTINGS, prepare=lambda member: cleanup.callback(member.kill))
+        first, _, last = cluster.members
+        query(first, f"CREATE TABLE t (id int PRIMARY KEY, n int, text text) WITH ({EARLY})")
+        query(first, "INSERT INTO t SELECT i, 0, '' FROM generate_series(1, 300) i")
+        last.kill()
+        query(first, "DELETE FROM t WHERE id > 250")
+        query(first, f"UPDATE t SET n = 1, text = {LARGE}")
+
+        # The last record of each key remains, which for 50 keys is a tombstone.
+        wait_until("a rewrite", lambda: any(directory_of(first, "t").glob("*.*.seg")))
+        stored_batches(first, "t", 300)
+        last.start()
+        for member in cluster.members:
+            assert query(member, "SELECT count(*), sum(n) FROM t") == [(250, 250)]
+            wait_until(f"compaction on {member}", lambda member=member: any(directory_of(member, "t").glob("*.*.seg")))
+            stored_batches(member, "t", 300)
+            member.check()
+
+
+def query(server, statement):
+    with psycopg.connect(f"postgresql://{ADMINISTRATOR}@{server.addresses['sql']}/daybook", password=PASSWORD, autocommit=True) as session:
+        return run_all(session, [f"SET daybook.wait_ms = {WAIT_MS_MAX}", statement])
+
+
 def directory_of(app, topic):
-    [(topic_id,)] = wait_until(f"the topic {topic}", lambda: app.sql(f"SELECT id FROM daybook.topics WHERE name = '{topic}'"))
+    [(topic_id,)] = wait_until(f"the topic {topic}", lambda: query(app, f"SELECT id FROM daybook.topics WHERE name = '{topic}'"))
     return app.data / "shard-0" / "partitions" / f"{topic_id}-0"
 
 
@@ -133,7 +163,8 @@ def stored_batches(app, topic, records):
 
 
 def new_consumer(app):
-    return Consumer({"bootstrap.servers": app.addresses["kafka"], "group.id": "readers", "enable.auto.commit": False, "check.crcs": True, "fetch.wait.max.ms": 10})
+    settings = {"group.id": "readers", "enable.auto.commit": False, "check.crcs": True, "fetch.wait.max.ms": 10, "log_level": 0}
+    return Consumer(settings | {"bootstrap.servers": app.addresses["kafka"]})
 
 
 def consume(app, topic, offset, count):
