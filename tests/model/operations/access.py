@@ -59,8 +59,15 @@ def write_as_tenant(world, seed):
     """Both systems must change the same number of rows, or refuse the statement. The readers compare the rows later."""
     rng = random.Random(seed)
     world.changed.add("products")
-    for _ in range(STATEMENTS_OF_TENANT):
-        statement = statements.change(rng, world.tables["products"])
+    products = world.tables["products"]
+    changes = [statements.change(rng, products) for _ in range(STATEMENTS_OF_TENANT)]
+    # Most random writes are denied or change no row, so a short run might never see the other results.
+    if not world.reached["a write of a tenant"]:
+        grant(world, products)
+        set_policy(world, products, "tenant")
+        changes[:2] = [f"UPDATE {{products}} SET {{products.tenant}} = '{tenant}'" for tenant in ("acme", "globex")]
+
+    for statement in changes:
         world.in_model("SET ROLE ann")
         expected = tag_or_denial(world.database.session, world.schema.for_model(statement))
         world.in_model("RESET ROLE")
