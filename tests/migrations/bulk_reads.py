@@ -51,6 +51,24 @@ def test_a_view_stays_readable_during_a_comparison():
 
 
 @long_tier
+def test_a_view_stays_readable_while_a_new_type_builds_it_again():
+    with Deployment() as app, app.upstream.connect() as locker, app.connect() as reader:
+        app.upstream.sql("CREATE TABLE orders (id int PRIMARY KEY, amount int)", "INSERT INTO orders VALUES (1, 1), (2, 2)")
+        app.capture()
+        app.sql("CREATE MATERIALIZED VIEW revenue AS SELECT sum(amount) FROM orders", "CREATE TABLE notes (id int PRIMARY KEY)")
+
+        # The sum becomes a numeric, so the view is built again.
+        assert run_all(reader, [REVENUE]) == [(3,)]
+        run_all(reader, ["INSERT INTO notes VALUES (2)", "SELECT * FROM orders"])
+        locker.execute("BEGIN; ALTER TABLE orders ALTER amount TYPE bigint USING amount * 2; COMMIT; BEGIN; LOCK orders")
+        app.wait_for_rows("SELECT state FROM daybook.views", [("catching up",)])
+        assert run_all(reader, [REVENUE]) == [(3,)]
+        locker.execute("COMMIT")
+        app.wait()
+        app.expect(REVENUE, [(6,)])
+
+
+@long_tier
 def test_a_table_and_its_view_stay_readable_until_both_have_a_large_step():
     with Deployment(settings={"sql.view_memory_bytes_max": "4MiB"}) as app, app.connect() as reader:
         app.upstream.sql("CREATE TABLE orders (id int PRIMARY KEY, amount int)", f"INSERT INTO orders SELECT generate_series(1, {ROWS}), 0")

@@ -9,6 +9,8 @@
 //!
 //! Invariant: a frozen state is not read after an erasure of its input. Its lock is never taken before that of the result.
 
+mod earlier_run;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

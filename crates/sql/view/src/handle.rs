@@ -91,21 +91,28 @@ impl ViewHandle {
         self.shared.request(lsn.min(self.shared.shard.applied()));
     }
 
-    /// Whether only its own work separates it from the changes of its topics up to `lsn`. This is false if it has them, and
-    /// also if it is stopped, is being built, or waits for a source or a sink.
+    /// Whether it lacks changes up to `lsn`, and is on its way there. This is false if it is stopped, is being built
+    /// without a readable result, or can wait for a sink.
     pub fn is_working_toward(&self, lsn: Lsn) -> bool {
         let shared = &self.shared;
         let latest = self.latest();
-        let has_changed = |topic: &TopicId| shared.shard.may_have_changed(*topic, latest);
-        let is_working = |relation: &Arc<SharedView>| {
-            matches!(relation.status.state(), ViewState::Live | ViewState::CatchingUp { .. })
-                && !relation.links().columns.awaits_source()
+        let has_topic = |relation: &SharedView| {
+            relation.table.as_ref().is_some_and(|table| shared.shard.catalog().topic(&table.topic).is_some())
+        };
+        let is_working = |relation: &Arc<SharedView>| match relation.status.state() {
+            ViewState::Live | ViewState::CatchingUp { .. } => true,
+            // A table opens again after each migration.
+            ViewState::Opening if has_topic(relation) => true,
+            _ => !relation.is_stopped() && relation.frozen.is_in_step(),
         };
 
-        let is_behind = latest < lsn && shared.interest.topics.lock().iter().any(has_changed);
-        is_behind
+        // An idle table need not be woken. A view can also be behind a migration, which changes no topic.
+        let has_changed = |topic: &TopicId| shared.shard.may_have_changed(*topic, latest);
+        let is_idle = shared.is_table && latest > Lsn(0) && !shared.interest.topics.lock().iter().any(has_changed);
+        latest < lsn
+            && !is_idle
             && shared.with_all_upstreams().iter().all(is_working)
-            && shared.recent().is_some_and(|kept| kept.outbox.is_none())
+            && shared.recent().is_none_or(|kept| kept.outbox.is_none())
     }
 
     /// Waits up to `wait_max` until the view is readable at `lsn`. Fails immediately if the view is stalled.

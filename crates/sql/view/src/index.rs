@@ -78,6 +78,11 @@ impl Indexes {
         Ok(Self { list, entries, by_prefix, changed: BTreeMap::new(), dirty_bytes: 0 })
     }
 
+    /// For a frozen copy whose rows have got other types. Lookups then scan the rows.
+    pub fn forget_all(&mut self) {
+        self.by_prefix.clear();
+    }
+
     /// A copy for reads, which later changes and commits do not affect.
     pub fn frozen(&self) -> Self {
         Self {

@@ -30,6 +30,7 @@ impl RunContext {
         let incomplete = self.origin.incomplete_topic(&self.shard, stored.as_ref(), &|| self.is_stopping())?;
         let Some(topic) = incomplete.filter(|_| !self.is_first_build()) else {
             *self.complete_at.lock() = Some(checked_at);
+            self.keep_earlier_result();
             return self.discard_state(cause);
         };
 

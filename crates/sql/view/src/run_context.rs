@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use daybook_handle::ShardClient;
 use daybook_table::{Decoder, Rejected, Relation};
-use daybook_types::{Lsn, TimestampMs};
+use daybook_types::{Lsn, TimestampMs, TopicId};
 use parking_lot::Mutex;
 
 use crate::blocking_wait::park_on;
@@ -66,6 +66,12 @@ impl RunContext {
     pub fn decoder(&self, relation: &Relation) -> Result<Decoder, RunError> {
         let decoder = relation.decoder(&self.shard).map_err(relation_failed)?;
         Ok(if self.compiled.reads_stored_tables { decoder } else { decoder.with_key_bytes() })
+    }
+
+    /// The topics that the relation reads, also through other relations.
+    pub fn all_topics(&self) -> Vec<TopicId> {
+        let catalog = self.shard.catalog();
+        self.compiled.all_inputs.iter().flat_map(|input| input.topics(&catalog).unwrap_or_default()).collect()
     }
 
     pub fn now(&self) -> TimestampMs {

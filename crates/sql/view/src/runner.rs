@@ -44,6 +44,8 @@ impl Runner {
         let name = self.context.shared.name();
         // Handles may outlive the runner. Drop the result, which would keep the tables open.
         *self.context.shared.kept.write() = None;
+        self.context.shared.frozen.clear();
+        self.context.shared.registration.set_earlier_result(None);
 
         // A stalled view keeps its hold, because it continues after a restart.
         if self.context.is_temporary {
@@ -197,6 +199,7 @@ impl Runner {
             self.context.shared.create_changelog_topic(topic).await;
         }
         let mut live = Live::open(&self.context)?;
+        self.context.shared.registration.set_earlier_result(None);
         let interest = &self.context.shared.interest;
         loop {
             // Subscribe first, so that a change during this turn causes another one.

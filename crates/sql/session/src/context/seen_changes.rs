@@ -14,10 +14,17 @@ const TOPICS_MAX: usize = 1024;
 /// What one session has seen. A forwarded query takes the part for its topics to the other member.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SeenChanges {
-    /// By the name of a topic, the highest LSN at which the session has read it.
-    topics: BTreeMap<String, Lsn>,
-    /// The same for every topic.
-    all: Lsn,
+    topics: BTreeMap<String, Seen>,
+    /// It applies to every topic.
+    all: Seen,
+}
+
+/// The LSNs up to which the changes of one topic were seen.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Seen {
+    pub records: Lsn,
+    /// The last migration of its table that was seen is at this LSN or before it.
+    pub migrations: Lsn,
 }
 
 /// What the clients of this member have waited for.
@@ -29,27 +36,33 @@ pub(crate) struct AwaitedSources {
 }
 
 impl SeenChanges {
-    pub fn of_topic(&self, topic: &str) -> Lsn {
-        self.topics.get(topic).copied().unwrap_or_default().max(self.all)
+    pub fn of_topic(&self, topic: &str) -> Seen {
+        self.topics.get(topic).copied().unwrap_or_default().and(self.all)
     }
 
-    pub fn note(&mut self, topic: &str, lsn: Lsn) {
-        if let Some(seen) = self.topics.get_mut(topic) {
-            *seen = lsn.max(*seen);
+    pub fn note(&mut self, topic: &str, seen: Seen) {
+        if let Some(known) = self.topics.get_mut(topic) {
+            *known = known.and(seen);
         } else if self.topics.len() < TOPICS_MAX {
-            self.topics.insert(topic.to_owned(), lsn);
+            self.topics.insert(topic.to_owned(), seen);
         } else {
-            self.all = std::mem::take(&mut self.topics).into_values().fold(lsn.max(self.all), Lsn::max);
+            self.all = std::mem::take(&mut self.topics).into_values().fold(self.all.and(seen), Seen::and);
         }
-    }
-
-    pub fn note_all(&mut self, lsn: Lsn) {
-        self.all = self.all.max(lsn);
     }
 
     /// For a session that receives changes as they happen.
     pub fn note_subscription(&mut self) {
-        self.note_all(Lsn(u64::MAX));
+        self.all = Seen::up_to(Lsn(u64::MAX));
+    }
+}
+
+impl Seen {
+    pub fn up_to(lsn: Lsn) -> Self {
+        Self { records: lsn, migrations: lsn }
+    }
+
+    pub fn and(self, other: Self) -> Self {
+        Self { records: self.records.max(other.records), migrations: self.migrations.max(other.migrations) }
     }
 }
 

@@ -361,7 +361,7 @@ fn look_up_now(
         RequestedPosition::Available => {}
         _ => return None,
     }
-    if !session.reads.delayed_views(planned, lsn).is_empty() {
+    if !session.reads.delayed_views(&session.shared, planned, lsn).is_empty() {
         return None;
     }
 

@@ -20,7 +20,7 @@ use daybook_view::ViewHandle;
 
 use super::choose_read_lsn::{WaitLimit, announce, at, last_common, reach};
 use crate::context::engine_context::EngineContext;
-use crate::context::seen_changes::SeenChanges;
+use crate::context::seen_changes::{Seen, SeenChanges};
 use crate::plan::Planned;
 use crate::plan::inputs::PlanTopics;
 
@@ -63,7 +63,10 @@ pub(crate) struct EarlierRead<'a> {
 impl SessionReads {
     /// Records that the session has got the result of `planned` at `lsn`.
     pub fn note(&mut self, planned: &Planned, lsn: Lsn) {
-        planned.topics.all.iter().for_each(|topic| self.seen.note(topic, lsn));
+        for topic in &planned.topics.all {
+            let migrations = planned.topics.captured.get(topic).map_or(lsn, |captured| captured.altered.min(lsn));
+            self.seen.note(topic, Seen { records: lsn, migrations });
+        }
         if planned.topics.captured.is_empty() {
             return;
         }
@@ -79,22 +82,28 @@ impl SessionReads {
     }
 
     /// The recently read views that share a captured table with `planned`, and that bulk work keeps from reaching `lsn`.
-    pub fn delayed_views(&self, planned: &Planned, lsn: Lsn) -> Vec<&ViewHandle> {
-        let is_delayed = |recent: &&RecentView| {
+    pub fn delayed_views(&self, shared: &EngineContext, planned: &Planned, lsn: Lsn) -> Vec<ViewHandle> {
+        let is_related = |recent: &&RecentView| {
             planned.topics.captured.keys().any(|topic| recent.topics.all.contains(topic))
-                && recent.view.latest() < lsn
                 && recent.read_at.elapsed() < RECENT_FOR
-                && !recent.view.is_stopped()
-                && recent.view.is_behind_bulk_work()
         };
-        self.recent_views.iter().filter(is_delayed).map(|recent| &recent.view).collect()
+        // A migration can have started the view again.
+        let running = |RecentView { view, .. }: &RecentView| {
+            if view.is_stopping() { shared.views.view(&view.name()) } else { Some(view.clone()) }
+        };
+
+        let related = self.recent_views.iter().filter(is_related).filter_map(running);
+        related.filter(|view| view.latest() < lsn && !view.is_stopped() && view.is_behind_bulk_work()).collect()
     }
 
     /// The changes of sources that the result of `planned` must include.
     pub fn required(&self, shared: &EngineContext, planned: &Planned) -> SeenChanges {
         let mut required = SeenChanges::default();
         for (topic, captured) in &planned.topics.captured {
-            required.note(topic, self.seen.of_topic(topic).max(shared.awaited_sources.of_source(captured.source)));
+            required.note(
+                topic,
+                self.seen.of_topic(topic).and(Seen::up_to(shared.awaited_sources.of_source(captured.source))),
+            );
         }
         required
     }
@@ -148,14 +157,14 @@ impl EarlierRead<'_> {
     }
 
     fn cut_of_delayed_views(&self, lag_min: Duration) -> Option<Cut> {
-        let delayed = self.session.delayed_views(self.planned, self.wanted);
+        let delayed = self.session.delayed_views(self.shared, self.planned, self.wanted);
         if delayed.is_empty() { None } else { self.allowed_cut(&delayed, lag_min) }
     }
 
     /// The newest position that the inputs and the `others` have, if the query may read there.
-    fn allowed_cut(&self, others: &[&ViewHandle], lag_min: Duration) -> Option<Cut> {
+    fn allowed_cut(&self, others: &[ViewHandle], lag_min: Duration) -> Option<Cut> {
         let shard = &self.shared.shard;
-        let last = others.iter().map(|view| view.latest()).fold(self.wanted, Lsn::min);
+        let last = others.iter().filter_map(|view| view.last_readable(self.wanted)).fold(self.wanted, Lsn::min);
         let lsn = last_common(self.planned.uses.stored(), last)?;
         if lsn < self.lsn_min.max(self.planned.topics.defined_at) {
             return None;
@@ -182,12 +191,13 @@ impl EarlierRead<'_> {
             }
 
             let captured = topics.captured.get(name).filter(|_| shard.capturing_source(name.clone()).is_some());
-            let required = if captured.is_some() { of_sources.of_topic(name) } else { self.wanted };
+            let required = if captured.is_some() { of_sources.of_topic(name) } else { Seen::up_to(self.wanted) };
             let next = shard.cuts_after(lsn, vec![topic], 1)?.pop();
-            // A migration and the clock change a result without a record, and can have done so at any LSN.
-            let has_other_changes = captured.is_some_and(|captured| captured.altered > lsn || reads_clock);
-            let first_change = if has_other_changes { Some(lsn.next()) } else { next.as_ref().map(|cut| cut.lsn) };
-            if first_change.is_some_and(|first| first <= required) {
+            let lacks_records = next.as_ref().is_some_and(|cut| cut.lsn <= required.records);
+            let lacks_migration = captured.is_some_and(|captured| lsn < captured.altered.min(required.migrations));
+            // The clock can have changed the result at any LSN.
+            let lacks_time = reads_clock && captured.is_some() && lsn < required.records;
+            if lacks_records || lacks_migration || lacks_time {
                 return None;
             }
             times.extend(next.map(|cut| cut.time));

@@ -186,9 +186,7 @@ impl<'a> LiveOutput<'a> {
 
         let frozen = kept.frozen()?;
         drop(kept);
-        let catalog = context.shard.catalog();
-        let topics = context.compiled.all_inputs.iter().flat_map(|input| input.topics(&catalog).unwrap_or_default());
-        context.shared.frozen.begin_step(frozen, topics.collect(), goal.cut.lsn);
+        context.shared.frozen.begin_step(frozen, context.all_topics(), goal.cut.lsn);
         Ok(())
     }
 

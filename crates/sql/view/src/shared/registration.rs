@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use super::SharedView;
 use crate::links::Links;
+use crate::published::Published;
 
 /// Enough for several requests of the largest size. Without a key, an erasure is only slower.
 const KEYS_TO_ERASE_MAX: usize = 64 * 1024;
@@ -21,6 +22,7 @@ pub(crate) struct Registration {
     presence: Mutex<Presence>,
     is_scanned: AtomicBool,
     earlier_run: Mutex<Weak<SharedView>>,
+    earlier_result: Mutex<Option<Box<Published>>>,
     has_erased_rows: AtomicBool,
     free_of_erased_up_to: Mutex<Lsn>,
     keys_to_erase: Mutex<Vec<Bytes>>,
@@ -72,6 +74,15 @@ impl Registration {
 
     pub fn take_earlier_run(&self) -> Weak<SharedView> {
         std::mem::take(&mut *self.earlier_run.lock())
+    }
+
+    /// Keeps a frozen state of that run until this one knows whether it can use the stored state.
+    pub fn set_earlier_result(&self, frozen: Option<Published>) {
+        *self.earlier_result.lock() = frozen.map(Box::new);
+    }
+
+    pub fn take_earlier_result(&self) -> Option<Published> {
+        self.earlier_result.lock().take().map(|frozen| *frozen)
     }
 
     /// Whether an erasure is about to replace the view, or to end it if it is temporary.

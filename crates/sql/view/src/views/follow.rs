@@ -320,6 +320,7 @@ impl Inner {
         let earlier = known.as_ref().map(|known| Arc::downgrade(&known.shared)).unwrap_or_default();
         if let Some(known) = known {
             plan.iter().for_each(|(.., next)| known.shared.pass_subscribers_to(next));
+            plan.iter().for_each(|(.., next)| known.shared.pass_result_to(next));
             known.shared.requests.set_stop(Stop::Close);
             set.ending.extend(known.job);
         }

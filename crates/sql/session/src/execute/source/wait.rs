@@ -19,6 +19,7 @@ use super::lookup::{explained, refuse_mirror, source_control};
 use crate::authorize::privileges::Privileges;
 use crate::authorize::privileges::readable::Readable;
 use crate::context::engine_context::EngineContext;
+use crate::context::seen_changes::Seen;
 use crate::context::settings::Settings;
 use crate::execute::answer::Answer;
 use crate::execute::open_transaction::Transaction;
@@ -32,6 +33,9 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How often a statement checks whether a table or a view has processed the changes of a source.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A source that has caught up soon declares the values of migrated columns complete, unless their table is stopped.
+const VALUES_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// By the name of a source: its topics that a statement reads, each with the relation in the statement that leads to it.
 type Inputs = BTreeMap<String, BTreeMap<String, String>>;
@@ -85,8 +89,10 @@ pub(super) async fn require_in_queries(shared: &EngineContext, source: &str, lsn
         definitions.captured_inputs(name).iter().any(|table| source.connector_name() == Some(table.source.as_str()))
     };
 
+    let values_deadline = deadline.min(Instant::now() + VALUES_WAIT_MAX);
     for relation in shared.views.with_tables() {
-        while relation.is_working_toward(lsn) && reads_source(&relation.name()) && Instant::now() < deadline {
+        let has_time = || Instant::now() < if relation.awaits_source() { values_deadline } else { deadline };
+        while relation.is_working_toward(lsn) && reads_source(&relation.name()) && has_time() {
             let mut reached = relation.lsn();
             let _ = timeout(PROGRESS_INTERVAL, reached.wait_for(|reached| *reached >= lsn)).await;
         }
@@ -154,7 +160,7 @@ pub(crate) async fn wait_for_sources(
             let relation = of_table.or(relations.values().next()).map_or("", String::as_str);
             blocked_error(&session.privileges, &lacks_changes(relation), &obstacle, patience)
         })?;
-        relations.keys().for_each(|topic| session.reads.seen.note(topic, caught_up.lsn));
+        relations.keys().for_each(|topic| session.reads.seen.note(topic, Seen::up_to(caught_up.lsn)));
         reached.insert(source, caught_up);
     }
 

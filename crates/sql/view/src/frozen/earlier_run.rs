@@ -1,0 +1,81 @@
+//! Keeps the result of a view readable while a migration makes the view build its state again.
+//!
+//! Suppose that a captured column changes from `int` to `bigint`. A view with its sum gets a new plan, in which the sum is a
+//! `numeric`, and can be built only after the source has compared the table. The new run therefore takes a frozen state from
+//! the earlier one, and gives its rows the new types.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::RecordBatch;
+
+use crate::change_history::Window;
+use crate::columns::{batch_of, converted};
+use crate::published::Published;
+use crate::run_context::RunContext;
+use crate::shared::SharedView;
+
+/// Rows are converted in memory. The queries of a larger result with new types wait for the new state.
+const CONVERTED_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
+impl SharedView {
+    /// Offers the result to the run that continues with the state of this one. Call it before this one is closed.
+    pub(crate) fn pass_result_to(&self, next: &Self) {
+        if self.is_table || self.is_stopped() {
+            return;
+        }
+
+        // The next run does not know which rows have failed.
+        let is_complete =
+            |kept: &Published| kept.is_exact && kept.outbox.is_none() && self.failure_at(kept.lsn).is_none();
+        let frozen = self.current().filter(|kept| is_complete(kept)).and_then(|kept| kept.frozen().ok());
+        next.registration.set_earlier_result(frozen);
+    }
+}
+
+impl RunContext {
+    /// Makes the result of the earlier run readable until the first step ends. Call it before the state is built again.
+    pub fn keep_earlier_result(&self) {
+        let Some(earlier) = self.shared.registration.take_earlier_result() else { return };
+        let topics = self.all_topics();
+        let has_erased_input = topics.iter().any(|topic| self.shard.erasures().last_of(*topic) >= self.origin.lsn);
+        if has_erased_input || !self.compiled.has_captured_input() {
+            return;
+        }
+
+        if let Some(mut frozen) = self.with_present_types(earlier) {
+            let goal = frozen.lsn.next();
+            frozen.window = Window::stored(Vec::new(), frozen.lsn, self.definition.retain);
+            self.shared.frozen.begin_step(frozen, topics, goal);
+        }
+    }
+
+    /// `None` if the result is too large, or if a value does not fit its new type exactly.
+    fn with_present_types(&self, mut frozen: Published) -> Option<Published> {
+        let shared = &self.shared;
+        let old = Arc::clone(&frozen.codec);
+        if *old.schema() == shared.schema && old.key_columns() == shared.key.as_deref() {
+            return Some(frozen);
+        }
+        if frozen.result.total_bytes() > CONVERTED_BYTES_MAX
+            || old.schema().fields().len() != shared.schema.fields().len()
+        {
+            return None;
+        }
+
+        let new = self.compiled.codec(&shared.schema, shared.key.clone()).ok()?;
+        for rows in shared.snapshot_of(&frozen, frozen.lsn).ok()? {
+            let rows = rows.ok()?;
+            frozen.result.apply(&old.encode(&rows).ok()?, &vec![-1; rows.num_rows()]).ok()?;
+            frozen.result.apply(&new.encode(&self.converted_rows(&rows)?).ok()?, &vec![1; rows.num_rows()]).ok()?;
+        }
+        frozen.codec = Arc::new(new);
+        frozen.indexes.forget_all();
+        Some(frozen)
+    }
+
+    fn converted_rows(&self, rows: &RecordBatch) -> Option<RecordBatch> {
+        let schema = &self.shared.schema;
+        let column = |at: usize| converted(rows.column(at), rows.schema_ref().field(at), schema.field(at), "").ok();
+        batch_of(schema, (0..rows.num_columns()).map(column).collect::<Option<_>>()?, rows.num_rows()).ok()
+    }
+}
