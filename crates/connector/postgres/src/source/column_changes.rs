@@ -114,7 +114,9 @@ impl KnownTable {
         // The stream omits the truncation of a partition, and the catalog does not distinguish it from a rewrite.
         let has_lost_rows =
             |(oid, file): (&u32, &u32)| next.files.get(oid).is_none_or(|now| now != file && !skips_truncate);
-        let reason = if next.key != self.key || next.key.keys().any(|number| changed.contains(number)) {
+        // If a key has another value, its old row must be deleted. With `skips_truncate`, a lower reason would keep it.
+        let can_move_rows = next.key.keys().any(|number| changed.contains(number));
+        let reason = if next.key != self.key || can_move_rows && (skips_truncate || table.is_partitioned) {
             Some(ComparisonReason::Replaced)
         } else if table.is_partitioned && self.files.iter().any(has_lost_rows) {
             Some(ComparisonReason::Partitions)
