@@ -373,6 +373,8 @@ pub(crate) async fn keep_up_metrics(metrics: PrometheusHandle, mut stopped: watc
             _ = stopped.wait_for(|stopped| *stopped) => return,
             () = tokio::time::sleep(METRICS_UPKEEP) => metrics.run_upkeep(),
         }
+        // The allocator returns unused pages to the system only while it is busy.
+        mimalloc::collect(false);
     }
 }
 

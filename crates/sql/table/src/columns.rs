@@ -164,32 +164,41 @@ pub(crate) struct Lists {
 impl Builder {
     /// `None`: no column can have this type.
     pub fn new(data_type: &DataType, pg_type: Option<&str>, unit: Unit) -> Option<Self> {
+        // Each table keeps several builders for each column, and most are never used. So they reserve no memory.
         Some(match (data_type, pg_type) {
-            (DataType::Boolean, _) => Self::Bool(BooleanBuilder::new()),
-            (DataType::Int16, _) => Self::Int16(Int16Builder::new()),
-            (DataType::Int32, _) => Self::Int32(Int32Builder::new()),
-            (DataType::Int64, _) => Self::Int64(Int64Builder::new()),
-            (DataType::Float32, _) => Self::Float32(Float32Builder::new()),
-            (DataType::Float64, _) => Self::Float64(Float64Builder::new()),
-            (DataType::Decimal128(precision, scale), _) => {
-                Self::Decimal128(Decimal128Builder::new().with_data_type(data_type.clone()), *precision, *scale)
+            (DataType::Boolean, _) => Self::Bool(BooleanBuilder::with_capacity(0)),
+            (DataType::Int16, _) => Self::Int16(Int16Builder::with_capacity(0)),
+            (DataType::Int32, _) => Self::Int32(Int32Builder::with_capacity(0)),
+            (DataType::Int64, _) => Self::Int64(Int64Builder::with_capacity(0)),
+            (DataType::Float32, _) => Self::Float32(Float32Builder::with_capacity(0)),
+            (DataType::Float64, _) => Self::Float64(Float64Builder::with_capacity(0)),
+            (DataType::Decimal128(precision, scale), _) => Self::Decimal128(
+                Decimal128Builder::with_capacity(0).with_data_type(data_type.clone()),
+                *precision,
+                *scale,
+            ),
+            (DataType::Decimal256(precision, scale), _) => Self::Decimal256(
+                Decimal256Builder::with_capacity(0).with_data_type(data_type.clone()),
+                *precision,
+                *scale,
+            ),
+            (DataType::Utf8, Some("uuid")) => Self::Uuid(StringBuilder::with_capacity(0, 0)),
+            (DataType::Utf8, Some("json")) => Self::Json(StringBuilder::with_capacity(0, 0)),
+            (DataType::Utf8, Some("jsonb")) => Self::Jsonb(StringBuilder::with_capacity(0, 0)),
+            (DataType::Utf8, _) => Self::Text(StringBuilder::with_capacity(0, 0)),
+            _ if *data_type == NUMERIC => Self::Numeric(LargeBinaryBuilder::with_capacity(0, 0)),
+            (DataType::Binary, _) => Self::Bytea(BinaryBuilder::with_capacity(0, 0)),
+            (DataType::Date32, _) => Self::Date(Date32Builder::with_capacity(0), unit),
+            (DataType::Time64(TimeUnit::Microsecond), _) => {
+                Self::Time(Time64MicrosecondBuilder::with_capacity(0), unit)
             }
-            (DataType::Decimal256(precision, scale), _) => {
-                Self::Decimal256(Decimal256Builder::new().with_data_type(data_type.clone()), *precision, *scale)
-            }
-            (DataType::Utf8, Some("uuid")) => Self::Uuid(StringBuilder::new()),
-            (DataType::Utf8, Some("json")) => Self::Json(StringBuilder::new()),
-            (DataType::Utf8, Some("jsonb")) => Self::Jsonb(StringBuilder::new()),
-            (DataType::Utf8, _) => Self::Text(StringBuilder::new()),
-            _ if *data_type == NUMERIC => Self::Numeric(LargeBinaryBuilder::new()),
-            (DataType::Binary, _) => Self::Bytea(BinaryBuilder::new()),
-            (DataType::Date32, _) => Self::Date(Date32Builder::new(), unit),
-            (DataType::Time64(TimeUnit::Microsecond), _) => Self::Time(Time64MicrosecondBuilder::new(), unit),
             (DataType::Timestamp(TimeUnit::Microsecond, zone), _) => {
-                let builder = TimestampMicrosecondBuilder::new().with_data_type(data_type.clone());
+                let builder = TimestampMicrosecondBuilder::with_capacity(0).with_data_type(data_type.clone());
                 Self::Timestamp(builder, zone.is_some(), unit)
             }
-            (DataType::Interval(IntervalUnit::MonthDayNano), _) => Self::Interval(IntervalMonthDayNanoBuilder::new()),
+            (DataType::Interval(IntervalUnit::MonthDayNano), _) => {
+                Self::Interval(IntervalMonthDayNanoBuilder::with_capacity(0))
+            }
             (DataType::List(field), _) => {
                 let pg_type = field.metadata().get(crate::PG_TYPE_KEY).map(String::as_str);
                 let items = Self::new(field.data_type(), pg_type, unit)?;

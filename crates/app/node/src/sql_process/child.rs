@@ -45,6 +45,7 @@ const BLOCKING_THREADS_MAX: usize = 4096;
 const WAKE_INTERVAL: Duration = Duration::from_millis(50);
 /// A third of the usual share of a busy processor. With less, views would fall behind under heavy writes.
 const NICE_INCREMENT: i32 = 5;
+const CHANNELS_INTERVAL: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 /// A report visits every table and view, so it is made less often if there are many.
 const REPORT_INTERVAL_PER_RELATION: Duration = Duration::from_millis(1);
@@ -127,6 +128,7 @@ async fn serve(
     let views = Views::start(shard.clone(), directory, options).await.context("can't start the materialized views")?;
     report_views(views.clone(), Arc::clone(&link))?;
     scrub_views(views.clone(), settings);
+    close_unused_channels(shard.clone())?;
 
     let policy = connector_policy(settings);
     let scratch = settings.data.join(SINKS_DIR);
@@ -210,6 +212,16 @@ fn scrub_views(views: Views, settings: &Settings) {
             paced(bytes)
         });
     }));
+}
+
+/// Each channel to the shard has a thread in the node. Only a call closes the unused ones, and idle tables make no calls.
+fn close_unused_channels(shard: ShardClient) -> io::Result<()> {
+    spawn_detached("shard-channels", move || {
+        loop {
+            std::thread::sleep(CHANNELS_INTERVAL);
+            let _ = shard.now();
+        }
+    })
 }
 
 /// Sends the node what it reports to the other members, and what its retention must keep, whenever that changes.
