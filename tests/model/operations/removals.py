@@ -70,7 +70,7 @@ def erase(world, table, key):
     table.has_erasure = True
     # The table keeps the history of its other rows, but its views are built again.
     position = table.column_names.index(table.key)
-    kept = [(lsn, [row for row in rows if row[position] != key]) for lsn, rows in world.snapshots[table.id]]
+    kept = [(lsn, [row for row in rows if str(row[position]) != str(key)]) for lsn, rows in world.snapshots[table.id]]
     world.snapshots.clear()
     world.snapshots[table.id] = kept
     world.backup = None
