@@ -306,8 +306,13 @@ impl LastRecords {
         let mut by_partition = BTreeMap::<PartitionIndex, BTreeMap<Offset, Record>>::new();
         let mut lsns = BTreeMap::new();
         let mut deletions = Vec::new();
+        let is_retyped =
+            self.primary_key.as_ref().zip(old.primary_key.as_ref()).is_some_and(|(new, old)| !new.encodes_like(old));
         for KeyVersions { key, versions } in part {
-            for (version, records) in versions {
+            // With another type, the bytes of a deleted key can be those of a live one: 100.00 has the digits of 1.0000. So
+            // the deletion is not copied, and neither are the records that it hides.
+            let deletion = versions.iter().rposition(|(_, records)| is_retyped && records.is_none());
+            for (version, records) in versions.into_iter().skip(deletion.map_or(0, |at| at + 1)) {
                 let Some(KeyRecords { partition, records, .. }) = records else {
                     deletions.push((key.clone(), version));
                     continue;

@@ -28,6 +28,13 @@ impl PrimaryKeyFormat {
         Ok(Self { fields, converter })
     }
 
+    /// Whether `other` gives each key the same bytes.
+    pub(crate) fn encodes_like(&self, other: &Self) -> bool {
+        let stored_type =
+            |field: &Field| primary_key_values(&new_empty_array(field.data_type()), field).data_type().clone();
+        self.fields.iter().map(stored_type).eq(other.fields.iter().map(stored_type))
+    }
+
     /// `values` has one array for each column of the key, in the order of the key.
     pub fn encode(&self, values: &[ArrayRef]) -> Result<Rows, ArrowError> {
         let stored = |(values, field): (&ArrayRef, &Field)| primary_key_values(&comparable(values), field);

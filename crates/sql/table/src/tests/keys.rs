@@ -377,3 +377,17 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_deletion_hides_no_other_row_after_its_key_has_got_another_type() {
+    let table = |scale: u8| {
+        last_records(&format!("CREATE TABLE t (id NUMERIC(9,{scale}) PRIMARY KEY) FROM TOPIC x ENVELOPE UPSERT"))
+    };
+    let mut old = table(2);
+    apply(&mut old, &[record(0, Some("1"), Some(r#"{"id": 1}"#)), record(1, Some("100"), None)]);
+
+    let mut new = table(4);
+    let mut keys = old.keys();
+    while new.copy_keys(&old, &mut keys, None).unwrap().is_some() {}
+    assert_eq!(rows_left(new), ["1.0000"]);
+}
