@@ -340,7 +340,8 @@ impl Scan {
             last.apply(DecodedRecords { records, ..DecodedRecords::default() }, partition.index).map_err(external)?;
         }
 
-        let send = |last: LastRecords, newer: Option<&LastRecords>| {
+        let send = |mut last: LastRecords, newer: Option<&LastRecords>| {
+            newer.map_or(Ok(()), |newer| last.forget_rejections_replaced_by(newer)).map_err(external)?;
             check_unfit_rows(definition, &last.unfit_rows(), self.projection.as_deref(), self.table.needed.0.as_ref())
                 .map_err(|error| DataFusionError::External(Box::new(error)))?;
             for rows in last.into_rows(newer) {

@@ -28,6 +28,19 @@ impl LastRecords {
         std::iter::from_fn(move || self.next_rows(&mut keys, newer).transpose())
     }
 
+    /// Stops counting the invalid records of the keys that `newer` has changed, because [`Self::into_rows`] omits them.
+    pub(crate) fn forget_rejections_replaced_by(&mut self, newer: &Self) -> Result<(), RelationError> {
+        for key in newer.rows.keys() {
+            if self.omitted.rejected.count() == 0 {
+                break;
+            }
+            if let Some(current) = self.rows.versions(&key?)?.pop().and_then(|version| version.row) {
+                self.omitted.rejected.remove(KeyRecords::decode(current)?.position())?;
+            }
+        }
+        Ok(())
+    }
+
     /// One batch of [`Self::into_rows`]. `None` after the last of its `keys`.
     pub fn next_rows(&self, keys: &mut Keys, newer: Option<&Self>) -> Result<Option<RecordBatch>, RelationError> {
         let mut rows = Vec::new();
