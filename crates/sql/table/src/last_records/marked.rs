@@ -18,12 +18,15 @@ pub(super) struct MarkedRecords {
     changed_bytes: usize,
     count: u64,
     first: Option<(RecordPosition, Bytes)>,
+    /// No record is before it. A search from the beginning would pass all removed records again.
+    search_from: RecordPosition,
 }
 
 impl MarkedRecords {
     /// `table` has `count` entries.
     pub fn open(table: Option<Table>, count: u64) -> Result<Self, TablesError> {
-        let mut marked = Self { table, changed: BTreeMap::new(), changed_bytes: 0, count, first: None };
+        let search_from = (PartitionIndex(0), Offset(0));
+        let mut marked = Self { table, changed: BTreeMap::new(), changed_bytes: 0, count, first: None, search_from };
         marked.find_first().map(|()| marked)
     }
 
@@ -60,6 +63,7 @@ impl MarkedRecords {
         self.count = self.count + u64::from(value.is_some()) - u64::from(previous.is_some());
         self.changed_bytes += ENTRY_BYTES + value.as_ref().map_or(0, Bytes::len);
         self.first.take_if(|(first, _)| position <= *first);
+        self.search_from = self.search_from.min(position);
         if value.is_none() && self.table.is_none() {
             self.changed.remove(&position);
         } else {
@@ -73,8 +77,9 @@ impl MarkedRecords {
             return Ok(());
         }
 
+        let from = key_of(self.search_from);
         let mut stored = None;
-        for entry in self.table.iter().flat_map(|table| table.scan(&[])) {
+        for entry in self.table.iter().flat_map(|table| table.range(&from, &[u8::MAX])) {
             let (key, value) = entry?;
             if let Some(position) = position_of(&key).filter(|position| !self.changed.contains_key(position)) {
                 stored = Some((position, value));
@@ -82,8 +87,11 @@ impl MarkedRecords {
             }
         }
 
-        let changed = self.changed.iter().find_map(|(position, value)| Some((*position, value.clone()?)));
+        let changed = self.changed.range(self.search_from..).find_map(|(position, value)| Some((*position, value.clone()?)));
         self.first = stored.into_iter().chain(changed).min();
+        if let Some((position, _)) = &self.first {
+            self.search_from = *position;
+        }
         Ok(())
     }
 
