@@ -79,6 +79,23 @@ def test_early_compaction_waits_for_a_consumer_group():
         assert [record.offset() for record in consume(app, "t", 0, 101)] == list(range(400, 501))
 
 
+def test_early_compaction_spares_the_versions_that_relations_read():
+    with Deployment(settings=SETTINGS) as app:
+        tables = ("joined", "listed", "plain")
+        app.sql(
+            *(f"CREATE TABLE {table} (id int PRIMARY KEY, n int, text text) WITH ({EARLY})" for table in tables),
+            "CREATE TABLE payments (id int, at timestamptz)",
+            "CREATE MATERIALIZED VIEW paid AS SELECT p.id, j.n FROM payments p JOIN joined FOR SYSTEM_TIME AS OF p.at j USING (id)",
+            "CREATE TABLE versions (n int) FROM TOPIC listed",
+        )
+        for table in tables:
+            app.sql(f"INSERT INTO {table} SELECT i, 0, {LARGE} FROM generate_series(1, 110) i", f"UPDATE {table} SET n = 1")
+
+        stored_batches(app, "plain", 110)
+        stored_batches(app, "joined", 220)
+        app.expect("SELECT count(*) FROM versions", [(220,)])
+
+
 @long_tier
 def test_merged_batches_keep_late_rows_and_the_position_of_a_mirror():
     with Deployment(settings=SETTINGS) as app, Deployment() as copy:

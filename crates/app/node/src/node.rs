@@ -143,6 +143,7 @@ impl Node {
         let follower = Follower::start(settings, &member, &sql_process, &mut services).await?;
         let holds = ClusterHolds {
             shard: shards.of_metadata().clone(),
+            definitions: CatalogReader::new(shards.of_metadata().clone().into()),
             known: Arc::clone(&sql_process.holds),
             has_bucket: settings.tier.url.is_some(),
         };

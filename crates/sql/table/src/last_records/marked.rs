@@ -87,7 +87,8 @@ impl MarkedRecords {
             }
         }
 
-        let changed = self.changed.range(self.search_from..).find_map(|(position, value)| Some((*position, value.clone()?)));
+        let changed =
+            self.changed.range(self.search_from..).find_map(|(position, value)| Some((*position, value.clone()?)));
         self.first = stored.into_iter().chain(changed).min();
         if let Some((position, _)) = &self.first {
             self.search_from = *position;
