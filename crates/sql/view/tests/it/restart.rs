@@ -94,8 +94,8 @@ async fn in_the_middle_of_a_backfill() {
         .kill_views(async |node| {
             let lsn = node.append(orders, 0, &[("5", None)]).await;
             expected = node.batch("spend", lsn).await;
-            // Trim the topic, so that a rebuild from the beginning would miss these records.
-            let trim = TrimPartition { partition: id(orders, 0), to: Some(Offset(300)) };
+            // Trim the first batch, which a rebuild from the beginning would miss. The gate can close before later ones.
+            let trim = TrimPartition { partition: id(orders, 0), to: Some(Offset(100)) };
             node.propose(Command::TrimPartition(trim)).await;
         })
         .await;
