@@ -3,7 +3,7 @@
 use daybook_command::{ChangeDefinitions, DefinitionChange, DefinitionKind, DropDefinition, Outcome};
 use daybook_types::Lsn;
 
-use crate::harness::{Node, ORDERS};
+use crate::harness::{Node, ORDERS, SPEND};
 
 #[tokio::test]
 async fn dependent_views_prevent_a_drop() {
@@ -45,6 +45,9 @@ async fn unmaintainable_views_report_the_position() {
 #[tokio::test]
 async fn plans_and_dataflows_are_shown() {
     let (_node, _topic, mut client) = Node::with_orders().await;
+    // The counts of a view are updated at the end of its build, and later only in each tick.
+    client.done("DROP MATERIALIZED VIEW spend").await;
+    client.done(SPEND).await;
     client.sorted("SELECT * FROM spend").await;
     let running = client.rows("EXPLAIN MATERIALIZED VIEW spend").await;
     assert!(running[0].starts_with("spend: live"), "{running:?}");
