@@ -95,6 +95,12 @@ def test_early_compaction_spares_the_versions_that_relations_read():
         stored_batches(app, "joined", 220)
         app.expect("SELECT count(*) FROM versions", [(220,)])
 
+        join = "SELECT count(*) FROM payments p JOIN {} FOR SYSTEM_TIME AS OF p.at j USING (id)"
+        app.sql("INSERT INTO payments VALUES (1, '2200-01-01')")
+        app.expect(join.format("joined"), [(1,)])
+        assert "compaction" in str(app.refusal(join.format("plain")))
+        assert app.sql("SET daybook.partial_history = on", join.format("plain")) == [(1,)]
+
 
 @long_tier
 def test_merged_batches_keep_late_rows_and_the_position_of_a_mirror():

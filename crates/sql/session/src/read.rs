@@ -112,6 +112,7 @@ impl Reader<'_> {
             self.at.may_choose_again.store(may_choose_again, Ordering::Relaxed);
             self.at.may_plan_again.store(self.earliest.is_some(), Ordering::Relaxed);
             self.at.is_past.store(is_past, Ordering::Relaxed);
+            self.at.allows_partial_history.store(self.settings.partial_history(), Ordering::Relaxed);
             prepare_tables(planned, cut.lsn).await;
 
             let expects_unfit_rows = can_have_unfit_rows(planned);

@@ -39,6 +39,8 @@ pub(crate) struct ReadAt {
     pub is_as_of: AtomicBool,
     /// Whether the query or its transaction has AS OF.
     pub is_past: AtomicBool,
+    /// The setting `daybook.partial_history`.
+    pub allows_partial_history: AtomicBool,
     /// Whether the statement tries a later position if a table can no longer be read at this one.
     pub may_choose_again: AtomicBool,
     /// Whether the statement is planned again if a migration has closed the run of a table.

@@ -80,17 +80,22 @@ impl TopicScan {
         }
     }
 
-    /// `FOR SYSTEM_TIME AS OF` takes the versions of a table from its topic.
-    fn report_compacted_versions(&self) {
+    /// `FOR SYSTEM_TIME AS OF` takes the versions of a table from its topic, so it fails once that was compacted.
+    fn check_versions(&self) -> Result<()> {
         if let Relation::Table { definition, .. } = &*self.relation
             && definition.versions.is_some()
             && let Some(topic) = self.shard.catalog().topic(&definition.topic)
             && self.shard.topic_history(topic.id).compacted > Lsn(0)
         {
             let message = format!("compaction can have removed earlier versions of table \"{}\"", definition.name);
-            let hint = "join with row_versions of the table, or set cleanup.policy=delete on its topic";
-            self.at.notices.push(SqlError::new(sqlstate::WARNING, message).with_hint(hint));
+            if !self.at.allows_partial_history.load(Ordering::Relaxed) {
+                let hint = "join with row_versions of the table, or SET daybook.partial_history = on to use the versions \
+                            that remain";
+                return Err(DataFusionError::External(Box::new(SqlError::invalid_parameter(message).with_hint(hint))));
+            }
+            self.at.notices.push(SqlError::new(sqlstate::WARNING, message));
         }
+        Ok(())
     }
 
     fn report_scan(&self, column: &str, records: u64) {
@@ -168,7 +173,7 @@ impl TopicScan {
             return Ok(plan);
         }
 
-        self.report_compacted_versions();
+        self.check_versions()?;
         let table = RelationTable::new(Arc::clone(&self.relation), self.shard.clone(), self.at.cut())
             .with_uncommitted(uncommitted)
             .needing(self.stored.as_ref().and_then(|table| table.rows.needed_rows()))
