@@ -52,7 +52,7 @@ def connect(member):
 def sql(member, *statements):
     """Returns the rows of the last statement."""
     with connect(member) as db:
-        for statement in (f"SET daybook.wait_ms = '{WAIT_SECONDS_MAX}s'", *statements):
+        for statement in (f"SET daybook.wait_ms = '{WAIT_SECONDS_MAX}s'", "SET daybook.source_lag_ms_max = 0", *statements):
             cursor = db.execute(statement)
         return cursor.fetchall() if cursor.description else None
 
