@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_command::{
-    Command, CreateDefinition, DefinitionKind, Entry, RecoverShard, ReportShard, SyncLog, UpgradeRules,
+    Command, CompactedTo, CreateDefinition, DefinitionKind, Entry, RecoverShard, ReportShard, SyncLog, UpgradeRules,
 };
 use daybook_handle::ShardHandle;
 use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
 use daybook_sim::history::Journal;
 use daybook_state::apply::ShardState;
 use daybook_test_harness::disk::FaultDisk;
-use daybook_types::{NodeId, PartitionId, PartitionIndex, RulesVersion, ShardId, Term, TimestampMs};
+use daybook_types::{NodeId, Offset, PartitionId, PartitionIndex, RulesVersion, ShardId, Term, TimestampMs};
 use daybook_world::{Clock, Disk};
 use tempfile::TempDir;
 
@@ -100,6 +100,9 @@ async fn history(mut generator: Generator, never_accepted: &mut BTreeSet<&str>) 
         if start == STARTS - 1 && recover_a_shard(&handle).await {
             never_accepted.remove("recover_shard");
         }
+        if start == STARTS - 1 && compact_a_topic(&handle, &mut generator).await {
+            never_accepted.remove("compacted_to");
+        }
 
         // After an even start, the next one replays half of the commands.
         if start % 2 == 1 {
@@ -117,13 +120,8 @@ async fn history(mut generator: Generator, never_accepted: &mut BTreeSet<&str>) 
 async fn write_dead_letters(handle: &ShardHandle, generator: &mut Generator) -> bool {
     const ATTEMPTS: usize = 10;
 
-    let Command::CreateTopic(mut create) = generator.command("create_topic") else { unreachable!() };
-    create.partitions = 1;
-    create.configs = vec![("errors.deadletterqueue.group.enable".into(), "true".into())];
-    let partition = PartitionId { topic: create.id, index: PartitionIndex(0) };
-    if handle.propose(create).await.unwrap().is_err() {
-        return false;
-    }
+    let config = ("errors.deadletterqueue.group.enable", "true");
+    let Some(partition) = create_partition(handle, generator, config).await else { return false };
 
     let mut is_accepted = false;
     for _ in 0..ATTEMPTS {
@@ -134,6 +132,32 @@ async fn write_dead_letters(handle: &ShardHandle, generator: &mut Generator) -> 
         is_accepted |= handle.propose(write).await.unwrap().is_ok();
     }
     is_accepted
+}
+
+/// A generated `CompactedTo` rarely names a compacted topic. This one names a new one. Returns whether it was accepted.
+async fn compact_a_topic(handle: &ShardHandle, generator: &mut Generator) -> bool {
+    let Some(partition) = create_partition(handle, generator, ("cleanup.policy", "compact")).await else {
+        return false;
+    };
+    let is_accepted =
+        handle.propose(CompactedTo { partition, to: Offset(0), done_to: Offset(0) }).await.unwrap().is_ok();
+
+    // Extreme offsets can be refused, but must be answered.
+    let extreme = CompactedTo { partition, to: generator.offset(1), done_to: generator.offset(1) };
+    handle.propose(extreme).await.unwrap().is_ok() || is_accepted
+}
+
+/// Creates a topic with one partition and this config. Returns `None` if its generated name or id is refused.
+async fn create_partition(
+    handle: &ShardHandle,
+    generator: &mut Generator,
+    (key, value): (&str, &str),
+) -> Option<PartitionId> {
+    let Command::CreateTopic(mut create) = generator.command("create_topic") else { unreachable!() };
+    create.partitions = 1;
+    create.configs = vec![(key.into(), value.into())];
+    let partition = PartitionId { topic: create.id, index: PartitionIndex(0) };
+    handle.propose(create).await.unwrap().is_ok().then_some(partition)
 }
 
 /// A generated `RecoverShard` is always refused, because it must name a planned replica and the next batch. This one
