@@ -28,6 +28,8 @@ use crate::run_error::RunError;
 const ENTRY_OVERHEAD_BYTES: usize = 160;
 /// The limit for the encoded rows that are kept until the next checkpoint.
 const ENCODED_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// See [`Window::latest_with_codec`]. New statements wait while these changes are converted.
+const CONVERTED_BYTES_MAX: usize = 256 * 1024;
 
 /// The changes of one step.
 #[derive(Clone, Debug)]
@@ -109,6 +111,26 @@ impl Window {
             held: self.held.without_pieces(),
             ..*self
         }
+    }
+
+    /// A copy for reads of a table whose rows have the same bytes with the `old` and the `new` codec. It has only the
+    /// latest changes, which suffice for a join with a view that is a few steps behind.
+    pub fn latest_with_codec(&self, old: &RowCodec, new: &RowCodec) -> Result<Self, ArrowError> {
+        let mut bytes = 0;
+        let last_omitted = self.changes.iter().rfind(|piece| {
+            bytes += piece.bytes;
+            piece.rows.is_none() || bytes > CONVERTED_BYTES_MAX
+        });
+        let oldest = last_omitted.map_or(self.oldest, |piece| piece.lsn);
+
+        let mut window = Self::stored(Vec::new(), oldest, self.retain);
+        for change in self.changes.iter().filter(|piece| piece.lsn > oldest).flat_map(|piece| &piece.rows) {
+            let encoded = self.encoded(change, old)?;
+            let weights = change.batch.weights.clone();
+            let rows = new.decode((0..weights.len()).map(|index| encoded.row(index)))?;
+            window.push(Arc::new(Change { batch: ZBatch { rows, weights }, ..**change }));
+        }
+        Ok(window)
     }
 
     /// Records that nothing has changed between `oldest` and the first stored change. A sink can be anywhere in between.

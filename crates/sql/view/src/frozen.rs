@@ -10,6 +10,7 @@
 //! Invariant: a frozen state is not read after an erasure of its input. Its lock is never taken before that of the result.
 
 mod earlier_run;
+mod migrated_table;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,7 +34,7 @@ const LOCK_WAIT_MAX: Duration = Duration::from_millis(5);
 
 pub(crate) type PublishedGuard<'a> = MappedRwLockReadGuard<'a, Published>;
 
-/// The frozen states of one relation, oldest first. Only its runner changes them.
+/// The frozen states of one relation, oldest first. Once its runner has started, only that changes them.
 #[derive(Default)]
 pub(crate) struct FrozenStates(RwLock<Vec<Frozen>>);
 

@@ -33,7 +33,7 @@
 //! | How it reads another view or a stored table | `upstream/` |
 //! | When its state is rebuilt, kept or copied | `rebuild.rs`, `removed_input.rs`, `other_members.rs` |
 //! | **Reading** | `handle.rs`, `snapshot.rs`, `status.rs`; what readers share with the runner is in `shared.rs` |
-//! | What queries read during a large step | `frozen.rs` |
+//! | What queries read during a large step or a migration | `frozen.rs`, `frozen/` |
 //! | Subscriptions, and which writes wake them | `subscription/` |
 //! | What a sink reads | `sink_input/`, `changelog.rs`; for a result that only grows, `sink_batch_marks.rs` and `sink_outbox.rs` |
 //! | **The stored parts** | `published.rs`; the rows in `result.rs` and `row_codec.rs`; indexes in `index/` |

@@ -88,7 +88,12 @@ impl Runner {
 
         let mut starts = 0;
         loop {
-            let ended = match self.follow().await {
+            let followed = self.follow().await;
+            if !matches!(followed, Err(RunError::Reopen(_))) {
+                self.context.shared.end_reopening();
+            }
+
+            let ended = match followed {
                 Err(RunError::Rewrite) => match self.context.rewrite_table() {
                     Ok(()) => continue,
                     failed => failed,
@@ -199,6 +204,7 @@ impl Runner {
             self.context.shared.create_changelog_topic(topic).await;
         }
         let mut live = Live::open(&self.context)?;
+        self.context.shared.end_reopening();
         self.context.shared.registration.set_earlier_result(None);
         let interest = &self.context.shared.interest;
         loop {

@@ -47,6 +47,8 @@ pub(crate) struct StoredTable {
     pub superseded: u64,
     /// See [`LastRecords::omitted_rows`].
     pub omitted_rows: u64,
+    /// See [`LastRecords::has_had_unread_values`].
+    has_had_unread_values: bool,
     /// For each erasure that is not cleaned yet, the codec of the scans that have begun before it.
     pub earlier_codecs: Vec<(Lsn, Weak<RowCodec>)>,
 }
@@ -101,6 +103,7 @@ impl StoredTable {
         let counts = records.counts();
         let superseded = records.superseded();
         let omitted_rows = records.omitted_rows();
+        let has_had_unread_values = records.has_had_unread_values();
         let records = Arc::new(Mutex::new(records));
         Ok(Self {
             identity,
@@ -109,6 +112,7 @@ impl StoredTable {
             counts,
             superseded,
             omitted_rows,
+            has_had_unread_values,
             earlier_codecs: Vec::new(),
         })
     }
@@ -131,6 +135,7 @@ impl StoredTable {
         self.counts = records.counts();
         self.superseded = records.superseded();
         self.omitted_rows = records.omitted_rows();
+        self.has_had_unread_values = records.has_had_unread_values();
     }
 }
 

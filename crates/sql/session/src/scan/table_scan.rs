@@ -178,6 +178,7 @@ impl TopicScan {
         loop {
             table.reach_rows(at).await?;
             match read() {
+                Err(SnapshotError::NotYet { .. }) if table.is_reopening() => table.reach(at).await?,
                 // The table has begun a large step since it was readable.
                 Err(SnapshotError::NotYet { .. }) => {}
                 rows => return rows,

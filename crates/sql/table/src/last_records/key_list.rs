@@ -18,15 +18,19 @@ pub(super) struct KeyList {
     /// For each key that has changed since the last commit, whether it is in the set.
     changed: HashMap<Bytes, bool>,
     dirty_bytes: usize,
+    /// False only if the set has been empty since it was opened.
+    pub has_had_keys: bool,
 }
 
 impl KeyList {
     /// Without a table, the set stays empty.
     pub fn open(table: Option<Table>) -> Self {
-        Self { table, changed: HashMap::new(), dirty_bytes: 0 }
+        let has_had_keys = table.as_ref().is_some_and(|table| table.scan(&[]).next().is_some());
+        Self { table, changed: HashMap::new(), dirty_bytes: 0, has_had_keys }
     }
 
     pub fn set(&mut self, key: &Bytes, is_listed: bool) {
+        self.has_had_keys |= is_listed;
         if self.table.is_some() && self.changed.insert(key.clone(), is_listed).is_none() {
             self.dirty_bytes += ENTRY_BYTES + key.len();
         }

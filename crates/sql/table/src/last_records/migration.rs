@@ -31,6 +31,12 @@ impl LastRecords {
         Ok(true)
     }
 
+    /// Whether any key has had an undeclared field or an invalid value since the records were opened. If not,
+    /// [`Self::keeps_rows`] holds for all changes of columns.
+    pub fn has_had_unread_values(&self) -> bool {
+        self.packing.unread.has_had_keys
+    }
+
     fn gives_stored_rows(&mut self, mut part: Vec<KeyVersions>) -> Result<bool, RelationError> {
         let stored = Vec::from_iter(part.iter().filter_map(KeyVersions::row));
         self.unpack(&mut part)?;

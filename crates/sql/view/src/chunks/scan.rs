@@ -110,6 +110,10 @@ impl ViewHandle {
     /// The rows as of exactly `at` for a query with this many threads. It also requests the chunks that are missing.
     pub fn scan_parts(&self, at: Lsn, threads: usize) -> Result<ScanParts, SnapshotError> {
         let view = self.shared.version_at(at)?;
+        if view.is_reopening() {
+            return Err(view.refusal(at));
+        }
+
         let chunks = Arc::clone(&view.read_at(at)?.chunks);
         let set = chunks.set(&view);
         set.iter().for_each(|set| chunks.note_scan(&view, set));

@@ -20,8 +20,11 @@ const CONVERTED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 impl SharedView {
     /// Offers the result to the run that continues with the state of this one. Call it before this one is closed.
     pub(crate) fn pass_result_to(&self, next: &Self) {
-        if self.is_table || self.is_stopped() {
+        if self.is_stopped() {
             return;
+        }
+        if self.is_table {
+            return self.pass_rows_to(next);
         }
 
         // The next run does not know which rows have failed.

@@ -12,7 +12,7 @@ use daybook_sql_catalog::IndexPart;
 use daybook_table::TableDefinition;
 use daybook_types::codec::{Codec, Reader};
 
-use super::{Index, IndexKey};
+use super::{Index, IndexKey, Indexes};
 use crate::row_codec::key_type;
 use crate::run_error::{RunError, state_failed};
 
@@ -43,6 +43,15 @@ pub(crate) fn migrate_indexes(
         batch.put(&list, &prefix, Index { key, ..index }.encode()).map_err(state_failed)?;
     }
     Ok(())
+}
+
+impl Indexes {
+    /// Like [`migrate_indexes`], for a frozen copy.
+    pub fn migrate(&mut self, old: &TableDefinition, new: &TableDefinition) {
+        for index in self.by_prefix.values_mut() {
+            index.key = index.key.as_ref().and_then(|key| migrated_key(key, old, new));
+        }
+    }
 }
 
 impl Index {

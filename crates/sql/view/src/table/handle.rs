@@ -70,6 +70,11 @@ impl TableHandle {
         }
     }
 
+    /// Whether it is opening again after a migration, and serves only lookups. A scan must wait with [`Self::reach`].
+    pub fn is_reopening(&self) -> bool {
+        self.rows.shared.is_reopening()
+    }
+
     /// Announces a later call of [`Self::reach`], so that the table does not skip `lsn` if it is behind.
     pub fn stop_at(&self, lsn: Lsn) {
         self.rows.shared.stop_at(lsn);

@@ -4,12 +4,16 @@
 //! changes and the entries of its indexes have the same bytes as before, so only what describes them is replaced. If any
 //! row would change, `rewrite.rs` writes the table again instead.
 
+use std::sync::Arc;
+
+use daybook_handle::ShardClient;
 use daybook_kv::{Table, Tables, TablesBatch};
-use daybook_table::{Column, ColumnChanges, ColumnOrigin, TableDefinition};
+use daybook_table::{Column, ColumnChanges, ColumnOrigin, LastRecords, TableDefinition};
 use daybook_types::{ColumnId, Lsn};
+use parking_lot::Mutex;
 
 use super::dropped_values::DroppedValues;
-use super::{TableIdentity, decoding_of, open_records};
+use super::{StoredTable, TableIdentity, decoding_of, open_records};
 use crate::change_history::new_history;
 use crate::checkpoint::IDENTITY;
 use crate::chunks::migrate_chunks;
@@ -34,7 +38,7 @@ impl RunContext {
         let has_topic = self.shard.catalog().topic(&new.topic).is_some_and(|topic| topic.id == identity.topic);
         let old = TableDefinition::parse(&identity.statement).ok().filter(|_| has_topic).ok_or(RunError::Rewrite)?;
         // A source can get a column back. It compares only the topic, whose records can still have the values.
-        if new.columns.iter().filter_map(captured_field).any(|field| identity.forgotten_fields.contains(&field)) {
+        if identity.has_forgotten_column_of(new) {
             return Err(RunError::Rebuild("a dropped column is captured again".to_owned()));
         }
 
@@ -86,6 +90,27 @@ impl RunContext {
             return Err(RunError::Stopped);
         }
         if keeps_rows { Ok(()) } else { Err(RunError::Rewrite) }
+    }
+}
+
+impl StoredTable {
+    /// The part of a frozen state for the run with the definition `new`. `None` if a stored record can make another row
+    /// with those columns.
+    pub fn for_next_run(self, new: &TableDefinition, shard: &ShardClient) -> Option<Self> {
+        let topic = shard.catalog().topic(&new.topic)?.id;
+        if topic != self.identity.topic || self.has_had_unread_values || self.identity.has_forgotten_column_of(new) {
+            return None;
+        }
+
+        // Queries do not use the records, and those of this run would keep its store open.
+        let no_records = LastRecords::open(new, topic, shard, None).ok()?;
+        Some(Self { records: Arc::new(Mutex::new(no_records)), ..self })
+    }
+}
+
+impl TableIdentity {
+    fn has_forgotten_column_of(&self, table: &TableDefinition) -> bool {
+        table.columns.iter().filter_map(captured_field).any(|field| self.forgotten_fields.contains(&field))
     }
 }
 
