@@ -48,7 +48,7 @@ OWN_ROWS = "VALUES (1, 'eve', 1, '10', '2026-01-01Z'), (2, 'eve', 3, '20', '2026
 # The keys are on both sides of those that the tenant uses. Only these rows make `1 / amount`, `amount + 1` and `note::int` fail.
 HIDDEN_ROWS = """VALUES (-1, 'ann', 0, 'secret', '2025-01-01Z'), (101, 'ann', 3, '20', NULL), (102, 'zoe', 2147483647, 'secret', '2027-01-01Z'),
     (103, 'zoe', NULL, NULL, NULL), (104, NULL, -5, 'secret', NULL)"""
-SESSION_OPTIONS = f"-c daybook.wait_ms={WAIT_SECONDS_MAX * 1000} -c daybook.source_lag_ms_max=0"
+SESSION_OPTIONS = f"-c daybook.wait_ms={WAIT_SECONDS_MAX * 1000}"
 IS_HIDDEN = "tenant IS DISTINCT FROM 'eve'"
 
 

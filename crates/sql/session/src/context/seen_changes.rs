@@ -50,6 +50,11 @@ impl SeenChanges {
         }
     }
 
+    /// For a session that can know of every change up to `lsn`.
+    pub fn note_all(&mut self, lsn: Lsn) {
+        self.all = self.all.and(Seen::up_to(lsn));
+    }
+
     /// For a session that receives changes as they happen.
     pub fn note_subscription(&mut self) {
         self.all = Seen::up_to(Lsn(u64::MAX));

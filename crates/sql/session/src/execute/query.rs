@@ -403,7 +403,21 @@ pub(super) async fn position_query(
     let (positioned, cut) = reader.position(planned, parameters, wanted).await?;
     session.reads.note(planned, cut.lsn);
     session.has_read(&cut, wanted.is_as_of());
+    if planned.uses.shows_source_status() {
+        Box::pin(note_source_status(session)).await;
+    }
     Ok(positioned)
+}
+
+/// Makes the later queries of the session include the changes that the status of a source has shown. Call it after the
+/// scans were prepared, because they read that status.
+async fn note_source_status(session: &mut SessionState) {
+    let shard = session.shared.shard.clone();
+    // A source runs on the leader, so its status can be ahead of this member. Without a leader, it must stay readable.
+    if shard.is_replicated() && !session.settings.stale_reads() {
+        let _ = tokio::time::timeout(session.settings.wait(), shard.catch_up_for_read()).await;
+    }
+    session.reads.seen.note_all(shard.applied());
 }
 
 fn reader<'a>(session: &'a SessionState, context: &'a QueryContext) -> Reader<'a> {

@@ -118,6 +118,11 @@ impl Uses {
         self.topics || !self.views.is_empty()
     }
 
+    /// Whether the result can show how far a source has come.
+    pub fn shows_source_status(&self) -> bool {
+        self.daybook_relations.iter().any(|name| matches!(name.as_str(), "sources" | "source_tables"))
+    }
+
     pub fn add_definition(&mut self, name: &str) {
         if !self.definitions.iter().any(|known| known == name) {
             self.definitions.push(name.to_owned());
