@@ -6,6 +6,7 @@ from deployment import ADMINISTRATOR, Deployment
 from harness import long_tier, wait_until
 
 STRICT = "SET daybook.source_lag_ms_max = 0"
+PER_QUERY = "SET daybook.snapshot_per_query = on"
 REVENUE = "SELECT * FROM revenue"
 # More than the records of one chunk.
 ROWS = 20_000
@@ -46,6 +47,12 @@ def test_a_view_stays_readable_during_a_comparison():
             expect_wait(app, before, REVENUE)
         expect_wait(app, "SELECT state FROM daybook.sources", REVENUE)
         expect_wait(app, "SELECT total, state FROM revenue, daybook.source_tables")
+
+        expect_wait(app, "BEGIN READ ONLY", REVENUE)
+        for begin in ("BEGIN", "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ"):
+            expect_wait(app, PER_QUERY, begin, REVENUE)
+        assert run_all(reader, [PER_QUERY, "BEGIN READ ONLY", REVENUE]) == [(30,)]
+        assert run_all(reader, ["SELECT * FROM notes"]) == [(1,)]
 
         locker.execute("COMMIT")
         app.wait()

@@ -150,7 +150,8 @@ impl Reader<'_> {
     /// `None` if the plan must wait for `wanted`, or has nothing to wait for.
     fn earlier_read<'r>(&'r self, planned: &'r Planned, wanted: RequestedPosition) -> Option<EarlierRead<'r>> {
         let Planned { uses, topics, .. } = planned;
-        let needs_present = uses.has_policy_inputs || uses.row_versions || uses.shows_source_status() || topics.has_other_inputs;
+        let needs_present =
+            uses.has_policy_inputs || uses.row_versions || uses.shows_source_status() || topics.has_other_inputs;
         if topics.captured.is_empty() || needs_present || uses.stored().next().is_none() {
             return None;
         }

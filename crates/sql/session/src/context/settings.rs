@@ -87,6 +87,12 @@ const ROWS: &[Row] = &[
         "For how long a query may omit changes of a source that a table or a view is still processing. With 0, it waits.",
     ),
     row(
+        "daybook.snapshot_per_query",
+        "off",
+        Kind::Boolean,
+        "Each query of a READ ONLY transaction chooses its own LSN, unless the transaction names an isolation level.",
+    ),
+    row(
         "daybook.stale_reads",
         "off",
         Kind::Boolean,
@@ -387,6 +393,10 @@ impl Settings {
 
     pub fn source_lag_max(&self) -> Duration {
         self.milliseconds("daybook.source_lag_ms_max")
+    }
+
+    pub fn snapshot_per_query(&self) -> bool {
+        self.values.get("daybook.snapshot_per_query").is_some_and(|value| value == "on")
     }
 
     /// How long a statement may run, or `None` if there is no limit.

@@ -32,6 +32,8 @@ pub(crate) struct Transaction {
     pub sources: BTreeMap<String, CaughtUp>,
     pub savepoints: Vec<Savepoint>,
     pub modes: Modes,
+    /// The setting `daybook.snapshot_per_query` when it began.
+    pub allows_snapshot_per_query: bool,
     /// Whether a write or a request with several statements began it, instead of BEGIN.
     pub is_implicit: bool,
     /// If so, it can no longer leave the mode READ ONLY.
@@ -83,6 +85,7 @@ impl Transaction {
             sources: BTreeMap::new(),
             savepoints: vec![],
             modes: Modes::default(),
+            allows_snapshot_per_query: false,
             is_implicit: false,
             has_run_query: false,
             has_added: false,
@@ -120,9 +123,12 @@ impl Transaction {
     }
 
     /// Whether a read fixes the position of the later statements. Until an implicit transaction writes or names its
-    /// isolation level, each of its queries reads the latest state, as with PostgreSQL's default level.
+    /// isolation level, each of its queries reads the latest state, as with PostgreSQL's default level. A session
+    /// can choose the same for its read-only transactions.
     pub fn keeps_snapshot(&self) -> bool {
         let Self { state, is_implicit, now_ms, modes, .. } = self;
-        *state == TransactionState::Open && (!is_implicit || now_ms.is_some() || modes.is_serializable.is_some())
+        let only_reads = modes.is_read_only == Some(true) && self.pending.is_empty();
+        let is_per_query = *is_implicit || self.allows_snapshot_per_query && only_reads;
+        *state == TransactionState::Open && (!is_per_query || now_ms.is_some() || modes.is_serializable.is_some())
     }
 }

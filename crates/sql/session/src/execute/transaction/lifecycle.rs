@@ -58,8 +58,10 @@ pub(crate) fn begin_implicit(settings: &Settings, transaction: &mut Transaction,
     transaction.is_implicit = true;
 }
 
-/// A transaction that is read-only by default remains so if it changes that default.
+/// A transaction that is read-only by default remains so if it changes that default. The same holds for
+/// `daybook.snapshot_per_query`.
 pub(super) fn keep_default_modes(settings: &Settings, transaction: &mut Transaction) {
+    transaction.allows_snapshot_per_query = settings.snapshot_per_query();
     if settings.is_read_only() {
         transaction.modes.is_read_only.get_or_insert(true);
     }
