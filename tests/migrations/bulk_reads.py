@@ -1,5 +1,7 @@
 """Queries continue at an earlier LSN while a table or a view processes bulk work of a source, but never omit a change that they must see."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import psycopg
 from databases import run_all
 from deployment import ADMINISTRATOR, Deployment
@@ -110,6 +112,28 @@ def test_a_table_and_its_view_stay_readable_until_both_have_a_large_step():
         app.sql("WAIT FOR SOURCE app TIMEOUT 5000")
         expect_wait(app, REVENUE)
         assert run_all(reader, ["SELECT sum(amount) FROM orders"]) == [(2 * ROWS,)]
+
+
+@long_tier
+def test_a_table_has_the_same_rows_while_it_opens_with_further_columns():
+    with Deployment() as app, app.connect() as reader, ThreadPoolExecutor() as pool:
+        app.upstream.sql("CREATE TABLE orders (id int PRIMARY KEY, code int, amount int)",
+                         "INSERT INTO orders SELECT i, -i, 0 FROM generate_series(1, 5000) i")
+        app.capture()
+        # With so short a wait, a query does not wait for the table to open.
+        run_all(reader, ["CREATE INDEX ON orders (code)", "SET daybook.wait_ms = 2"])
+
+        last_amount = 0
+        for added, condition in enumerate(2 * ["id = 7", "code = -7", "id + code = 0 AND abs(id) = 7"], start=1):
+            migration = pool.submit(app.migrate, f"ALTER TABLE orders ADD c{added} int NOT NULL DEFAULT {added}",
+                                    f"UPDATE orders SET amount = {added} WHERE id = 7")
+            while not migration.done():
+                [(key, code, amount, *defaults)] = run_all(reader, [f"SELECT * FROM orders WHERE {condition}"])
+                assert (key, code, defaults) == (7, -7, list(range(1, len(defaults) + 1)))
+                assert last_amount <= amount <= added
+                last_amount = amount
+            migration.result()
+            last_amount = added
 
 
 def test_a_slow_view_combines_its_steps():
