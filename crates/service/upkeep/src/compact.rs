@@ -198,6 +198,7 @@ impl Worker {
         let bounds = Bounds {
             log: &log,
             start: log.look(|tail| tail.start),
+            from: plan.dirty.from,
             to,
             tombstones_below,
             needed_tombstones: &needed_tombstones,

@@ -28,6 +28,8 @@ pub(crate) struct Bounds<'a> {
     pub log: &'a PartitionLog,
     /// The start offset of the partition; earlier records are no longer read.
     pub start: Offset,
+    /// The key map has all records from this offset up to `to`.
+    pub from: Offset,
     /// Records from this offset on are not in the key map and are kept.
     pub to: Offset,
     /// Below this offset, tombstones and transaction markers are removed too: consumers have had enough time to read
@@ -58,7 +60,7 @@ impl RewriteFilter for CompactionFilter<'_> {
     }
 
     fn batch(&mut self, batch: &BatchHeader) -> Result<BatchDecision, CleanerError> {
-        let Bounds { log, to, tombstones_below, .. } = self.bounds;
+        let Bounds { log, start, from, to, tombstones_below, .. } = self.bounds;
         let base = batch.base_offset;
         if base >= to {
             return Ok(BatchDecision::KeepBatch);
@@ -73,7 +75,13 @@ impl RewriteFilter for CompactionFilter<'_> {
                 BatchDecision::KeepBatch
             });
         }
-        Ok(if is_aborted(log, batch) { BatchDecision::RemoveBatch } else { BatchDecision::FilterRecords })
+        if is_aborted(log, batch) {
+            return Ok(BatchDecision::RemoveBatch);
+        }
+
+        // In the copy of a table, and in one large update, each key occurs once. Such batches need not be decompressed again.
+        let keeps_all = base >= from.max(start).max(tombstones_below) && !self.keys.may_supersede_from(base);
+        Ok(if keeps_all { BatchDecision::KeepBatch } else { BatchDecision::FilterRecords })
     }
 
     /// A tombstone may be removed only if no earlier record of its key remains, so superseded records are removed even

@@ -18,6 +18,8 @@ pub struct KeyMap {
     hashers: [RandomState; 2],
     latest: HashMap<KeyHash, Offset, BuildHasherDefault<IdentityHasher>>,
     keys_max: usize,
+    /// See [`Self::may_supersede_from`].
+    last_superseded: Option<Offset>,
 }
 
 /// The hash that identifies a key.
@@ -36,7 +38,7 @@ impl KeyMap {
     /// A map that grows on demand up to `bytes_max` of memory. It always has room for at least one key.
     pub fn new(bytes_max: u64) -> Self {
         let keys_max = usize::try_from(bytes_max / BYTES_PER_KEY_MAX).unwrap_or(usize::MAX).max(1);
-        Self { hashers: [RandomState::new(), RandomState::new()], latest: HashMap::default(), keys_max }
+        Self { hashers: [RandomState::new(), RandomState::new()], latest: HashMap::default(), keys_max, last_superseded: None }
     }
 
     /// Records `offset` as the latest one of `key`. Offsets must be inserted in ascending order.
@@ -46,6 +48,8 @@ impl KeyMap {
 
     /// Like [`Self::put`], for a record that omits parts of its value. It supersedes only those that omit the same.
     pub fn put_partial(&mut self, key: &[u8], omitted: &[u8], offset: Offset) -> Result<(), Full> {
+        // A later complete record supersedes it without replacing its entry.
+        self.last_superseded = self.last_superseded.max(Some(offset));
         self.put_hash(self.hash((key, omitted)), offset)
     }
 
@@ -55,6 +59,7 @@ impl KeyMap {
 
     fn put_hash(&mut self, hash: KeyHash, offset: Offset) -> Result<(), Full> {
         if let Some(latest) = self.latest.get_mut(&hash) {
+            self.last_superseded = self.last_superseded.max(Some(*latest));
             *latest = offset;
             return Ok(());
         }
@@ -67,6 +72,11 @@ impl KeyMap {
 
     pub fn latest(&self, key: &[u8]) -> Option<Offset> {
         self.latest.get(&self.hash(key)).copied()
+    }
+
+    /// Whether a record that was put with `offset` or a higher one can have been superseded by another one in the map.
+    pub fn may_supersede_from(&self, offset: Offset) -> bool {
+        self.last_superseded.is_some_and(|last| last >= offset)
     }
 
     /// Removes a key and returns its offset.

@@ -16,6 +16,21 @@ fn the_latest_offset_counts() {
 }
 
 #[test]
+fn replaced_and_partial_records_can_be_superseded() {
+    let mut map = KeyMap::new(1024 * 1024);
+    for (key, offset) in b"abba".iter().zip(0..) {
+        map.put(&[*key], Offset(offset)).unwrap();
+    }
+    assert!(map.may_supersede_from(Offset(1)));
+    assert!(!map.may_supersede_from(Offset(2)));
+
+    map.put_partial(b"c", b"[2]", Offset(4)).unwrap();
+    map.put(b"c", Offset(5)).unwrap();
+    assert!(map.may_supersede_from(Offset(4)));
+    assert!(!map.may_supersede_from(Offset(5)));
+}
+
+#[test]
 fn a_full_map_accepts_only_known_keys() {
     let mut map = KeyMap::new(3 * BYTES_PER_KEY_MAX);
     for key in 0..3_u8 {
