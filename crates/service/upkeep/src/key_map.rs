@@ -38,7 +38,12 @@ impl KeyMap {
     /// A map that grows on demand up to `bytes_max` of memory. It always has room for at least one key.
     pub fn new(bytes_max: u64) -> Self {
         let keys_max = usize::try_from(bytes_max / BYTES_PER_KEY_MAX).unwrap_or(usize::MAX).max(1);
-        Self { hashers: [RandomState::new(), RandomState::new()], latest: HashMap::default(), keys_max, last_superseded: None }
+        Self {
+            hashers: [RandomState::new(), RandomState::new()],
+            latest: HashMap::default(),
+            keys_max,
+            last_superseded: None,
+        }
     }
 
     /// Records `offset` as the latest one of `key`. Offsets must be inserted in ascending order.

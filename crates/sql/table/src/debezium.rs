@@ -168,6 +168,11 @@ impl Debezium {
         }
     }
 
+    /// Whether the schema of the event says how to interpret the values of a column.
+    pub fn has_semantic_type(&self, column: usize) -> bool {
+        self.types[column].is_some()
+    }
+
     /// A column's cell, interpreted according to the schema.
     pub fn cell<'t>(&self, column: usize, text: &'t str, slot: Slot) -> Cell<'t> {
         let plain = Cell::of(text, slot);

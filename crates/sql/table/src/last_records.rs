@@ -62,6 +62,7 @@ use crate::definition::TableDefinition;
 use crate::error::RelationError;
 use crate::relation::Relation;
 use crate::scan_report::RecordCounts;
+use crate::table::LocatedValues;
 use crate::unfit_rows::UnfitRows;
 
 /// The keys of one part of a truncation, and of one batch of rows.
@@ -102,6 +103,7 @@ pub struct RecordBatchChanges {
     partition: PartitionIndex,
     records: Vec<Record>,
     decoded: Decoded,
+    located: Option<Box<LocatedValues>>,
     /// Their field `row` is an index into `records`.
     changes: VecDeque<KeyedChange>,
     /// The keys that the truncation at the front of `changes` has not reached.
@@ -188,9 +190,12 @@ impl LastRecords {
         chunk: DecodedRecords,
         partition: PartitionIndex,
     ) -> Result<RecordBatchChanges, RelationError> {
+        self.decoder.of_table().located = Some(Box::default());
         let decoded = self.decoder.decode_chunk(&chunk, self.partition(partition))?;
+        let located = self.decoder.of_table().located.take();
+
         self.omitted.read += chunk.count();
-        Ok(self.changes_of(partition, chunk.records, decoded))
+        Ok(RecordBatchChanges { located, ..self.changes_of(partition, chunk.records, decoded) })
     }
 
     /// Applies the next changes of `batch`, and returns how the rows change. `None` when all are applied.
@@ -227,7 +232,7 @@ impl LastRecords {
 
         self.omitted.superseded += self.rows.take_superseded();
         let replacements = effects.finish()?;
-        self.changed_rows(replacements, Some((batch.partition, &batch.decoded))).map(Some)
+        self.changed_rows(replacements, Some(&*batch)).map(Some)
     }
 
     /// Applies the next records of a partition, for a caller that does not need the changes of the rows.
@@ -462,7 +467,15 @@ impl LastRecords {
                 self.omitted.add_without_key(rejected, false);
             }
         }
-        RecordBatchChanges { partition, records, decoded, changes, clearing: None, is_in_truncation: false }
+        RecordBatchChanges {
+            partition,
+            records,
+            decoded,
+            located: None,
+            changes,
+            clearing: None,
+            is_in_truncation: false,
+        }
     }
 }
 

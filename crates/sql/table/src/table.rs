@@ -29,7 +29,7 @@ pub use self::identity::{KeyDecoder, comparable};
 pub use self::removals::{REMOVAL_HEADER, is_removal};
 pub(crate) use self::schema_versions::MissingValue;
 use self::schema_versions::SchemaVersions;
-pub(crate) use self::value_parts::ValueParts;
+pub(crate) use self::value_parts::{LocatedValues, ValueParts};
 use crate::columns::{Builder, Cell, Mismatch};
 use crate::debezium::{Debezium, Placeholders};
 use crate::decode::{Change, Decoded, Rejected};
@@ -66,6 +66,8 @@ pub(crate) struct TableDecoder {
     key: WantedPaths,
     key_slots: Vec<Slot>,
     key_text: String,
+    /// While this is set, it receives the parts of the decoded values.
+    pub located: Option<Box<LocatedValues>>,
     pub lateness: Option<Lateness>,
     /// Whether an invalid record of a key gives a row with placeholders.
     keeps_unfit_rows: bool,
@@ -238,6 +240,7 @@ impl TableDecoder {
             key,
             key_slots: vec![Slot::default(); keys],
             key_text: String::new(),
+            located: None,
             lateness: None,
             keeps_unfit_rows: definition.replaces_by_key() || definition.versions.is_some(),
             is_late_rows: definition.is_late_rows,
@@ -254,10 +257,11 @@ impl TableDecoder {
             if self.schema_versions.is_some() && record.value.is_some() {
                 self.select_version(partition.topic, record.schema_version())?;
             }
-            if let Err(reason) = self.take(record, partition, &mut output)
-                && !self.is_late_rows
-            {
-                self.reject(record, partition, reason, &mut output);
+            let earlier_rows = output.kept;
+            match self.take(record, partition, &mut output) {
+                Ok(()) if output.kept > earlier_rows => self.note_parts(record, partition),
+                Err(reason) if !self.is_late_rows => self.reject(record, partition, reason, &mut output),
+                _ => {}
             }
         }
 
@@ -370,9 +374,9 @@ impl TableDecoder {
                 Source::Value(index) => match (text, self.value_slots.get(first + index)) {
                     (Some(text), Some(slot)) => match typed {
                         Some(_) if self.placeholders.is_unchanged(text, *slot) => Cell::Null,
-                        Some(debezium) => debezium.cell(*index, text, *slot),
-                        None if column.builder.push_directly(text, slot) => continue,
-                        None => Cell::of(text, *slot),
+                        Some(debezium) if debezium.has_semantic_type(*index) => debezium.cell(*index, text, *slot),
+                        _ if column.builder.push_directly(text, slot) => continue,
+                        _ => Cell::of(text, *slot),
                     },
                     _ => Cell::Null,
                 },

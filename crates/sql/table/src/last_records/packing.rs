@@ -16,7 +16,7 @@ use super::templates::{ColumnCells, Templates};
 use crate::RowFormat;
 use crate::definition::{Column, TableDefinition};
 use crate::error::RelationError;
-use crate::table::{TableDecoder, ValueParts};
+use crate::table::{LocatedValues, TableDecoder, ValueParts};
 
 const TEMPLATES: &str = "record templates";
 const UNREAD: &str = "keys with unread values";
@@ -107,10 +107,12 @@ impl Packing {
     }
 
     /// Packs `records` against one row of `cells`. Returns whether they can have fields that no column reads.
+    /// `located` must belong to their partition.
     pub fn pack(
         &mut self,
         records: &mut KeyRecords,
         decoder: &mut TableDecoder,
+        located: Option<&LocatedValues>,
         topic: TopicId,
         (cells, row): (&ColumnCells, usize),
     ) -> Result<bool, SqlError> {
@@ -119,7 +121,10 @@ impl Packing {
         for stored in &mut records.records {
             assert!(!stored.is_packed, "a record is restored before it is packed against another row");
             let Some(value) = &stored.record.value else { continue };
-            decoder.locate(&stored.record, partition, &mut self.parts)?;
+            let is_known = located.is_some_and(|located| located.fill(&stored.record, &mut self.parts));
+            if !is_known {
+                decoder.locate(&stored.record, partition, &mut self.parts)?;
+            }
 
             let packed = self.templates.pack(value, &self.parts, cells, row);
             let is_partial = stored.record.omitted().is_some();

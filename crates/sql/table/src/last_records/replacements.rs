@@ -12,16 +12,14 @@ use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::row::Rows;
 use daybook_dataflow::{DataflowError, ZBatch};
-use daybook_types::PartitionIndex;
 
-use super::LastRecords;
 use super::duplicates::RowOrigin;
 use super::effects::Replacement;
 use super::erasure::Leaving;
 use super::key_records::{KeyRecords, RowPlace};
 use super::rejected::UnfitRow;
 use super::rows::{KeyRows, Outcome};
-use crate::decode::Decoded;
+use super::{LastRecords, RecordBatchChanges};
 use crate::error::RelationError;
 use crate::relation::Relation;
 
@@ -35,11 +33,11 @@ struct NewRecords {
 }
 
 impl LastRecords {
-    /// Returns the rows that have gone and come. `known` has decoded some of the new records already.
+    /// Returns the rows that have gone and come. `batch` has decoded some of the new records already.
     pub(super) fn changed_rows(
         &mut self,
         replacements: Vec<Replacement>,
-        known: Option<(PartitionIndex, &Decoded)>,
+        batch: Option<&RecordBatchChanges>,
     ) -> Result<ZBatch, RelationError> {
         let mut old_rows = Vec::new();
         let mut leaving = Vec::new();
@@ -67,13 +65,14 @@ impl LastRecords {
         }
         if !new.is_empty() {
             self.packing.unpack(new.iter_mut().map(|new| (&new.key[..], &mut new.records)))?;
+            let known = batch.map(|batch| (batch.partition, &batch.decoded));
             let decoded = self.rows_of(new.iter_mut().map(|new| (&new.key[..], &mut new.records)).collect(), known)?;
             if let Some(old) = parts.first() {
                 let records = new.iter().map(|new| &new.records).collect();
                 self.note_former_keys((&leaving, &old.rows), Some((records, &decoded)))?;
             }
             self.mark_invalid(&new, &decoded)?;
-            come = self.store(new, &decoded)?;
+            come = self.store(new, &decoded, batch)?;
             parts.push(ZBatch { weights: vec![1; decoded.rows.num_rows()], rows: decoded.rows });
         } else if let Some(old) = parts.first() {
             self.note_former_keys((&leaving, &old.rows), None)?;
@@ -128,7 +127,12 @@ impl LastRecords {
     }
 
     /// Replaces the new records by their packed form. Returns the origins of the rows.
-    fn store(&mut self, mut new: Vec<NewRecords>, decoded: &KeyRows) -> Result<Vec<RowOrigin>, RelationError> {
+    fn store(
+        &mut self,
+        mut new: Vec<NewRecords>,
+        decoded: &KeyRows,
+        batch: Option<&RecordBatchChanges>,
+    ) -> Result<Vec<RowOrigin>, RelationError> {
         let KeyRows { rows, outcomes } = decoded;
         let encoded = self.packing.present.format.encode(rows.columns(), rows.num_rows());
         let encoded = encoded.map_err(DataflowError::from)?;
@@ -156,7 +160,9 @@ impl LastRecords {
             records.has_unread_values = outcome.reason.is_some() || !outcome.has_row;
             if outcome.has_row {
                 let decoder = self.stored_decoder.of_table();
-                let has_other_fields = self.packing.pack(&mut records, decoder, self.topic, (&cells, row))?;
+                let own_batch = batch.filter(|batch| batch.partition == records.partition);
+                let located = own_batch.and_then(|batch| batch.located.as_deref());
+                let has_other_fields = self.packing.pack(&mut records, decoder, located, self.topic, (&cells, row))?;
                 records.has_unread_values |= has_other_fields;
 
                 let has_own_key = primary_keys.is_some() && !records.is_stray;

@@ -1,18 +1,22 @@
 //! Finds the bytes from which the columns of a record are read, so that a table need not store them twice.
+//!
+//! That needs a scan of the JSON, which decoding has just done for a new record. So a decoder can keep its results in
+//! [`LocatedValues`], and only restored records are scanned again.
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use daybook_format::Payload;
 use daybook_format::json::{self, Kind, Slot};
 use daybook_record::Record;
 use daybook_text::SqlError;
-use daybook_types::PartitionId;
+use daybook_types::{Offset, PartitionId};
 
-use super::{Enveloped, Source, TableDecoder};
+use super::{Enveloped, Source, TableDecoder, is_removal};
 use crate::debezium::Operation;
 
 /// What a table keeps of a value: `opening`, the bytes of `row`, and `closing`.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct ValueParts {
     /// The schema id, and what a change event needs before its row. It has no values of rows.
     pub opening: Vec<u8>,
@@ -24,6 +28,66 @@ pub(crate) struct ValueParts {
     pub is_fully_declared: bool,
 }
 
+/// The [`ValueParts`] of some records of one partition, in buffers that they share.
+#[derive(Debug, Default)]
+pub(crate) struct LocatedValues {
+    /// In the order of their offsets.
+    values: Vec<LocatedValue>,
+    openings: Vec<u8>,
+    fields: Vec<(Range<usize>, usize)>,
+    /// The parts that are added next.
+    next: ValueParts,
+}
+
+/// Like [`ValueParts`], but `opening` and `fields` are ranges of the shared buffers.
+#[derive(Debug)]
+struct LocatedValue {
+    offset: Offset,
+    value: Bytes,
+    opening: Range<usize>,
+    row: Range<usize>,
+    fields: Range<usize>,
+    closing: &'static [u8],
+    is_fully_declared: bool,
+}
+
+impl LocatedValues {
+    /// Fills `parts` like [`TableDecoder::locate`]. Returns false if they are not known for `record`.
+    pub fn fill(&self, record: &Record, parts: &mut ValueParts) -> bool {
+        let Ok(at) = self.values.binary_search_by_key(&record.offset, |known| known.offset) else { return false };
+        let known = &self.values[at];
+        // A restored change event is shorter than the decoded one, and so is a value whose schema id is in a header.
+        if record.value.as_ref() != Some(&known.value) {
+            return false;
+        }
+
+        self.openings[known.opening.clone()].clone_into(&mut parts.opening);
+        self.fields[known.fields.clone()].clone_into(&mut parts.fields);
+        parts.row = known.row.clone();
+        parts.closing = known.closing;
+        parts.is_fully_declared = known.is_fully_declared;
+        true
+    }
+
+    fn add_next(&mut self, offset: Offset, value: Bytes) {
+        let next = &self.next;
+        if !self.openings.ends_with(&next.opening) {
+            self.openings.extend_from_slice(&next.opening);
+        }
+        self.fields.extend_from_slice(&next.fields);
+
+        self.values.push(LocatedValue {
+            offset,
+            value,
+            opening: self.openings.len() - next.opening.len()..self.openings.len(),
+            row: next.row.clone(),
+            fields: self.fields.len() - next.fields.len()..self.fields.len(),
+            closing: next.closing,
+            is_fully_declared: next.is_fully_declared,
+        });
+    }
+}
+
 impl TableDecoder {
     /// Fills `parts` for a record. If its value is not valid JSON, all of it is the row, and no fields are found.
     pub(crate) fn locate(
@@ -33,7 +97,7 @@ impl TableDecoder {
         parts: &mut ValueParts,
     ) -> Result<(), SqlError> {
         self.select_version(partition.topic, record.schema_version())?;
-        parts.is_fully_declared = self.schema_versions.as_ref().is_some_and(|versions| versions.has_all_columns);
+        parts.is_fully_declared = self.has_all_columns();
 
         if self.locate_in_json(record, partition, parts).is_none() {
             parts.opening.clear();
@@ -42,6 +106,19 @@ impl TableDecoder {
             parts.closing = b"";
         }
         Ok(())
+    }
+
+    /// Adds a record that has just given a row to [`Self::located`]. The slots still have the scan of its value.
+    pub(super) fn note_parts(&mut self, record: &Record, partition: PartitionId) {
+        let Some(mut located) = self.located.take() else { return };
+        if let Some(value) = record.value.as_ref().filter(|_| !is_removal(record))
+            && let Some(text) = self.json_text(record, partition)
+            && self.locate_in_slots(record, text, &mut located.next).is_some()
+        {
+            located.next.is_fully_declared = self.has_all_columns();
+            located.add_next(record.offset, value.clone());
+        }
+        self.located = Some(located);
     }
 
     /// Whether a source writes the records, and the columns are read by their ids.
@@ -67,13 +144,27 @@ impl TableDecoder {
         Some((is_update, fields.filter(|(_, slot)| is_given(*slot)).map(|(name, _)| name).collect()))
     }
 
+    fn has_all_columns(&self) -> bool {
+        self.schema_versions.as_ref().is_some_and(|versions| versions.has_all_columns)
+    }
+
     fn locate_in_json(&mut self, record: &Record, partition: PartitionId, parts: &mut ValueParts) -> Option<()> {
+        let text = self.json_text(record, partition)?;
+        json::scan(text, &self.value, &mut self.value_slots).ok()?;
+        self.locate_in_slots(record, text, parts)
+    }
+
+    /// The value after its schema id. `None` if it has another format than JSON.
+    fn json_text<'r>(&mut self, record: &'r Record, partition: PartitionId) -> Option<&'r str> {
         let value = record.value.as_deref()?;
         let (Payload::Json, body) = self.value_reader.open(value, partition, record.offset).ok()? else { return None };
-        let text = str::from_utf8(body).ok()?;
-        json::scan(text, &self.value, &mut self.value_slots).ok()?;
+        str::from_utf8(body).ok()
+    }
 
-        let prefix = value.len() - body.len();
+    /// `text` is the result of [`Self::json_text`], and the slots must have its scan.
+    fn locate_in_slots(&self, record: &Record, text: &str, parts: &mut ValueParts) -> Option<()> {
+        let value = record.value.as_deref()?;
+        let prefix = value.len() - text.len();
         let range_of = |slot: Slot| match slot.kind {
             Kind::Plain | Kind::Escaped => prefix + slot.start - 1..prefix + slot.end + 1,
             _ => prefix + slot.start..prefix + slot.end,
