@@ -98,8 +98,24 @@ def test_early_compaction_spares_the_versions_that_relations_read():
         join = "SELECT count(*) FROM payments p JOIN {} FOR SYSTEM_TIME AS OF p.at j USING (id)"
         app.sql("INSERT INTO payments VALUES (1, '2200-01-01')")
         app.expect(join.format("joined"), [(1,)])
-        assert "compaction" in str(app.refusal(join.format("plain")))
-        assert app.sql("SET daybook.partial_history = on", join.format("plain")) == [(1,)]
+        app.sql(f"CREATE VIEW inner_query AS {join.format('joined')}", "CREATE MATERIALIZED VIEW dependent AS SELECT * FROM inner_query")
+
+        incomplete = join.format("plain")
+        for statement in (
+            incomplete,
+            f"SUBSCRIBE ({incomplete})",
+            f"CREATE MATERIALIZED VIEW late AS {incomplete}",
+            f"CREATE OR REPLACE MATERIALIZED VIEW dependent AS {incomplete}",
+            f"CREATE OR REPLACE VIEW inner_query AS {incomplete}",
+            f"CREATE SINK sent FROM ({incomplete.replace('count(*)', 'p.id, count(*)')} GROUP BY p.id) INTO TOPIC (topic = 'sent')",
+        ):
+            assert "compaction" in str(app.refusal(statement)), statement
+
+        app.sql("BEGIN", "SET LOCAL daybook.partial_history = on", f"CREATE MATERIALIZED VIEW late AS {incomplete}", "COMMIT")
+        # The replacement lacks no version that the view has, so it needs no setting.
+        app.sql(f"CREATE OR REPLACE MATERIALIZED VIEW late AS {incomplete} WHERE j.n = 1")
+        app.expect("SELECT * FROM late", [(1,)])
+        assert app.sql("SET daybook.partial_history = on", incomplete) == [(1,)]
 
 
 @long_tier

@@ -37,6 +37,7 @@ use crate::plan::functions::set_config::misplaced_call;
 use crate::plan::inputs::Uses;
 use crate::plan::plan;
 use crate::resolve::resolved_table;
+use crate::scan::as_of_removed_records::refuse_compacted_versions;
 
 /// Creates a table over a topic that is not its own.
 pub(crate) async fn create_table(session: &mut SessionState, text: &str, name: &str) -> Result<Answer, SqlError> {
@@ -147,6 +148,10 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
             .plan_stored(&view.select)
             .map_err(moved)?;
         refuse_stored_result(&names.uses().restricted)?;
+        // An existing view can keep its state. If it does not, the commit makes this check.
+        if !session.settings.partial_history() && names.definitions.get(&view.name).is_none() {
+            refuse_compacted_versions(&session.shared.shard, &checked.inputs)?;
+        }
         let uses = checked.uses.clone();
         (Some(checked), uses)
     } else {

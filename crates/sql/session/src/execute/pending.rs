@@ -36,6 +36,7 @@ use crate::execute::session_state::SessionState;
 use crate::execute::temporary::limits::check_temporary_definitions;
 use crate::execute::transaction::lifecycle::refuse_serializable;
 use crate::execute::write::commit_rows::{RowChanges, add_topic_changes, commit_rows, may_drop_topics};
+use crate::scan::as_of_removed_records::refuse_compacted_versions;
 
 /// Each change keeps a copy of the map of definitions.
 const CHANGES_MAX: usize = 256;
@@ -173,7 +174,8 @@ fn defer(session: &mut SessionState, change: Change) -> Result<Outcome, SqlError
     follow_sequences(&session.transaction, &session.at, &change, draft.definitions());
     let annotations = draft.changes().skip(own_changes).cloned().collect();
     let allows_data_loss = session.settings.allows_data_loss();
-    session.transaction.pending.push(Pending { change, annotations, draft, allows_data_loss });
+    let allows_partial_history = session.settings.partial_history();
+    session.transaction.pending.push(Pending { change, annotations, draft, allows_data_loss, allows_partial_history });
     publish_pending(&session.privileges, &session.transaction, &session.at);
     Ok(Ok(dropped))
 }
@@ -252,6 +254,9 @@ async fn write_changes(
     {
         let changes: Vec<_> = draft.changes().cloned().collect();
         refuse_dropped_loss(session, &changes).await?;
+    }
+    if !pending.iter().any(|each| each.allows_partial_history) {
+        refuse_compacted_versions(&session.shared.shard, &draft.newly_read_versions())?;
     }
 
     let replacements = draft.replacements();

@@ -44,6 +44,7 @@ use crate::execute::source::verify::refuse_missed_changes;
 use crate::execute::source::wait::{has_sources_token, wait_for_sources};
 use crate::plan::catalog::sinks::shown_error;
 use crate::read::choose_read_lsn::{SOURCES_TOKEN, token_lsn};
+use crate::scan::as_of_removed_records::refuse_compacted_versions;
 
 const COMPUTED_IN_UTC: &str = "the query of a sink is computed in UTC, not in the time zone of this session; for local \
     times, use AT TIME ZONE, or let the sink read a materialized view";
@@ -320,6 +321,9 @@ fn view_of_sink(session: &SessionState, sink: &SinkDefinition) -> Result<Option<
     let view = CreateView::materialized(&name, &StoredQuery::new(&select).with_scope(sink.scope.clone()))?;
 
     let checked = session.shared.views.check_with(&view, session.definitions())?;
+    if !session.settings.partial_history() {
+        refuse_compacted_versions(&session.shared.shard, &checked.inputs)?;
+    }
     let text = checked.text(&stored_text(view.text(), &sink.scope));
     Ok(Some(CreateDefinition { kind: DefinitionKind::MaterializedView, name, text, uses: checked.uses }))
 }

@@ -7,6 +7,7 @@ use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use daybook_handle::{Cut, PartitionCut, ShardClient, TopicHistory};
 use daybook_query::{SqlError, check_interruption};
+use daybook_sql_catalog::UNCOMMITTED;
 use daybook_table::{Relation, TableDefinition};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, Offset, TopicId};
@@ -28,6 +29,29 @@ pub(crate) struct PastRead {
 /// The last entry that has removed records without which a replay of `table`, which has keys, is incomplete.
 pub(crate) fn last_loss(table: &TableDefinition, history: &TopicHistory) -> Lsn {
     if table.replaces_by_key() { history.trimmed } else { history.trimmed.max(history.compacted) }
+}
+
+/// Fails if one of `inputs` is the versions of a table whose topic was compacted. `FOR SYSTEM_TIME AS OF` takes them from
+/// that topic, so old rows would find no match or a wrong one.
+pub(crate) fn refuse_compacted_versions(shard: &ShardClient, inputs: &[Arc<Relation>]) -> Result<(), SqlError> {
+    for input in inputs {
+        let Relation::Table { definition, .. } = &**input else { continue };
+        // Until the commit, the name of such a topic can still belong to that of a dropped table.
+        let gets_new_topic = definition.own_topic.is_some() && definition.created == UNCOMMITTED;
+        if definition.versions.is_none() || gets_new_topic {
+            continue;
+        }
+
+        let topic = shard.catalog().topic(&definition.topic).map(|topic| topic.id);
+        if topic.is_some_and(|topic| shard.topic_history(topic).compacted > Lsn(0)) {
+            let message = format!("compaction can have removed earlier versions of table \"{}\"", definition.name);
+            return Err(SqlError::invalid_parameter(message).with_hint(
+                "SET daybook.partial_history = on to use the versions that remain; older rows can then lack their \
+                 match in FOR SYSTEM_TIME AS OF",
+            ));
+        }
+    }
+    Ok(())
 }
 
 impl PastRead {

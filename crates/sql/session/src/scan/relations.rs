@@ -16,10 +16,10 @@ use daybook_handle::ShardClient;
 use daybook_query::{SqlError, forward_scan};
 use daybook_table::{ColumnOrigin, Relation, RelationTable, Uncommitted};
 use daybook_text::{is_temporary, sqlstate};
-use daybook_types::Lsn;
 use daybook_view::{LogChunks, SnapshotError, TableHandle, ViewHandle};
 
 use crate::context::read_at::ReadAt;
+use crate::scan::as_of_removed_records::refuse_compacted_versions;
 use crate::scan::index_scan::read_range;
 use crate::scan::row_steps::RowSteps;
 use crate::scan::scan_error::snapshot_error;
@@ -82,19 +82,15 @@ impl TopicScan {
 
     /// `FOR SYSTEM_TIME AS OF` takes the versions of a table from its topic, so it fails once that was compacted.
     fn check_versions(&self) -> Result<()> {
-        if let Relation::Table { definition, .. } = &*self.relation
-            && definition.versions.is_some()
-            && let Some(topic) = self.shard.catalog().topic(&definition.topic)
-            && self.shard.topic_history(topic.id).compacted > Lsn(0)
-        {
-            let message = format!("compaction can have removed earlier versions of table \"{}\"", definition.name);
-            if !self.at.allows_partial_history.load(Ordering::Relaxed) {
-                let hint = "join with row_versions of the table, or SET daybook.partial_history = on to use the versions \
-                            that remain";
-                return Err(DataFusionError::External(Box::new(SqlError::invalid_parameter(message).with_hint(hint))));
-            }
-            self.at.notices.push(SqlError::new(sqlstate::WARNING, message));
+        let Err(error) = refuse_compacted_versions(&self.shard, std::slice::from_ref(&self.relation)) else {
+            return Ok(());
+        };
+        if !self.at.allows_partial_history.load(Ordering::Relaxed) {
+            let hint = "join with row_versions of the table, or SET daybook.partial_history = on to use the versions \
+                        that remain";
+            return Err(DataFusionError::External(Box::new(error.with_hint(hint))));
         }
+        self.at.notices.push(SqlError::new(sqlstate::WARNING, error.message));
         Ok(())
     }
 

@@ -10,10 +10,12 @@ use std::sync::Arc;
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition};
 use daybook_handle::DefinitionKind;
 use daybook_sql_catalog::{Binding, CatalogItem, Origin, SqlCatalog, UNCOMMITTED};
+use daybook_table::Relation;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::Lsn;
 
 use super::{Draft, DraftError};
+use crate::planner::Planner;
 
 /// A state that must be built before a draft is applied.
 #[derive(Clone, Debug)]
@@ -54,6 +56,31 @@ impl Draft {
     /// new views of the draft are included, because it can read them.
     pub fn replacements(&self) -> Vec<Replacement> {
         self.replacements_for("replacement")
+    }
+
+    /// The versions of tables that the views of the draft begin to read with `FOR SYSTEM_TIME AS OF`.
+    ///
+    /// If a replaced view has read the same versions, they are omitted. [`crate::Views::rebuild_loss`] finds out whether
+    /// its replacement would lack any of them.
+    pub fn newly_read_versions(&self) -> Vec<Arc<Relation>> {
+        let is_built = |binding: &Binding| binding.origin.is_none() && !binding.topics.named.is_empty();
+
+        let mut newly_read = Vec::new();
+        for view in self.definitions.of_kind(DefinitionKind::MaterializedView) {
+            if view.altered != UNCOMMITTED || !view.binding().is_some_and(is_built) {
+                continue;
+            }
+
+            let mut read = versions_by_topic(&self.planner(), view);
+            if !read.is_empty()
+                && let Some(replaced) = self.base.by_id(view.id).and_then(|stored| self.base.get(&stored.name))
+            {
+                let read_before = versions_by_topic(&self.views.planner(Arc::clone(&self.base)), replaced);
+                read.retain(|topic, _| !read_before.contains_key(topic));
+            }
+            newly_read.extend(read.into_values());
+        }
+        newly_read
     }
 
     /// Gives a view a new state with the same plan.
@@ -195,4 +222,17 @@ impl Draft {
         let names = |found: &Arc<CatalogItem>| Some((found.name.clone(), self.base.by_id(found.id)?.name.clone()));
         self.definitions.all().filter_map(names).collect()
     }
+}
+
+/// The inputs of `view` that are the versions of a table. A view that cannot be planned stalls, and so reads nothing.
+fn versions_by_topic(planner: &Planner, view: &CatalogItem) -> BTreeMap<String, Arc<Relation>> {
+    let mut versions = BTreeMap::new();
+    for input in planner.plan(&Binding::of(view)).map(|compiled| compiled.inputs).unwrap_or_default() {
+        if let Relation::Table { definition, .. } = &*input
+            && definition.versions.is_some()
+        {
+            versions.insert(definition.topic.clone(), Arc::clone(&input));
+        }
+    }
+    versions
 }

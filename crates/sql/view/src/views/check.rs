@@ -6,6 +6,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::OperatorStatus;
 use daybook_query::{CreateView, SqlError};
 use daybook_sql_catalog::{Binding, SqlCatalog, UNCOMMITTED};
+use daybook_table::Relation;
 use daybook_text::sqlstate;
 
 use crate::Views;
@@ -21,6 +22,8 @@ pub struct Checked {
     pub key: Option<Vec<usize>>,
     /// The definitions that the query uses, directly or through plain views.
     pub uses: Vec<String>,
+    /// The relations that it reads from their topics.
+    pub inputs: Vec<Arc<Relation>>,
     /// The operators, starting with the output. Each is listed before its inputs.
     pub operators: Vec<OperatorStatus>,
     pub(crate) binding: Binding,
@@ -49,7 +52,7 @@ impl Views {
         self.check_options(create, &shape, &definitions)?;
 
         let Shape { schema, key, operators, .. } = shape;
-        Ok(Checked { schema, key, uses: compiled.uses, operators, binding })
+        Ok(Checked { schema, key, uses: compiled.uses, inputs: compiled.inputs, operators, binding })
     }
 
     pub(crate) fn check_options(
@@ -67,7 +70,7 @@ impl Views {
         let mut topics = Vec::new();
         for input in &shape.all_inputs {
             // The entry that creates the table also creates its topic.
-            if let daybook_table::Relation::Table { definition, .. } = &**input
+            if let Relation::Table { definition, .. } = &**input
                 && definition.own_topic.is_some()
                 && definition.created == UNCOMMITTED
                 && view.topic.as_ref().is_none_or(|(topic, _)| *topic != definition.topic)

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use datafusion::logical_expr::LogicalPlan;
 use daybook_account::{Account, Owner};
 use daybook_query::{SqlError, StoredQuery};
+use daybook_table::Relation;
 
 use super::{StateStart, Views};
 use crate::definition::ViewDefinition;
@@ -15,10 +16,13 @@ use crate::links::Links;
 use crate::read_columns::PresentColumns;
 use crate::state_dir::TEMPORARY;
 
+/// Gets a plan, and the relations that it reads from their topics.
+type CheckPlan<'a> = &'a dyn Fn(&LogicalPlan, &[Arc<Relation>]) -> Result<(), SqlError>;
+
 impl Views {
     /// Runs a SELECT as a view until the returned value is dropped. The view is first built from the log.
     pub fn temporary(&self, select: &str, skips_errors: bool) -> Result<TemporaryView, SqlError> {
-        self.temporary_in("UTC", &StoredQuery::new(select), skips_errors, &|names| names, &|_| Ok(()))
+        self.temporary_in("UTC", &StoredQuery::new(select), skips_errors, &|names| names, &|_, _| Ok(()))
     }
 
     /// Like [`Self::temporary`], in another time zone than UTC. `restrict` adds row policies to the resolver, and
@@ -29,12 +33,12 @@ impl Views {
         select: &StoredQuery,
         skips_errors: bool,
         restrict: crate::compiled::Restrict<'_>,
-        check: &dyn Fn(&LogicalPlan) -> Result<(), SqlError>,
+        check: CheckPlan<'_>,
     ) -> Result<TemporaryView, SqlError> {
         let started = self.inner.shard.applied();
         let definitions = self.definitions();
         let (compiled, _) = self.planner(Arc::clone(&definitions)).bind_through(select, time_zone, restrict)?;
-        check(&compiled.plan)?;
+        check(&compiled.plan, &compiled.inputs)?;
 
         let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
         let name = format!("{TEMPORARY} {number}");

@@ -60,6 +60,8 @@ pub(crate) struct Pending {
     pub draft: Draft,
     /// The setting at the time of the statement, because `SET LOCAL` ends before the changes are written.
     pub allows_data_loss: bool,
+    /// Whether `daybook.partial_history` was on for the statement.
+    pub allows_partial_history: bool,
 }
 
 impl Change {

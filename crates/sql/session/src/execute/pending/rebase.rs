@@ -36,12 +36,12 @@ pub(super) async fn rebased_changes(shared: &EngineContext, pending: Vec<Pending
 
 fn repeat(pending: &[Pending], mut draft: Draft) -> Option<Vec<Pending>> {
     let mut repeated = Vec::new();
-    for Pending { change, annotations, allows_data_loss, .. } in pending {
+    for Pending { change, annotations, allows_data_loss, allows_partial_history, .. } in pending {
         change.apply(&mut draft).ok()?;
         annotations.iter().try_for_each(|annotation| draft.annotate(annotation.clone())).ok()?;
         let change = change.clone();
         let annotations = annotations.clone();
-        repeated.push(Pending { change, annotations, draft: draft.clone(), allows_data_loss: *allows_data_loss });
+        repeated.push(Pending { change, annotations, draft: draft.clone(), allows_data_loss: *allows_data_loss, allows_partial_history: *allows_partial_history });
     }
     Some(repeated)
 }

@@ -21,6 +21,7 @@ use daybook_query::{
 };
 use daybook_sql_catalog::Binding;
 use daybook_statement::{Kind, Subscribe};
+use daybook_table::Relation;
 use daybook_types::{Lsn, Timelines};
 use daybook_view::{TemporaryView, ViewHandle};
 
@@ -43,6 +44,7 @@ use crate::plan::maintained_names::MaintainedNames;
 use crate::plan::names::SessionNames;
 use crate::read::choose_read_lsn::{WaitLimit, nearest, reach};
 use crate::read::needed_rows::with_needed_rows;
+use crate::scan::as_of_removed_records::refuse_compacted_versions;
 use crate::scan::index_scan::stored_rows;
 
 /// A query with more scans becomes a temporary view.
@@ -241,7 +243,12 @@ fn over_temporary_view(select: &StoredQuery, names: &SessionNames) -> Result<Res
     let is_administrator = names.privileges.identity.is_administrator();
     let uses = if is_administrator { Uses::default() } else { names.clone().uses_of(select)? };
     let sees_inputs = names.privileges.first_denied(&uses.view_inputs).is_none();
-    let check = |plan: &LogicalPlan| if sees_inputs { Ok(()) } else { check_incomplete_inputs(plan) };
+    let check = |plan: &LogicalPlan, inputs: &[Arc<Relation>]| -> Result<(), SqlError> {
+        if !names.settings.partial_history() {
+            refuse_compacted_versions(&names.shared.shard, inputs)?;
+        }
+        if sees_inputs { Ok(()) } else { check_incomplete_inputs(plan) }
+    };
 
     let restrict =
         |view: Arc<dyn Names>| -> Arc<dyn Names> { Arc::new(MaintainedNames { view, session: names.clone() }) };
