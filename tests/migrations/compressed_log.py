@@ -82,8 +82,9 @@ def test_early_compaction_waits_for_a_consumer_group():
 def test_early_compaction_spares_the_versions_that_relations_read():
     with Deployment(settings=SETTINGS) as app:
         tables = ("joined", "listed", "plain")
+        policy = """"cleanup.policy" = 'compact,delete', "retention.ms" = '-1'"""
         app.sql(
-            *(f"CREATE TABLE {table} (id int PRIMARY KEY, n int, text text) WITH ({EARLY})" for table in tables),
+            *(f"CREATE TABLE {table} (id int PRIMARY KEY, n int, text text) WITH ({EARLY}, {policy})" for table in tables),
             "CREATE TABLE payments (id int, at timestamptz)",
             "CREATE MATERIALIZED VIEW paid AS SELECT p.id, j.n FROM payments p JOIN joined FOR SYSTEM_TIME AS OF p.at j USING (id)",
             "CREATE TABLE versions (n int) FROM TOPIC listed",

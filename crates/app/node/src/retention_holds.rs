@@ -7,7 +7,7 @@ use std::sync::Arc;
 use daybook_command::Role;
 use daybook_handle::{DefinitionKind, ShardHandle};
 use daybook_sql_catalog::CatalogReader;
-use daybook_types::{Offset, PartitionId, TopicId};
+use daybook_types::TopicId;
 use daybook_upkeep::{HeldRecords, Holds, Removal, VoterCopies};
 use daybook_view::{Copies, RetentionHolds, StoredOffsets};
 
@@ -22,9 +22,16 @@ pub(crate) struct ClusterHolds {
 
 impl Holds for ClusterHolds {
     fn held(&self) -> Option<HeldRecords> {
-        let mut held = self.known.held(&self.copies(), &self.shard.definitions())?;
-        held.for_all.extend(self.partitions_with_needed_versions().into_iter().map(|id| (id, Offset(0))));
+        let held = self.known.held(&self.copies(), &self.shard.definitions())?;
         Some(HeldRecords { for_tables: held.for_tables, for_views: held.for_all })
+    }
+
+    /// A table without a key reads them in each query, and a view with `FOR SYSTEM_TIME AS OF` whenever it is built again.
+    fn needs_replaced_records(&self, topic: &str) -> bool {
+        let definitions = self.definitions.current();
+        let mut bindings = definitions.of_kind(DefinitionKind::MaterializedView).filter_map(|view| view.binding());
+        definitions.tables().any(|table| table.topic == topic && !table.is_keyed())
+            || bindings.any(|binding| binding.topics.named.get(topic) == Some(&true))
     }
 }
 
@@ -40,26 +47,6 @@ impl VoterCopies for ClusterHolds {
 }
 
 impl ClusterHolds {
-    /// The partitions that must not be compacted early, because a relation reads their replaced records too. A table without
-    /// a key does so in each query, and a view with `FOR SYSTEM_TIME AS OF` whenever it is built again.
-    fn partitions_with_needed_versions(&self) -> Vec<PartitionId> {
-        let definitions = self.definitions.current();
-        let of_tables = definitions.tables().filter(|table| !table.is_keyed()).map(|table| &table.topic);
-        let bindings = definitions.of_kind(DefinitionKind::MaterializedView).filter_map(|view| view.binding());
-        let inputs = bindings.flat_map(|binding| &binding.topics.named);
-        let of_views = inputs.filter(|(_, needs_every_record)| **needs_every_record).map(|(name, _)| name);
-
-        let catalog = self.shard.catalog();
-        let mut partitions = Vec::new();
-        for topic in of_tables.chain(of_views).filter_map(|name| catalog.topic(name)) {
-            // A hold would also delay retention.
-            if topic.settings.compaction_delay_ms.is_some() && !topic.settings.cleanup_delete {
-                partitions.extend(topic.partition_ids());
-            }
-        }
-        partitions
-    }
-
     fn copies(&self) -> Copies {
         let members = self.shard.members();
         Copies {

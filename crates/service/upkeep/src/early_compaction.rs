@@ -48,6 +48,9 @@ impl Worker {
         if from < files.tiered_offsets().local_from || stored_bytes(files, from..end)? < EARLY_BYTES_MIN {
             return Ok(None);
         }
+        if self.options.holds.needs_replaced_records(topic.name.as_str()) {
+            return Ok(None);
+        }
 
         let age_ms = delay_ms.max(settings.min_compaction_lag_ms);
         let young_since = TimestampMs(self.time_for_age(age_ms).0.saturating_sub(age_ms).saturating_add(1));

@@ -13,6 +13,10 @@ use crate::cleaner::Worker;
 pub trait Holds: Debug + Send + Sync {
     /// `None` while that is not known.
     fn held(&self) -> Option<HeldRecords>;
+
+    /// Whether a relation also reads the records of `topic` that later ones have replaced. Such a topic is not compacted
+    /// early. Unlike a hold, this does not delay retention.
+    fn needs_replaced_records(&self, topic: &str) -> bool;
 }
 
 /// The first offsets that are kept. A partition without an entry has no such reader, or is newer than the last report.
@@ -27,6 +31,10 @@ pub struct HeldRecords {
 impl Holds for HeldRecords {
     fn held(&self) -> Option<HeldRecords> {
         Some(self.clone())
+    }
+
+    fn needs_replaced_records(&self, _topic: &str) -> bool {
+        false
     }
 }
 
