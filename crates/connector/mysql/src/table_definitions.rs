@@ -228,6 +228,7 @@ impl CatalogTable {
             is_key: column.is_key,
             is_required: !listed.attributes.is_nullable && !column.is_masked,
             upstream_type: listed.postgres_type().filter(|_| !column.is_masked),
+            label_ids: Default::default(),
             name: column.name,
         });
 

@@ -188,6 +188,7 @@ pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Resu
                 // A child need not have the constraint of its parent.
                 is_required: column.is_required && !captured.is_masked && table.children.is_empty(),
                 upstream_type: (!captured.is_masked).then(|| column.type_name.clone()),
+                label_ids: if captured.is_masked { Default::default() } else { types.label_ids(column) },
             }
         });
         let columns = columns.collect();

@@ -2,7 +2,7 @@
 //!
 //! The conversion is lossless: a value without a JSON equivalent keeps its PostgreSQL text form.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -38,8 +38,8 @@ enum Kind {
     /// A domain over the type with this oid and modifier.
     Domain(u32, i32),
     Array(u32),
-    /// The labels in their order.
-    Enum(Vec<String>),
+    /// The labels in their order, each with its oid.
+    Enum(Vec<(String, u32)>),
 }
 
 impl Types {
@@ -55,7 +55,8 @@ impl Types {
         let rows = connection.rows(
             "SELECT oid, typname, typdelim, typbasetype, CASE WHEN typinput::text = 'array_in' THEN typelem ELSE 0 END,
                     typtypmod,
-                    (SELECT json_agg(enumlabel ORDER BY enumsortorder) FROM pg_catalog.pg_enum WHERE enumtypid = t.oid),
+                    (SELECT json_agg(json_build_array(enumlabel, e.oid::int8) ORDER BY enumsortorder)
+                     FROM pg_catalog.pg_enum e WHERE enumtypid = t.oid),
                     typlen
              FROM pg_catalog.pg_type t",
         )?;
@@ -130,19 +131,35 @@ impl Types {
     /// What follows `COMPARED AS` for a column that is stored as text. `None` if it compares as text.
     pub fn comparison(&self, column: &CatalogColumn) -> Option<String> {
         let quoted = |text: &String| format!("'{}'", text.replace('\'', "''"));
-        let mut found = self.known.get(&column.type_oid)?;
-        while let Kind::Domain(inner, _) | Kind::Array(inner) = &found.kind {
-            found = self.known.get(inner)?;
-        }
+        let found = self.innermost(column)?;
 
         Some(match (&found.kind, found.name.as_str()) {
             _ if column.is_nondeterministic => "OPAQUE 'nondeterministically collated'".to_owned(),
-            (Kind::Enum(labels), _) => format!("ENUM ({})", Vec::from_iter(labels.iter().map(quoted)).join(", ")),
+            (Kind::Enum(labels), _) => {
+                format!("ENUM ({})", Vec::from_iter(labels.iter().map(|(label, _)| quoted(label))).join(", "))
+            }
             (_, "text" | "varchar" | "name" | "char") => return None,
             (_, "bpchar") => "CHAR".to_owned(),
             (_, "citext" | "money") => found.name.to_uppercase(),
             _ => format!("UNORDERED {}", quoted(&found.name)),
         })
+    }
+
+    /// The oid of each label. Empty unless the column has an enum.
+    pub fn label_ids(&self, column: &CatalogColumn) -> BTreeMap<String, u32> {
+        match self.innermost(column).map(|found| &found.kind) {
+            Some(Kind::Enum(labels)) => labels.iter().cloned().collect(),
+            _ => BTreeMap::new(),
+        }
+    }
+
+    /// The type of a column without the domains and arrays around it.
+    fn innermost(&self, column: &CatalogColumn) -> Option<&Type> {
+        let mut found = self.known.get(&column.type_oid)?;
+        while let Kind::Domain(inner, _) | Kind::Array(inner) = &found.kind {
+            found = self.known.get(inner)?;
+        }
+        Some(found)
     }
 
     pub fn length(&self, oid: u32) -> Option<i16> {

@@ -1,5 +1,6 @@
 //! The interface between the SQL engine and the service that runs sources.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -55,6 +56,9 @@ pub struct SourceColumn {
     /// PostgreSQL's name of its type in the database, with modifiers. `None` if it is masked, or has no such name.
     #[serde(default)]
     pub upstream_type: Option<String>,
+    /// For an enum or an array of one, the ids that its labels keep when they are renamed. Only PostgreSQL has them.
+    #[serde(default)]
+    pub label_ids: BTreeMap<String, u32>,
 }
 
 /// The answer to a request that waits only briefly for a running source. The caller repeats it.

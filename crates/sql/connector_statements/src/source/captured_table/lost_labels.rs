@@ -1,9 +1,11 @@
 //! The labels that the enum of a captured column no longer has.
 //!
 //! A definition names a label by its text. After `RENAME VALUE 'private' TO 'hidden'`, the policy `state <> 'private'` would
-//! allow every row. Labels have no ids that a definition could follow, so such a definition becomes invalid instead.
+//! allow every row. A definition cannot follow the rename, so it becomes invalid instead.
+//!
+//! Another label can take the name, for example if two labels exchange their names. Only their ids in the database show that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_text::Wording;
 use daybook_types::{ColumnId, Lsn};
@@ -14,7 +16,10 @@ use super::{CapturedColumn, CapturedTable};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LostLabel {
     label: String,
-    /// The labels that appeared in the same migration. A rename has given it one of these.
+    /// The id that it had, if the database has such ids.
+    id: Option<u32>,
+    /// The labels that appeared in the same migration. A rename has given it one of these. Empty if another label has
+    /// taken its name, because no definition can be prepared for that.
     added: BTreeSet<String>,
     /// From this LSN on, no row has it. `None` until the source has caught up.
     pub since: Option<Lsn>,
@@ -32,19 +37,40 @@ impl CapturedTable {
 }
 
 impl CapturedColumn {
+    /// Adds the labels that `old` had, or had already lost, and that this column lacks. `old` is its earlier form or its
+    /// predecessor.
     pub(super) fn find_lost_labels(&mut self, old: &Self) {
-        self.lost_labels.clone_from(&old.lost_labels);
-        let Some((before, now)) = old.labels().zip(self.labels()) else { return };
+        let Some((before, now)) = old.labels().zip(self.labels()) else {
+            self.lost_labels.extend_from_slice(&old.lost_labels);
+            return;
+        };
 
-        self.lost_labels.retain(|lost| !now.contains(&lost.label));
-        for label in before.difference(&now) {
-            self.lost_labels.push(LostLabel { label: label.clone(), added: &now - &before, since: None });
-            self.values_from = None;
+        let ids = &self.upstream.label_ids;
+        let names_by_id = BTreeMap::from_iter(ids.iter().map(|(label, id)| (*id, label.as_str())));
+        let has_label = |label: &str, id: Option<u32>| {
+            let present_name = id.and_then(|id| names_by_id.get(&id).copied());
+            now.contains(label) && present_name.is_none_or(|name| name == label)
+        };
+
+        for lost in &old.lost_labels {
+            let is_still_taken = before.contains(&lost.label) && ids.get(&lost.label).copied() != lost.id;
+            if is_still_taken || !has_label(&lost.label, lost.id) {
+                self.lost_labels.push(lost.clone());
+            }
+        }
+
+        for label in &before {
+            let id = old.upstream.label_ids.get(label).copied();
+            if !has_label(label, id) {
+                let added = if now.contains(label) { BTreeSet::new() } else { &now - &before };
+                self.lost_labels.push(LostLabel { label: label.clone(), id, added, since: None });
+                self.values_from = None;
+            }
         }
     }
 
     /// `None` unless it is an enum.
-    fn labels(&self) -> Option<BTreeSet<String>> {
+    pub(super) fn labels(&self) -> Option<BTreeSet<String>> {
         let (_, list) = self.upstream.sql_type.split_once(" ENUM ")?;
         Some(Wording::of(list).ok()?.strings)
     }

@@ -25,6 +25,9 @@ pub(super) struct DroppedColumn {
     id_in_topic: Option<ColumnId>,
     name: String,
     successor_since: Option<TableVersion>,
+    /// The whole column if it was an enum, because its successor can lack some of its labels.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    enum_column: Option<CapturedColumn>,
 }
 
 impl CapturedTable {
@@ -37,12 +40,16 @@ impl CapturedTable {
             id_in_topic: Some(column.id_in_topic),
             name: column.upstream.name.clone(),
             successor_since: column.successor_since,
+            enum_column: column.labels().map(|_| column.clone()),
         }));
 
         for mut dropped in all {
             dropped.id_in_topic.take_if(|_| earlier.topic_id != self.topic_id);
             match dropped.successor(&self.columns, history) {
                 Some(at) => {
+                    if let Some(predecessor) = &dropped.enum_column {
+                        self.columns[at].find_lost_labels(predecessor);
+                    }
                     self.columns[at].predecessors.extend(dropped.ids);
                     self.columns[at].values_from = None;
                     self.columns[at].successor_since = Some(history.current());

@@ -41,7 +41,13 @@ fn repeat(pending: &[Pending], mut draft: Draft) -> Option<Vec<Pending>> {
         annotations.iter().try_for_each(|annotation| draft.annotate(annotation.clone())).ok()?;
         let change = change.clone();
         let annotations = annotations.clone();
-        repeated.push(Pending { change, annotations, draft: draft.clone(), allows_data_loss: *allows_data_loss, allows_partial_history: *allows_partial_history });
+        repeated.push(Pending {
+            change,
+            annotations,
+            draft: draft.clone(),
+            allows_data_loss: *allows_data_loss,
+            allows_partial_history: *allows_partial_history,
+        });
     }
     Some(repeated)
 }
