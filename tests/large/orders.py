@@ -9,10 +9,11 @@ from harness import run, wait_until
 # Detects a hang. It is enough to copy 50 million rows with a development build.
 WAIT_SECONDS_MAX = 6 * 3600
 FILL_ROWS = 1_000_000
+READ_BYTES = 1 << 18
 ROWS_PER_TRANSACTION = 10
 POSTGRES_PARAMETERS = ("wal_level=logical", "max_wal_size=8GB", "shared_buffers=512MB", "synchronous_commit=off", "wal_writer_delay=10ms", "timezone=UTC")
 
-SCHEMA = """CREATE TABLE orders (id bigint PRIMARY KEY, number bigint, customer bigint, region int, status text, quantity int,
+SCHEMA = """CREATE TABLE orders (id bigint, number bigint, customer bigint, region int, status text, quantity int,
                                  amount numeric(12, 2), placed timestamptz, note text)"""
 # The factor is a prime, so `number` has each value below the number of rows once, and its order is not that of the key.
 FILL = """INSERT INTO orders SELECT i, i * 1000003 % {rows}, i * 31 % 100000, i % 50, (ARRAY['new', 'paid', 'sent'])[1 + i % 3], 1 + i % 9,
@@ -56,10 +57,11 @@ class Database:
 
     def digest(self, query):
         """The number of rows, and a hash of them that does not depend on their order."""
-        with subprocess.Popen(self.psql(f"COPY ({query}) TO STDOUT"), stdout=subprocess.PIPE) as copy:
+        with subprocess.Popen(self.psql(f"COPY ({query}) TO STDOUT"), stdout=subprocess.PIPE, bufsize=READ_BYTES) as copy:
             count = total = 0
-            for line in copy.stdout:
-                count, total = count + 1, total + hash(line)
+            while lines := copy.stdout.readlines(READ_BYTES):
+                count += len(lines)
+                total += sum(map(hash, lines))
         if copy.returncode != 0:
             raise RuntimeError(f"{query} has failed in {self.url}")
         return count, total
@@ -83,11 +85,13 @@ class Orders:
         self.source = Database.of(postgres)
         self.daybook = Database(postgres, f"postgresql://orders@{server.addresses['sql']}/daybook?options=-cdaybook.wait_ms%3D{WAIT_SECONDS_MAX * 1000}")
 
-    def fill(self):
+    def fill(self, with_index=True):
         self.source.sql(SCHEMA)
         for first in range(1, self.rows + 1, FILL_ROWS):
             self.source.sql(FILL.format(rows=self.rows, first=first, last=min(first + FILL_ROWS - 1, self.rows)))
-        self.source.sql(INDEX)
+        self.source.sql("ALTER TABLE orders ADD PRIMARY KEY (id)")
+        if with_index:
+            self.source.sql(INDEX)
         self.source.sql("VACUUM ANALYZE orders")
 
     def capture(self, record_format="json"):
