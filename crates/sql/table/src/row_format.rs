@@ -108,10 +108,19 @@ impl RowFormat {
 
     /// Returns the columns in the order of the table. It ignores the values of columns that the table does not have.
     pub fn decode<'r>(&self, rows: impl IntoIterator<Item = &'r [u8]>) -> Result<Vec<ArrayRef>, ArrowError> {
+        self.decode_where(rows, |_| true)
+    }
+
+    /// Like [`Self::decode`], but returns only the columns whose index in the table `is_wanted` accepts.
+    pub fn decode_where<'r>(
+        &self,
+        rows: impl IntoIterator<Item = &'r [u8]>,
+        is_wanted: impl Fn(usize) -> bool,
+    ) -> Result<Vec<ArrayRef>, ArrowError> {
         let mut readers = Vec::from_iter(rows.into_iter().map(|rest| RowReader { rest, place: 0 }));
         let mut values = Vec::with_capacity(readers.len());
         let mut arrays = vec![None; self.columns.len()];
-        for column in &self.columns {
+        for column in self.columns.iter().filter(|column| is_wanted(column.index)) {
             values.clear();
             for reader in &mut readers {
                 values.push(contents(column.read(reader).ok_or_else(malformed)?));

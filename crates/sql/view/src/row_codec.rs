@@ -182,6 +182,18 @@ impl RowCodec {
         };
         RecordBatch::try_new(Arc::clone(&self.schema), columns)
     }
+
+    /// Like [`Self::decode`], but returns only these columns. If they are ascending, a table does not decode the others.
+    pub fn decode_columns(&self, rows: Vec<&[u8]>, columns: &[usize]) -> Result<RecordBatch, ArrowError> {
+        match &self.rows {
+            Format::Table(format) if columns.is_sorted_by(|earlier, later| earlier < later) => {
+                let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
+                let arrays = format.decode_where(rows, |index| columns.contains(&index))?;
+                RecordBatch::try_new_with_options(Arc::new(self.schema.project(columns)?), arrays, &options)
+            }
+            _ => self.decode(rows)?.project(columns),
+        }
+    }
 }
 
 impl Key {

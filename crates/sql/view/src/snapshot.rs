@@ -36,6 +36,8 @@ struct Pieces {
     rest: Option<(Entries, HashSet<Box<[u8]>>)>,
     /// Each row's change in multiplicity after the requested LSN.
     later: HashMap<Box<[u8]>, i64>,
+    /// The columns to decode. `None` means all.
+    columns: Option<Vec<usize>>,
 }
 
 /// Storage keys with their rows.
@@ -167,6 +169,12 @@ impl Snapshot {
         Self { view: Arc::clone(view), codec: Arc::clone(&kept.codec), lsn, rows }
     }
 
+    /// The same rows with only these columns.
+    pub(crate) fn project(mut self, columns: Vec<usize>) -> impl Iterator<Item = Result<RecordBatch, SnapshotError>> {
+        self.rows.columns = Some(columns);
+        self
+    }
+
     /// The columns of each batch.
     pub fn schema(&self) -> SchemaRef {
         Arc::clone(self.codec.schema())
@@ -199,7 +207,7 @@ enum PieceError {
 
 impl Pieces {
     fn new() -> Self {
-        Self { bytes: Vec::new(), ends: Vec::new(), next: 0, rest: None, later: HashMap::new() }
+        Self { bytes: Vec::new(), ends: Vec::new(), next: 0, rest: None, later: HashMap::new(), columns: None }
     }
 
     fn push(&mut self, row: &[u8], weight: i64) {
@@ -216,7 +224,11 @@ impl Pieces {
             let rows = self.take_rows();
             if !rows.is_empty() {
                 let rows: Vec<&[u8]> = rows.into_iter().map(|(start, end)| &self.bytes[start..end]).collect();
-                return Some(codec.decode(rows).map_err(PieceError::from));
+                let batch = match &self.columns {
+                    Some(columns) => codec.decode_columns(rows, columns),
+                    None => codec.decode(rows),
+                };
+                return Some(batch.map_err(PieceError::from));
             }
             // Reading fills the cache of blocks.
             match daybook_account::for_all_users(|| self.refill()) {

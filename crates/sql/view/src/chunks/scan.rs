@@ -371,10 +371,7 @@ impl RangeRows {
     fn read_store(&self, columns: &[usize]) -> Result<RowBatches, SnapshotError> {
         let opened = if let Source::Store(first) = &self.source { first.lock().take() } else { None };
         let snapshot = opened.map_or_else(|| self.open_store(), Ok)?;
-
-        let view = Arc::clone(&self.view);
-        let columns = columns.to_vec();
-        Ok(Box::new(snapshot.map(move |rows| rows?.project(&columns).map_err(|error| view.unreadable(error)))))
+        Ok(Box::new(snapshot.project(columns.to_vec())))
     }
 
     fn open_store(&self) -> Result<Snapshot, SnapshotError> {
