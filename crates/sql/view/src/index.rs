@@ -251,7 +251,7 @@ fn entries_of(
         let key = entry::key(prefix, values.row(at).data(), &storage_key);
         let found = result.get(&storage_key).map_err(state_failed)?;
         if matches!(&found[..], [(only, _)] if **only == *rows.row(at)) {
-            only_rows.push((at, key, entry::of_only_row(&found, &storage_key)));
+            only_rows.push((at, key, entry::of_only_row(&found, &storage_key, result.total_bytes())));
         } else {
             changes.push((key, None));
             others.extend((!found.is_empty()).then_some(storage_key));

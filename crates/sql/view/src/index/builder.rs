@@ -17,6 +17,10 @@ pub(crate) struct IndexBuilder {
 }
 
 impl IndexBuilder {
+    pub fn is_filling(&self) -> bool {
+        self.index_build.is_some()
+    }
+
     /// Whether an index was completed since the last call.
     pub fn take_completed(&mut self) -> bool {
         std::mem::take(&mut self.has_completed)

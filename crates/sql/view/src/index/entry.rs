@@ -1,6 +1,7 @@
 //! An entry of an index stands for the rows that have one storage key and the same indexed values (decision 178).
 //!
-//! Its value has copies of these rows. If the storage key has only one row, and that is long, it has the storage key instead.
+//! Its value has copies of these rows. If the storage key has only one row, and that row is long or the relation is very
+//! large, it has the storage key instead.
 
 use std::borrow::Cow;
 
@@ -13,6 +14,9 @@ use crate::row_codec::{RowCodec, storage_key_of};
 
 /// A longer row is not copied.
 const COPIED_BYTES_MAX: usize = 256;
+/// Neither are the rows of a relation that would need more memory than this. Its copies would take gigabytes of disk, and
+/// each merge would write them again.
+const COPIED_RELATION_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// The first byte of a value.
 const STORAGE_KEY: u8 = 0;
 const COPIES: u8 = 1;
@@ -22,9 +26,10 @@ pub(super) fn key(prefix: &[u8], values: &[u8], storage_key: &[u8]) -> Vec<u8> {
     [prefix, &storage_key_of(values), &hash_of(storage_key)].concat()
 }
 
-/// For a storage key whose `rows` are only one.
-pub(super) fn of_only_row(rows: &Rows, storage_key: &[u8]) -> Bytes {
-    if rows[0].0.len() <= COPIED_BYTES_MAX { of_copies(rows) } else { [&[STORAGE_KEY], storage_key].concat().into() }
+/// For a storage key whose `rows` are only one, in a relation of `relation_bytes`.
+pub(super) fn of_only_row(rows: &Rows, storage_key: &[u8], relation_bytes: u64) -> Bytes {
+    let is_copied = rows[0].0.len() <= COPIED_BYTES_MAX && relation_bytes <= COPIED_RELATION_BYTES_MAX;
+    if is_copied { of_copies(rows) } else { [&[STORAGE_KEY], storage_key].concat().into() }
 }
 
 pub(super) fn of_copies(rows: &Rows) -> Bytes {

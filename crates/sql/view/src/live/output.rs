@@ -276,6 +276,10 @@ impl<'a> LiveOutput<'a> {
         Ok(has_worked)
     }
 
+    pub fn is_filling_index(&self) -> bool {
+        self.index_builder.is_filling()
+    }
+
     /// Does a part of the work to remove the values of dropped columns. Returns false if there is none.
     pub fn remove_dropped_values(&mut self) -> Result<bool, RunError> {
         let pass = self.read().table.as_ref().and_then(|table| table.identity.dropped_values.clone());

@@ -192,7 +192,9 @@ impl<'a> Live<'a> {
         }
 
         let options = &self.context.options;
-        let bytes_max = if self.phase.is_exact() { options.live_dirty_bytes_max } else { options.dirty_bytes_max };
+        // With the small limit, each batch of a new index would need a sync, and would be written to the journal first.
+        let is_live = self.phase.is_exact() && !self.output.is_filling_index();
+        let bytes_max = if is_live { options.live_dirty_bytes_max } else { options.dirty_bytes_max };
         let dirty_bytes = self.input.upstreams().dirty_bytes() + self.state.dirty_bytes() + self.output.dirty_bytes();
         self.state.is_overdue()
             || self.state.is_far_behind(self.input.position().lsn)
