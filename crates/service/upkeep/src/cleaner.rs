@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 
 use crate::error::CleanerError;
 use crate::holds::{HeldRecords, Holds};
+use crate::key_ranges::KeyRanges;
 use crate::needed_tombstones::IdentifyRows;
 use crate::rewrite::Stop;
 use crate::small_batches::SmallBatches;
@@ -70,6 +71,8 @@ pub struct Worker {
     /// Partitions that could not be compacted, and when.
     pub(crate) failed: HashMap<PartitionId, Instant>,
     pub(crate) small_batches: HashMap<PartitionId, SmallBatches>,
+    /// Of one partition that is likely to need another pass.
+    pub(crate) key_ranges: Option<(PartitionId, KeyRanges)>,
 }
 
 impl Cleaner {
@@ -93,7 +96,7 @@ impl Worker {
     pub fn new(shard: ShardHandle, clock: Arc<dyn Clock>, options: Options) -> Self {
         let stop = Stop::default();
         let failed = HashMap::new();
-        Self { shard, clock, options, runtime: Handle::current(), stop, failed, small_batches: HashMap::new() }
+        Self { shard, clock, options, runtime: Handle::current(), stop, failed, small_batches: HashMap::new(), key_ranges: None }
     }
 
     /// The signal that stops this worker.

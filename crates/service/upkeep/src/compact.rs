@@ -25,6 +25,7 @@ use crate::early_compaction::fills_segment;
 use crate::error::CleanerError;
 use crate::holds::HeldRecords;
 use crate::key_map::KeyMap;
+use crate::key_ranges::KeyRanges;
 use crate::omitted_values::OmittedValues;
 use crate::rewrite::{Pace, Stop, Takeover};
 
@@ -173,7 +174,7 @@ impl Worker {
         }
     }
 
-    fn compact_partition(&self, due: &Due) -> Result<Compacted, CleanerError> {
+    fn compact_partition(&mut self, due: &Due) -> Result<Compacted, CleanerError> {
         let Due { holder, topic, plan, .. } = due;
         let partition = due.partition;
         let gone = Compacted { partition, ..Compacted::default() };
@@ -190,7 +191,11 @@ impl Worker {
         }
 
         let omitted = OmittedValues::new(&topic.settings);
-        let (keys, to) = self.learn(&files, &log, plan.dirty, &omitted, &mut pace)?;
+        let earlier_ranges = self.key_ranges.take_if(|(id, _)| *id == partition);
+        let mut ranges = earlier_ranges.map(|(_, ranges)| ranges).unwrap_or_default();
+        let (keys, to) = self.learn(&files, &log, plan.dirty, &omitted, &mut ranges, &mut pace)?;
+        ranges.end_key_map();
+
         let Some(decided) = self.decide(holder, partition, to, files.compacted_to(), &stop)? else { return Ok(gone) };
         let expired = files.compacted_to().min(decided.tombstones_below);
         let (needed_tombstones, tombstones_below) =
@@ -207,7 +212,7 @@ impl Worker {
         let mut done = Compacted { partition, to, keys: keys.len(), ..Compacted::default() };
         for bases in groups(&files.segments(), to, topic.settings.segment_bytes) {
             let mut filter =
-                CompactionFilter { settings: &topic.settings, keys: &keys, omitted: &omitted, bounds, pace: &mut pace };
+                CompactionFilter { settings: &topic.settings, keys: &keys, ranges: &ranges, omitted: &omitted, bounds, pace: &mut pace };
             let Some(rewritten) = self.rewrite(&files, bases, &topic.settings, &mut filter)? else { continue };
             done.bytes_before += rewritten.bytes_before;
             done.bytes_after += rewritten.bytes_after;
@@ -219,6 +224,11 @@ impl Worker {
                 takeover.add(&files, rewritten.bytes_before);
                 takeover.wait_if_much()?;
             }
+        }
+
+        // A pass that has removed nothing can be the start of a copy that is still running.
+        if to < plan.dirty.to || self.key_ranges.is_none() && done.records_removed == 0 {
+            self.key_ranges = Some((partition, ranges));
         }
 
         files.note_compacted(to);
@@ -238,6 +248,7 @@ impl Worker {
         log: &PartitionLog,
         dirty: Dirty,
         omitted: &OmittedValues,
+        ranges: &mut KeyRanges,
         pace: &mut Pace,
     ) -> Result<(KeyMap, Offset), CleanerError> {
         let mut keys = KeyMap::new(self.options.key_map_bytes_max);
@@ -259,6 +270,7 @@ impl Worker {
                         daybook_handle::report_invalid("compaction", files.id(), invalid);
                     }
 
+                    ranges.add(&header, &decoded.records);
                     for record in decoded.records {
                         let is_dirty = (dirty.from..dirty.to).contains(&record.offset);
                         let Some(key) = record.key.as_ref().filter(|_| is_dirty) else { continue };

@@ -10,6 +10,7 @@ use daybook_types::Offset;
 
 use crate::error::CleanerError;
 use crate::key_map::KeyMap;
+use crate::key_ranges::KeyRanges;
 use crate::omitted_values::OmittedValues;
 use crate::rewrite::Pace;
 
@@ -17,6 +18,7 @@ use crate::rewrite::Pace;
 pub(crate) struct CompactionFilter<'a> {
     pub settings: &'a TopicSettings,
     pub keys: &'a KeyMap,
+    pub ranges: &'a KeyRanges,
     pub omitted: &'a OmittedValues,
     pub bounds: Bounds<'a>,
     pub pace: &'a mut Pace,
@@ -81,7 +83,8 @@ impl RewriteFilter for CompactionFilter<'_> {
 
         // In the copy of a table, and in one large update, each key occurs once. Such batches need not be decompressed again.
         let keeps_all = base >= from.max(start).max(tombstones_below) && !self.keys.may_supersede_from(base);
-        Ok(if keeps_all { BatchDecision::KeepBatch } else { BatchDecision::FilterRecords })
+        let is_unaffected = base >= start && self.ranges.is_unaffected(batch);
+        Ok(if keeps_all || is_unaffected { BatchDecision::KeepBatch } else { BatchDecision::FilterRecords })
     }
 
     /// A tombstone may be removed only if no earlier record of its key remains, so superseded records are removed even

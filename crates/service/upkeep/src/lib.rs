@@ -12,7 +12,7 @@
 //!
 //! - The thread: `cleaner.rs`.
 //! - Retention: `retention.rs`, `propose_trims.rs`.
-//! - Compaction: `compaction_plan.rs`, `compaction_filter.rs`, `compact.rs`, `forget_appends.rs`.
+//! - Compaction: `compaction_plan.rs`, `compaction_filter.rs`, `compact.rs`, `key_ranges.rs`, `forget_appends.rs`.
 //! - Keeping the topics of tables small: `early_compaction.rs`, `small_batches.rs`.
 //! - Records that tables and views still need: `holds.rs`, `needed_tombstones.rs`, `removal_guard.rs`.
 //! - Rewriting segments, also for scavenges and erasures: `rewrite/`.
@@ -30,6 +30,7 @@ mod error;
 mod forget_appends;
 mod holds;
 mod key_map;
+mod key_ranges;
 mod needed_tombstones;
 mod omitted_values;
 mod propose_trims;
