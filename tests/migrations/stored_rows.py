@@ -62,6 +62,29 @@ def test_a_captured_table_and_its_replica_keep_their_rows():
         assert records < 110, records
 
 
+def test_a_migration_during_an_outage_writes_no_rows():
+    with Deployment(settings={"sql.view_checkpoint_interval_ms": 3_600_000}) as app:
+        app.upstream.sql(CREATE.format(key="PRIMARY KEY"), FILL.format(rows=100))
+        app.capture()
+        app.replicate()
+        # A load would remove this row.
+        app.replica.sql("INSERT INTO orders (id) VALUES (-1)")
+
+        with app.paused():
+            app.upstream.sql("ALTER TABLE orders ADD channel text DEFAULT 'web'")
+
+        # The replica gets this change, but the checkpoint of the table does not.
+        app.migrate("UPDATE orders SET amount = 9 WHERE id = 1")
+        app.kill()
+        app.upstream.sql("ALTER TABLE orders ADD paid boolean DEFAULT false")
+        app.start()
+        app.wait()
+
+        assert app.replica.sql("DELETE FROM orders WHERE id < 0 RETURNING id") == [(-1,)]
+        app.expect_equal("orders")
+        assert rewrites(app) == 0
+
+
 def test_our_own_table_keeps_its_rows_and_their_history():
     with Deployment() as app:
         in_both(app, CREATE.format(key="PRIMARY KEY"), FILL.format(rows=100), "UPDATE orders SET note = 'other' WHERE id = 1")

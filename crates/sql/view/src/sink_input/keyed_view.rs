@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{RecordBatch, UInt32Array};
+use datafusion::arrow::array::{Array, RecordBatch, UInt32Array};
 use datafusion::arrow::compute::{interleave, take_record_batch};
 use datafusion::arrow::error::ArrowError;
 use daybook_dataflow::ZBatch;
@@ -42,6 +42,8 @@ pub struct KeyedView {
     /// The same for the columns that have replaced others. Earlier steps are combined, because their readers would take
     /// the NULL for the value that the former column had.
     successors_from: Lsn,
+    /// For a captured table, the first LSN at which each column has its values.
+    columns_from: Option<Vec<Lsn>>,
     /// The codec that the relation had when its changes were last read. It gets another whenever it opens its state.
     opening: Option<Arc<RowCodec>>,
     /// Whether the next changes must include all unfit keys. The scan of a load can lack the rows of those keys.
@@ -100,6 +102,9 @@ impl KeyedView {
 
         let copies = view.shared.status.copies();
         let successors_from = values_from(stored, |column| !column.predecessors.is_empty()).unwrap_or_default();
+        let columns_from = stored.captured().zip(view.shared.table.as_deref()).and_then(|(captured, table)| {
+            table.columns.iter().map(|column| captured.values_from(column.id)).collect::<Option<Vec<_>>>()
+        });
         let values_from = values_from(stored, |_| true);
         Ok(Self {
             view,
@@ -110,6 +115,7 @@ impl KeyedView {
             reads_every_step: false,
             values_from,
             successors_from,
+            columns_from,
             opening: None,
             begins_load: false,
         })
@@ -188,11 +194,30 @@ impl KeyedView {
         let guard = self.view.shared.kept.read();
         let Ok(kept) = self.readable(guard.as_ref(), lsn) else { return false };
         let mut earlier = kept.table.iter().flat_map(|table| &table.identity.earlier_decodings);
-        let Some((_, checked_at)) = earlier.find(|(decoding, _)| *decoding == version) else { return false };
+        let Some(&(_, checked_at)) = earlier.find(|(decoding, _)| *decoding == version) else { return false };
 
-        // This member can have been behind the sink when it checked its rows.
-        let later = kept.window.pieces_after(*checked_at);
-        lsn <= *checked_at || later.is_ok_and(|mut later| later.next().is_none_or(|first| first.lsn > lsn))
+        if lsn <= checked_at {
+            return true;
+        }
+
+        // The table was behind the sink when it checked its rows. That is usual after a crash.
+        let Ok(later) = kept.window.pieces_after(checked_at) else { return false };
+        let unchecked = Vec::from_iter(later.take_while(|piece| piece.lsn <= lsn));
+        drop(guard);
+        unchecked.iter().all(|piece| self.has_only_older_values(piece, checked_at))
+    }
+
+    /// Whether `piece` has only the value for older rows in each column that was added or changed after `since`. Only a
+    /// captured table knows those columns.
+    fn has_only_older_values(&self, piece: &Piece, since: Lsn) -> bool {
+        let (Some(columns_from), Some(table)) = (&self.columns_from, &self.view.shared.table) else { return false };
+        let Ok(change) = self.load(piece) else { return false };
+
+        (0..columns_from.len()).filter(|at| columns_from[*at] > since).all(|at| {
+            let Some(older) = table.value_of_older_rows(at).map(|older| older.to_data()) else { return false };
+            let values = change.rows.column(at);
+            (0..values.len()).all(|row| values.slice(row, 1).to_data() == older)
+        })
     }
 
     /// The column of a table can move. Its type is included, because the stored keys of parked rows depend on it.
