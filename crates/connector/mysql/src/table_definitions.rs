@@ -239,6 +239,7 @@ impl CatalogTable {
             topic,
             columns: columns.collect(),
             numbering: table.upstream.numbering,
+            missing_values: Vec::new(),
             is_ahead: numbers.is_none(),
             warning: None,
         }

@@ -96,7 +96,16 @@ impl Worker {
     pub fn new(shard: ShardHandle, clock: Arc<dyn Clock>, options: Options) -> Self {
         let stop = Stop::default();
         let failed = HashMap::new();
-        Self { shard, clock, options, runtime: Handle::current(), stop, failed, small_batches: HashMap::new(), key_ranges: None }
+        Self {
+            shard,
+            clock,
+            options,
+            runtime: Handle::current(),
+            stop,
+            failed,
+            small_batches: HashMap::new(),
+            key_ranges: None,
+        }
     }
 
     /// The signal that stops this worker.

@@ -211,8 +211,14 @@ impl Worker {
 
         let mut done = Compacted { partition, to, keys: keys.len(), ..Compacted::default() };
         for bases in groups(&files.segments(), to, topic.settings.segment_bytes) {
-            let mut filter =
-                CompactionFilter { settings: &topic.settings, keys: &keys, ranges: &ranges, omitted: &omitted, bounds, pace: &mut pace };
+            let mut filter = CompactionFilter {
+                settings: &topic.settings,
+                keys: &keys,
+                ranges: &ranges,
+                omitted: &omitted,
+                bounds,
+                pace: &mut pace,
+            };
             let Some(rewritten) = self.rewrite(&files, bases, &topic.settings, &mut filter)? else { continue };
             done.bytes_before += rewritten.bytes_before;
             done.bytes_after += rewritten.bytes_after;

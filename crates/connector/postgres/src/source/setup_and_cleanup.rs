@@ -163,6 +163,7 @@ pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Resu
             continue;
         }
         types.learn(connection, table.columns.iter().map(|column| column.type_oid))?;
+        let missing_values = new_missing_values(source, &types, &mut progress, &table);
         let extents = progress.tables.remove(&table.oid).unwrap_or_default().extents;
         let captured = crate::source::table::of_catalog(source, &types, &progress, &table);
         let columns = table.columns.iter().zip(&captured.columns).filter(|(_, captured)| captured.is_taken);
@@ -199,9 +200,30 @@ pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Resu
             topic: captured.topic.to_string(),
             columns,
             numbering: captured.upstream.numbering,
+            missing_values,
             is_ahead: false,
             warning,
         });
     }
     Ok(tables)
+}
+
+/// The values that older rows have in the columns which were added since `progress`. Updates its columns of the table.
+///
+/// After an outage, the SQL table gets such a column before the capture has reported it. If its value came only later, the
+/// stored table would write all rows again, and its sinks would load them.
+fn new_missing_values(
+    source: &DatabaseSource,
+    types: &Types,
+    progress: &mut Progress,
+    table: &CatalogTable,
+) -> Vec<(u32, String)> {
+    let known = progress.tables.get_mut(&table.oid).and_then(|progress| progress.known.as_mut());
+    let Some(known) = known.filter(|known| known.columns.len() < table.attributes.len()) else { return Vec::new() };
+    let last_known = known.columns.len() as u32;
+    *known = known.follow(table, source.skip.truncate).0;
+
+    let captured = crate::source::table::of_catalog(source, types, progress, table);
+    let added = captured.upstream.columns.iter().filter(|column| column.number > last_known && !captured.is_withheld);
+    added.filter_map(|column| Some((column.number, column.missing_value.clone()?))).collect()
 }

@@ -19,6 +19,8 @@ pub struct UpstreamTable {
     pub columns: Vec<SourceColumn>,
     /// See [`UpstreamColumns::numbering`].
     pub numbering: u64,
+    /// By their numbers, the [`UpstreamColumn::missing_value`] of added columns that the source has not reached yet.
+    pub missing_values: Vec<(u32, String)>,
     /// Whether the source cannot number these columns yet, because it has not read all migrations of the table.
     pub is_ahead: bool,
     /// Why some changes of the table are not captured, and the remedy.
@@ -30,11 +32,13 @@ impl UpstreamTable {
         self.columns.iter().any(|column| column.is_key)
     }
 
-    /// The columns for a schema version. Only the running source adds their key fields and their missing values.
+    /// The columns for a schema version. Only the running source adds their key fields and the other missing values.
     pub fn numbered_columns(&self) -> UpstreamColumns {
+        let missing_value = |wanted: u32| self.missing_values.iter().find(|(number, _)| *number == wanted);
         let numbered = |column: &SourceColumn| UpstreamColumn {
             number: column.number,
             name: column.name.clone(),
+            missing_value: missing_value(column.number).map(|(_, value)| value.clone()),
             ..UpstreamColumn::default()
         };
         UpstreamColumns { numbering: self.numbering, columns: self.columns.iter().map(numbered).collect() }

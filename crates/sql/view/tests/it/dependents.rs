@@ -181,6 +181,7 @@ async fn a_source_that_changes_a_table_does_not_discard_removed_input() {
             topic: "pages".into(),
             columns,
             numbering: 1,
+            missing_values: Vec::new(),
             is_ahead: false,
             warning: None,
         };

@@ -17,7 +17,16 @@ fn upstream(columns: &[(u32, &str)]) -> UpstreamTable {
     };
     let name = TableName::parse("t").unwrap();
     let columns = columns.iter().map(column).collect();
-    UpstreamTable { oid: 1, name, topic: "x".to_owned(), columns, numbering: 1, is_ahead: false, warning: None }
+    UpstreamTable {
+        oid: 1,
+        name,
+        topic: "x".to_owned(),
+        columns,
+        numbering: 1,
+        missing_values: Vec::new(),
+        is_ahead: false,
+        warning: None,
+    }
 }
 
 fn after(layouts: &[&[(u32, &str)]]) -> Followed {
