@@ -73,6 +73,7 @@ pub struct Worker {
     pub(crate) small_batches: HashMap<PartitionId, SmallBatches>,
     /// Of one partition that is likely to need another pass.
     pub(crate) key_ranges: Option<(PartitionId, KeyRanges)>,
+    pub(crate) started: Instant,
 }
 
 impl Cleaner {
@@ -105,6 +106,7 @@ impl Worker {
             failed,
             small_batches: HashMap::new(),
             key_ranges: None,
+            started: Instant::now(),
         }
     }
 

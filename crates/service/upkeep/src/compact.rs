@@ -139,7 +139,7 @@ impl Worker {
         partition: PartitionId,
         held: Option<&HeldRecords>,
     ) -> Option<Plan> {
-        let files = holder.files().get(partition)?;
+        let files = holder.files().get(partition).filter(|files| !self.waits_after_start(&topic.settings, files))?;
         let log = holder.log(partition)?;
         let (start, stable, decided) = log.look(|tail| (tail.start, tail.stable, tail.compaction));
         let look = Compactable {

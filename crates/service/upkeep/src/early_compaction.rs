@@ -9,6 +9,7 @@
 //! when the records that wait would fill a segment, by their size or by their age.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use daybook_catalog::{Topic, TopicSettings};
 use daybook_segment::{PartitionFiles, ReadError};
@@ -23,6 +24,9 @@ use crate::key_map::BYTES_PER_KEY_MAX;
 pub(crate) const EARLY_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// When the writes have ended, waiting saves no work. `min.cleanable.dirty.ratio` is then divided by this.
 const IDLE_RATIO_DIVISOR: f64 = 4.0;
+/// After a start, a partition waits one minute for each part of this size, up to the maximum.
+const BYTES_PER_START_MINUTE: u64 = 512 * 1024 * 1024;
+const START_MINUTES_MAX: u64 = 10;
 
 impl Worker {
     /// Returns the early compaction that is due for a partition, if any.
@@ -66,6 +70,15 @@ impl Worker {
         let divisor = if to == look.stable && is_last_pass { IDLE_RATIO_DIVISOR } else { 1.0 };
         let is_due = dirty_bytes >= EARLY_BYTES_MIN && dirty_ratio > settings.min_cleanable_dirty_ratio / divisor;
         Ok(is_due.then_some(Plan { dirty: Dirty { from, to }, dirty_ratio, is_resumed: false }))
+    }
+
+    /// Whether the node has started too recently to compact this partition of a table.
+    ///
+    /// A pass over a large partition takes minutes, and a crash discards it. If it began again at once, it would slow the
+    /// tables, views and sinks while they catch up.
+    pub(crate) fn waits_after_start(&self, settings: &TopicSettings, files: &PartitionFiles) -> bool {
+        let minutes = (files.bytes() / BYTES_PER_START_MINUTE).min(START_MINUTES_MAX);
+        settings.compaction_delay_ms.is_some() && self.started.elapsed() < Duration::from_secs(60 * minutes)
     }
 
     /// The lowest position of all tables, views, sinks, consumer groups and share groups that read the partition.
