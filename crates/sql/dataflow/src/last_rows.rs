@@ -45,6 +45,11 @@ impl LastRows {
         Self { last, deletions, superseded: 0 }
     }
 
+    /// Loads the keys of the changes that are applied next. This is optional, and faster if the keys follow each other.
+    pub fn load_keys<'c>(&mut self, changes: impl Iterator<Item = &'c KeyedChange>) -> Result<(), DataflowError> {
+        Ok(self.last.load_keys(changes.filter(|change| !change.is_copy).map(|change| &change.key[..]))?)
+    }
+
     /// Applies a change of one key. Returns whether another partition determines the row, and has other bytes.
     pub fn apply(&mut self, change: &KeyedChange, rows: &mut dyn RowChanges) -> Result<bool, DataflowError> {
         assert!(!change.clears, "a truncation is applied key by key");

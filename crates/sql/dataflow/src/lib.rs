@@ -17,7 +17,7 @@
 //! - Recursive views: `compile/recursive`, `operator/recursive_result_and_limits`, `dataflow/run_recursive_term` and `recursion_limit_option`.
 //! - Rows over which an expression fails: `failure` and `dataflow/failing_rows`.
 //! - The rows of the result that such a row affects: `affected_rows`, `affected_counts` and `dataflow/affected_result`.
-//! - The current row of a key: `last_rows`.
+//! - The current row of a key: `last_rows`. `key_reader` looks up many stored keys.
 //! - State: `state` caches and stores it in `state_tables`, and `codec` encodes its rows.
 //! - Whether stored state can be used again: `lineage` and `state_layout`.
 //! - Which state grows: `growth` and `dataflow/state_growth`. `closed_windows` deletes the state of closed windows.
@@ -37,6 +37,7 @@ mod exact_sum;
 mod failure;
 mod growth;
 mod input;
+mod key_reader;
 mod last_rows;
 mod lineage;
 mod operator;
@@ -63,6 +64,7 @@ pub use error::{CompileError, DataflowError};
 pub use failure::{Failure, Origin, evaluate_rows, row_expressions};
 pub use growth::Growth;
 pub use input::{Input, KeyedChange, Placeholders, Source, SourceId};
+pub use key_reader::KeyReader;
 pub use last_rows::{Keys, LastRows, RowChanges};
 pub use lineage::type_digest;
 pub use optimize::optimize_for_maintenance;

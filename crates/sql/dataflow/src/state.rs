@@ -274,6 +274,15 @@ impl<E: Entry> Cache<E> {
     }
 
     fn slot(&mut self, key: &[u8]) -> Result<(usize, &mut Slot<E>), StateError> {
+        self.slot_with(key, |table| E::load(table, key))
+    }
+
+    /// Calls `load` if the entry is not in memory, and the table can have it.
+    fn slot_with(
+        &mut self,
+        key: &[u8],
+        load: impl FnOnce(&Table) -> Result<E, StateError>,
+    ) -> Result<(usize, &mut Slot<E>), StateError> {
         let found = self.slots.raw_entry_mut_v1().from_key(key);
         let index = found.index();
         match found {
@@ -284,7 +293,7 @@ impl<E: Entry> Cache<E> {
             }
             RawEntryMut::Vacant(vacant) => {
                 let entry = match &self.table {
-                    Some(table) if !self.complete => check_memory().and_then(|()| E::load(table, key))?,
+                    Some(table) if !self.complete => check_memory().and_then(|()| load(table))?,
                     _ => E::default(),
                 };
                 self.size.rows += entry.rows();

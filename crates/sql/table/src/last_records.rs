@@ -201,7 +201,9 @@ impl LastRecords {
     /// Applies the next changes of `batch`, and returns how the rows change. `None` when all are applied.
     pub fn apply_part(&mut self, batch: &mut RecordBatchChanges) -> Result<Option<ZBatch>, RelationError> {
         let Some(first) = batch.changes.front() else { return Ok(None) };
-        for change in batch.changes.iter().take_while(|change| !change.clears) {
+        let next_changes = batch.changes.iter().take_while(|change| !change.clears);
+        self.rows.load_keys(next_changes.clone())?;
+        for change in next_changes {
             self.recall_deletions(&change.key)?;
         }
 

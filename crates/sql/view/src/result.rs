@@ -8,6 +8,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use daybook_dataflow::KeyReader;
 use daybook_kv::{Table, TablesBatch, TablesError};
 use daybook_table::{RowFormat, put_varint, take_varint};
 use hashbrown::DefaultHashBuilder;
@@ -124,8 +125,9 @@ impl ResultRows {
     /// Adds `weights` of rows. If a row appears twice, both weights must have the same sign. After an error, the result
     /// must not be read or stored.
     pub fn apply(&mut self, rows: &EncodedRows, weights: &[i64]) -> Result<(), RunError> {
+        let mut reader = KeyReader::default();
         for (index, weight) in weights.iter().enumerate() {
-            if self.add(&rows.storage_key(index), rows.row(index), *weight).map_err(state_failed)? < 0 {
+            if self.add(&rows.storage_key(index), rows.row(index), *weight, &mut reader).map_err(state_failed)? < 0 {
                 return Err(broken_invariant("the result has a negative number of copies of a row"));
             }
             self.count += weight;
@@ -138,7 +140,7 @@ impl ResultRows {
         match self.entries.get(storage_key) {
             Some(entry) => Ok(Cow::Borrowed(&entry.rows)),
             None if self.is_complete => Ok(Cow::default()),
-            None => stored(&self.table, storage_key, self.dropping_format.as_ref()).map(Cow::Owned),
+            None => Ok(Cow::Owned(stored(storage_key, self.table.get(storage_key)?, self.dropping_format.as_ref()))),
         }
     }
 
@@ -230,7 +232,7 @@ impl ResultRows {
     }
 
     /// Returns the new multiplicity.
-    fn add(&mut self, storage_key: &[u8], row: &[u8], weight: i64) -> Result<i64, TablesError> {
+    fn add(&mut self, storage_key: &[u8], row: &[u8], weight: i64, reader: &mut KeyReader) -> Result<i64, TablesError> {
         let found = self.entries.raw_entry_mut_v1().from_key(storage_key);
         let index = found.index();
         let entry = match found {
@@ -239,7 +241,7 @@ impl ResultRows {
                 let rows = if self.is_complete {
                     Rows::with_capacity(1)
                 } else {
-                    stored(&self.table, storage_key, self.dropping_format.as_ref())?
+                    stored(storage_key, reader.get(&self.table, storage_key)?, self.dropping_format.as_ref())
                 };
                 self.bytes += bytes_of(storage_key, &rows);
                 entry.insert(storage_key.into(), Entry { rows, is_dirty: false }).1
@@ -275,8 +277,8 @@ impl ResultRows {
     }
 }
 
-fn stored(table: &Table, storage_key: &[u8], format: Option<&Arc<RowFormat>>) -> Result<Rows, TablesError> {
-    Ok(table.get(storage_key)?.map(|value| decode_present_rows(storage_key, &value, format)).unwrap_or_default())
+fn stored(storage_key: &[u8], value: Option<bytes::Bytes>, format: Option<&Arc<RowFormat>>) -> Rows {
+    value.map(|value| decode_present_rows(storage_key, &value, format)).unwrap_or_default()
 }
 
 fn bytes_of(storage_key: &[u8], rows: &Rows) -> usize {

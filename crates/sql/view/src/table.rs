@@ -202,9 +202,9 @@ fn open_records(
     tables: &Tables,
 ) -> Result<LastRecords, RunError> {
     let result = tables.table(RESULT).map_err(state_failed)?;
-    let committed: CommittedRows = Box::new(move |primary_key| {
+    let committed: CommittedRows = Box::new(move |primary_key, reader| {
         let storage_key = storage_key_of(primary_key);
-        let rows = result.get(&storage_key)?.map(|value| decode_rows(&storage_key, &value));
+        let rows = reader.get(&result, &storage_key)?.map(|value| decode_rows(&storage_key, &value));
         Ok(rows.into_iter().flatten().map(|(row, _)| row).collect())
     });
 

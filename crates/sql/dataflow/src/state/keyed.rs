@@ -1,9 +1,13 @@
 //! The last change of a key in each partition, and the one among them that determines the row (decision 253).
 
+use bytes::Bytes;
 use daybook_kv::{Table, TablesBatch};
 
-use super::{Entry, StateError, key_layout};
-use crate::varint;
+use super::{Cache, Entry, StateError, key_layout};
+use crate::{KeyReader, varint};
+
+/// Usually enough for the numbers of one stored version.
+const NUMBERS_BYTES: usize = 24;
 
 #[derive(Default)]
 pub(crate) struct LastRow {
@@ -82,6 +86,34 @@ impl LastRow {
     pub fn versions(&self) -> impl Iterator<Item = &RowVersion> {
         self.superseded.iter().chain(&self.current)
     }
+
+    fn decode(storage_key: &[u8], value: Option<Bytes>) -> Result<Self, StateError> {
+        let mut last = Self::default();
+        let Some(value) = value else { return Ok(last) };
+        let (_, _, mut value) = key_layout::split(storage_key, &value).ok_or(StateError::Malformed)?;
+        while !value.is_empty() {
+            last.set(RowVersion::take(&mut value).ok_or(StateError::Malformed)?);
+        }
+        Ok(last)
+    }
+}
+
+impl Cache<LastRow> {
+    /// Loads those of `keys` that are not in memory.
+    pub fn load_keys<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) -> Result<(), StateError> {
+        if self.complete {
+            return Ok(());
+        }
+
+        let mut reader = KeyReader::default();
+        for key in keys {
+            self.slot_with(key, |table| {
+                let storage_key = key_layout::of_key(key);
+                LastRow::decode(&storage_key, reader.get(table, &storage_key)?)
+            })?;
+        }
+        Ok(())
+    }
 }
 
 impl RowVersion {
@@ -112,13 +144,7 @@ impl Entry for LastRow {
 
     fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
         let storage_key = key_layout::of_key(key);
-        let mut last = Self::default();
-        let Some(value) = table.get(&storage_key)? else { return Ok(last) };
-        let (_, _, mut value) = key_layout::split(&storage_key, &value).ok_or(StateError::Malformed)?;
-        while !value.is_empty() {
-            last.set(RowVersion::take(&mut value).ok_or(StateError::Malformed)?);
-        }
-        Ok(last)
+        Self::decode(&storage_key, table.get(&storage_key)?)
     }
 
     fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
@@ -127,6 +153,7 @@ impl Entry for LastRow {
         }
 
         let mut value = key_layout::begin_value(key);
+        value.reserve(NUMBERS_BYTES + self.rewritten_bytes());
         self.versions().for_each(|version| version.put(&mut value));
         batch.put(table, &key_layout::of_key(key), value)?;
         Ok(())

@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use daybook_dataflow::{DataflowError, KeyedChange, LastRows, RowChanges};
+use daybook_dataflow::{DataflowError, KeyReader, KeyedChange, LastRows, RowChanges};
 use daybook_record::Record;
 use daybook_types::{ColumnId, PartitionId, PartitionIndex, TopicId};
 use hashbrown::HashMap;
@@ -36,6 +36,7 @@ pub(super) struct Effects<'e> {
     topic: TopicId,
     packing: &'e Packing,
     decoder: &'e mut TableDecoder,
+    old_rows: KeyReader,
     replacements: Vec<Replacement>,
     /// The index of each key in `replacements`.
     indexes: HashMap<Bytes, usize>,
@@ -59,6 +60,7 @@ impl<'e> Effects<'e> {
             topic,
             packing,
             decoder,
+            old_rows: KeyReader::default(),
             replacements: Vec::with_capacity(records.len()),
             indexes: HashMap::with_capacity(records.len()),
             bytes: 0,
@@ -97,7 +99,8 @@ impl<'e> Effects<'e> {
 
         self.bytes += before.as_ref().map_or(0, |before| before.len());
         let before = before.map(KeyRecords::decode).transpose()?;
-        let old_row = before.as_ref().map(|before| self.packing.row(key, &before.row)).transpose()?.flatten();
+        let old_row = before.as_ref().map(|before| self.packing.next_row(key, &before.row, &mut self.old_rows));
+        let old_row = old_row.transpose()?.flatten();
         self.bytes += old_row.as_ref().map_or(0, Bytes::len);
 
         self.replacements.push(Replacement { key: vacant.key().clone(), before, old_row, after });

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use datafusion::arrow::array::ArrayRef;
-use daybook_dataflow::DataflowError;
+use daybook_dataflow::{DataflowError, KeyReader};
 use daybook_kv::{Table, Tables, TablesBatch, TablesError};
 use daybook_text::SqlError;
 use daybook_types::codec::{Codec, Reader};
@@ -93,10 +93,20 @@ impl Packing {
 
     /// The bytes of the row of `key`. `None` if its records have no row.
     pub fn row(&self, key: &[u8], place: &RowPlace) -> Result<Option<Bytes>, DataflowError> {
+        self.next_row(key, place, &mut KeyReader::default())
+    }
+
+    /// Like [`Self::row`], for a caller that needs many rows.
+    pub fn next_row(
+        &self,
+        key: &[u8],
+        place: &RowPlace,
+        reader: &mut KeyReader,
+    ) -> Result<Option<Bytes>, DataflowError> {
         match place {
             RowPlace::Absent => Ok(None),
             RowPlace::Inline(row) => Ok(Some(row.clone())),
-            RowPlace::Shared => self.shared.as_ref().ok_or(DataflowError::Malformed)?.get(key).map(Some),
+            RowPlace::Shared => self.shared.as_ref().ok_or(DataflowError::Malformed)?.get(key, reader).map(Some),
         }
     }
 
@@ -139,11 +149,12 @@ impl Packing {
     pub fn unpack<'k>(&self, keys: impl Iterator<Item = (&'k [u8], &'k mut KeyRecords)>) -> Result<(), RelationError> {
         let mut packed = Vec::new();
         let mut rows = Vec::new();
+        let mut reader = KeyReader::default();
         for (key, records) in keys {
             let place = std::mem::take(&mut records.row);
             records.is_stray = false;
             if records.records.iter().any(|stored| stored.is_packed) {
-                rows.push(self.row(key, &place)?.ok_or(DataflowError::Malformed)?);
+                rows.push(self.next_row(key, &place, &mut reader)?.ok_or(DataflowError::Malformed)?);
                 packed.push(records);
             }
         }

@@ -10,7 +10,7 @@
 //! Invariant: if the row of a key is shared, the result has no other row under that key.
 
 use bytes::Bytes;
-use daybook_dataflow::DataflowError;
+use daybook_dataflow::{DataflowError, KeyReader};
 use daybook_kv::TablesError;
 use hashbrown::{HashMap, HashSet};
 
@@ -18,7 +18,7 @@ use hashbrown::{HashMap, HashSet};
 const ENTRY_BYTES: usize = 64;
 
 /// Returns the different rows that the last commit has stored under a primary key, with the values of dropped columns.
-pub type CommittedRows = Box<dyn Fn(&[u8]) -> Result<Vec<Box<[u8]>>, TablesError> + Send>;
+pub type CommittedRows = Box<dyn Fn(&[u8], &mut KeyReader) -> Result<Vec<Box<[u8]>>, TablesError> + Send>;
 
 pub(super) struct SharedRows {
     committed: CommittedRows,
@@ -37,11 +37,11 @@ impl SharedRows {
     }
 
     /// The row of a key that shares it.
-    pub fn get(&self, key: &[u8]) -> Result<Bytes, DataflowError> {
+    pub fn get(&self, key: &[u8], reader: &mut KeyReader) -> Result<Bytes, DataflowError> {
         if let Some(row) = self.changed.get(key) {
             return Ok(row.clone());
         }
-        let [row] = <[Box<[u8]>; 1]>::try_from((self.committed)(key)?).map_err(|_| DataflowError::Malformed)?;
+        let [row] = <[Box<[u8]>; 1]>::try_from((self.committed)(key, reader)?).map_err(|_| DataflowError::Malformed)?;
         Ok(row.into())
     }
 
@@ -64,7 +64,8 @@ impl SharedRows {
 
     /// Whether it is certain that no stray row has this primary key. `was_shared` is about the previous row of the key.
     pub fn is_uncontested(&self, key: &[u8], was_shared: bool) -> Result<bool, TablesError> {
-        Ok(!self.contested.contains(key) && (was_shared || (self.committed)(key)?.is_empty()))
+        Ok(!self.contested.contains(key)
+            && (was_shared || (self.committed)(key, &mut KeyReader::default())?.is_empty()))
     }
 
     pub fn bytes(&self) -> usize {

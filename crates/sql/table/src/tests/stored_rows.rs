@@ -108,8 +108,8 @@ impl Stored {
 
 fn open(statement: &str, tables: &Tables) -> LastRecords {
     let result = tables.table("result").unwrap();
-    let committed: CommittedRows = Box::new(move |key| {
-        let value = result.get(key)?.unwrap_or_default();
+    let committed: CommittedRows = Box::new(move |key, reader| {
+        let value = reader.get(&result, key)?.unwrap_or_default();
         let mut rest = &value[..];
         Ok(std::iter::from_fn(|| varint::take_bytes(&mut rest)).map(Box::from).collect())
     });
