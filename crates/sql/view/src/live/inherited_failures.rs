@@ -18,6 +18,10 @@ pub(super) type InheritedRows = BTreeMap<(usize, AffectedRows), Vec<AffectedRows
 impl Live<'_> {
     /// Extends the history of the inherited failures from `from` to `lsn`. Call this before `lsn` is published.
     pub(super) fn inherit_failures(&mut self, from: Lsn, lsn: Lsn) {
+        if self.input.upstreams().is_empty() {
+            return;
+        }
+
         let upstreams = self.upstreams();
         let earlier = std::mem::take(&mut self.inherited);
         let mut periods = Vec::new();
