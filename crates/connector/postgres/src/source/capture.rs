@@ -1,5 +1,6 @@
 //! Captures one source: interleaves changes and copied rows into one ordered sequence.
 
+mod idle_checks;
 mod wait_for_source;
 
 use std::collections::VecDeque;
@@ -15,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
+use self::idle_checks::IdleChecks;
 use self::wait_for_source::WaitingClients;
 use crate::source::assemble_transactions::Assembly;
 use crate::source::catalog::CatalogTable;
@@ -57,6 +59,7 @@ pub struct Capture {
     /// The last step with copied rows. The copy is not complete until this step is stored.
     last_copied: u64,
     upkeep_due: Instant,
+    idle_checks: IdleChecks,
     report_due: Instant,
     clients: WaitingClients,
     status: watch::Sender<SourceStatus>,
@@ -89,6 +92,7 @@ impl Capture {
             gathers_until: Instant::now(),
             last_copied: 0,
             upkeep_due: Instant::now(),
+            idle_checks: IdleChecks::default(),
             report_due: Instant::now(),
             clients: WaitingClients::new(Default::default()),
             status,
@@ -148,7 +152,11 @@ impl Changes for Capture {
                 self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON);
             }
             if self.assembly.is_between() && (self.needs_catalog() || Instant::now() >= self.upkeep_due) {
-                self.upkeep()?;
+                if self.skips_check()? {
+                    self.schedule_upkeep();
+                } else {
+                    self.upkeep()?;
+                }
                 continue;
             }
             if self.assembly.is_between() && self.answer_clients()? {
@@ -288,7 +296,6 @@ impl Capture {
 
     /// Periodic work: checks the tables, emits the whole transactions, checks the slot, and emits a heartbeat.
     fn upkeep(&mut self) -> Result<(), CaptureError> {
-        let heartbeat = Duration::from_millis(self.source.heartbeat_interval_ms);
         let is_stored = self.kept.borrow().number >= self.last_copied;
         let refusals_handled = self.assembly.refusals_handled;
         if is_stored && self.assembly.refusals.is_empty() {
@@ -309,7 +316,7 @@ impl Capture {
         if self.assembly.has_column_change || self.assembly.has_unreported_tables() || has_refusals {
             let step = self.assembly.copied(Vec::new(), Vec::new(), false);
             self.ready.push_back(step);
-        } else if !heartbeat.is_zero() {
+        } else if self.source.heartbeat_interval_ms > 0 {
             self.ready.extend(self.assembly.beat());
         }
         self.report(|status| {
@@ -322,7 +329,13 @@ impl Capture {
             let CopyingRows { copied, of_about } = rows;
             info!(source = self.source.name, copied, of_about, "rows are being copied: {:.0} %", rows.share() * 100.0);
         }
-        // Measured from the end of this call, so that changes are processed however long it took.
+        self.schedule_upkeep();
+        Ok(())
+    }
+
+    /// The interval begins at the end of a check, so that changes are processed however long that took.
+    fn schedule_upkeep(&mut self) {
+        let heartbeat = Duration::from_millis(self.source.heartbeat_interval_ms);
         self.upkeep_due = Instant::now() + if heartbeat.is_zero() { UPKEEP_INTERVAL } else { heartbeat };
         let Assembly { progress, comparison_inputs, .. } = &self.assembly;
         if progress.tables.has_comparisons()
@@ -334,7 +347,6 @@ impl Capture {
         if let Some(retry) = self.assembly.stopped.due() {
             self.upkeep_due = self.upkeep_due.min(retry.max(Instant::now() + COPIED_SOON));
         }
-        Ok(())
     }
 
     /// Finds new and dropped tables. Returns warnings for the user.
@@ -345,12 +357,9 @@ impl Capture {
         assembly.take_names(&mut tables);
         self.source = Arc::clone(&assembly.source);
         self.copier.source = Arc::clone(&assembly.source);
-        warnings.extend(set_replica_identity::apply(
-            &mut assembly.connection,
-            &self.source,
-            &assembly.progress,
-            &mut tables,
-        )?);
+        let unset = set_replica_identity::apply(&mut assembly.connection, &self.source, &assembly.progress, &mut tables)?;
+        self.idle_checks.has_unset_identities = !unset.is_empty();
+        warnings.extend(unset);
         let mut taken = publication::keep_up(&mut assembly.connection, &self.source, &assembly.progress, tables)?;
         self.status.send_modify(|status| status.inserts_only = taken.inserts_only);
         assembly.stopped.retry(Instant::now());
