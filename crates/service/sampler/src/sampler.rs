@@ -1,4 +1,8 @@
 //! Takes the samples: at every interval, and on a small node also for each request.
+//!
+//! A sample visits all partitions and readers. If a large node has found all of them idle, and the log has not advanced
+//! since, the next sample would almost always be the same. The node then skips some samples, and takes one for the next
+//! request instead. So a client still sees a failure that has written nothing to the log.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use daybook_catalog::Catalog;
 use daybook_connector_statements::source::SourceControl;
-use daybook_distance::{Flow, FrequentKey, NodeLoad, ReaderKind, Sample, TopicLoad};
+use daybook_distance::{Flow, FrequentKey, NodeLoad, ReaderKind, ReaderStatus, Sample, TopicLoad};
 use daybook_event_store::EventStore;
-use daybook_handle::{DefinitionKind, ServiceHandle, Shards};
+use daybook_handle::{DefinitionKind, ServiceHandle, ShardHandle, Shards};
 use daybook_queues::persistent_subscription::{Subscriptions, backlogs};
 use daybook_types::{GroupId, Lsn, PartitionId, ShardId};
 use parking_lot::Mutex;
@@ -34,6 +38,8 @@ const REQUESTS_TIME_MAX: Duration = Duration::from_millis(250);
 const INTERVAL_SIZE_MAX: usize = 50_000;
 /// A reader that another task or process reports costs as much as this many positions.
 const REPORTED_READER_SIZE: usize = 20;
+/// An idle node still takes a sample after this many intervals.
+const IDLE_INTERVALS_MAX: u32 = 6;
 
 /// The sampler of a member. Clones are cheap.
 #[derive(Clone)]
@@ -93,11 +99,17 @@ struct Latest {
     size: usize,
     /// The SQL process let this sample wait.
     was_slow: bool,
+    /// The applied LSN of each shard before this sample, if all topics and readers were idle.
+    idle_at: Option<Vec<Lsn>>,
+    /// A periodic sample was skipped after this one.
+    is_outdated: bool,
 }
 
 #[derive(Default)]
 struct Memory {
     time: Option<f64>,
+    /// The last periodic sample. Only these enter the history.
+    recorded: Option<Instant>,
     partitions: HashMap<PartitionId, Partition>,
     readers: HashMap<(ReaderKind, String), Track>,
     subscribed: HashMap<ShardId, Subscribed>,
@@ -130,6 +142,9 @@ impl Sampler {
         loop {
             let shared = Arc::clone(&self.0);
             let record = move || {
+                if shared.skips_sample() {
+                    return;
+                }
                 let sample = shared.sample();
                 let latency = shared.parts.node.latency_buckets();
                 shared.history.lock().record(&sample, latency);
@@ -145,11 +160,12 @@ impl Sampler {
         }
     }
 
-    /// A new sample if that is cheap, and otherwise the last one. Blocks.
+    /// A new sample if that is cheap or one was skipped, and otherwise the last one. Blocks.
     pub fn current(&self) -> Arc<Sample> {
         let latest = self.0.latest.lock().clone();
+        let wants_new = latest.size <= ON_REQUEST_SIZE_MAX || latest.is_outdated;
         match self.0.waiting.try_acquire() {
-            Ok(_permit) if latest.size <= ON_REQUEST_SIZE_MAX && !latest.was_slow => self.0.sample(),
+            Ok(_permit) if wants_new && !latest.was_slow => self.0.sample(),
             _ => latest.sample,
         }
     }
@@ -182,6 +198,7 @@ impl SamplerInner {
         }
 
         let begun = Instant::now();
+        let applied = self.applied();
         let sample = Arc::new(self.measure(&mut memory));
         metrics::gauge!("daybook_distance_sample_seconds").set(begun.elapsed());
 
@@ -191,8 +208,35 @@ impl SamplerInner {
         });
         let size = memory.partitions.len() + sizes.sum::<usize>();
         let was_slow = memory.is_sql_silent && begun.elapsed() > Duration::from_secs(1);
-        *self.latest.lock() = Latest { sample: Arc::clone(&sample), begun: Some(begun), size, was_slow };
+        let idle_at = is_idle(&sample).then_some(applied);
+        *self.latest.lock() =
+            Latest { sample: Arc::clone(&sample), begun: Some(begun), size, was_slow, idle_at, is_outdated: false };
         sample
+    }
+
+    /// Whether the periodic sample that is due can be skipped. If not, the caller must take it now.
+    fn skips_sample(&self) -> bool {
+        let mut memory = self.memory.lock();
+        let now = self.timing().now;
+        let applied = Some(self.applied());
+        // If a reader has begun to retry, the whole pause counts as its stall.
+        let pause_max = (self.interval() * IDLE_INTERVALS_MAX).min(self.parts.options.stall / 2);
+
+        let mut latest = self.latest.lock();
+        let is_recent = memory.recorded.is_some_and(|recorded| recorded.elapsed() < pause_max);
+        let skips = latest.size > ON_REQUEST_SIZE_MAX && latest.idle_at == applied && is_recent;
+        if skips {
+            latest.is_outdated = true;
+            // The next sample takes this as the earliest time at which its new records can have been written.
+            memory.time = memory.time.map(|previous| previous.max(now));
+        } else {
+            memory.recorded = Some(Instant::now());
+        }
+        skips
+    }
+
+    fn applied(&self) -> Vec<Lsn> {
+        self.parts.shards.all().map(ShardHandle::applied).collect()
     }
 
     fn measure(&self, memory: &mut Memory) -> Sample {
@@ -346,4 +390,10 @@ impl Memory {
         topics.sort_by(|left, right| left.name.cmp(&right.name));
         topics
     }
+}
+
+fn is_idle(sample: &Sample) -> bool {
+    sample.stuck.is_empty()
+        && sample.topics.iter().all(|topic| topic.write_rate <= 0.0)
+        && sample.readers.iter().all(|reader| reader.distance.status == ReaderStatus::Idle)
 }

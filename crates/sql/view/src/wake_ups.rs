@@ -22,6 +22,9 @@ use crate::memory_budget::MemoryBudget;
 const RARE_TICK: Duration = Duration::from_secs(20);
 /// The same in entries, so that the log still knows the steps after the position of an idle view.
 const RARE_TICK_LSNS: u64 = 32 * 1024;
+/// While the log does not advance, those ticks only release old history. So they are rarer if there are many views.
+const IDLE_PAUSE_PER_VIEW: Duration = Duration::from_millis(100);
+const IDLE_PAUSE_MAX: Duration = Duration::from_secs(120);
 /// How often a view trims its change window and updates its status.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
 
@@ -131,6 +134,11 @@ impl WakeUps {
         timers.iter().for_each(|(time, _)| self.check_by(*time));
     }
 
+    fn idle_pause(&self) -> Duration {
+        let views = self.views.lock().all.len() as u32;
+        (IDLE_PAUSE_PER_VIEW * views).clamp(RARE_TICK, IDLE_PAUSE_MAX)
+    }
+
     fn tick(&self, applied: Lsn, wakes_all: bool) {
         let mut views = self.views.lock();
         if views.all.extract_if(.., |view| view.strong_count() == 0).count() > 0 {
@@ -173,7 +181,8 @@ fn run(wake_ups: &Weak<WakeUps>, mut changes: watch::Receiver<Lsn>, mut timers: 
         let is_same = before.is_some_and(|before| Arc::ptr_eq(&before.0, &catalog) && before.1 == trims);
 
         if !is_same || now >= next_tick {
-            let is_rare_tick = now >= woke_all.0 + RARE_TICK || applied.0 > woke_all.1.0 + RARE_TICK_LSNS;
+            let pause = if applied == woke_all.1 { wake_ups.idle_pause() } else { RARE_TICK };
+            let is_rare_tick = now >= woke_all.0 + pause || applied.0 > woke_all.1.0 + RARE_TICK_LSNS;
             // Each view evicts its own state.
             let wakes_all = !is_same || is_rare_tick || wake_ups.memory.is_exceeded();
             if wakes_all {

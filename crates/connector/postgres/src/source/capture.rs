@@ -357,7 +357,8 @@ impl Capture {
         assembly.take_names(&mut tables);
         self.source = Arc::clone(&assembly.source);
         self.copier.source = Arc::clone(&assembly.source);
-        let unset = set_replica_identity::apply(&mut assembly.connection, &self.source, &assembly.progress, &mut tables)?;
+        let unset =
+            set_replica_identity::apply(&mut assembly.connection, &self.source, &assembly.progress, &mut tables)?;
         self.idle_checks.has_unset_identities = !unset.is_empty();
         warnings.extend(unset);
         let mut taken = publication::keep_up(&mut assembly.connection, &self.source, &assembly.progress, tables)?;
