@@ -121,7 +121,7 @@ impl RunContext {
             return Err("that member no longer has the view".into());
         }
         begin_history(&staging.join(&name))?;
-        // A backup may be reading the old state.
+        // A backup may just have opened the old state.
         if let Err(error @ TablesError::Locked { .. }) = Tables::open(&self.dir, TablesOptions::default()) {
             return Err(error.into());
         }

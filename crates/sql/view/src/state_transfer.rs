@@ -42,17 +42,18 @@ pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, St
         ));
     }
     let export = move || -> Result<DumpPages, TablesError> {
-        let running = view.shared.kept.read().as_ref().map(|kept| kept.tables.export());
+        // A snapshot stays readable if a migration closes the store, and does not keep the next run from opening it.
+        let running = view.shared.kept.read().as_ref().map(|kept| kept.tables.snapshot());
         // A stalled view is included, or its copy would be rebuilt from incomplete input without an error.
-        let (mut entries, opened) = match running {
-            Some(entries) => (entries, None),
+        let snapshot = match running {
+            Some(snapshot) => snapshot,
             None if dir.with_extension(REPLACED).exists() => return Err(TablesError::Closed { dir }),
             None if !dir.exists() => return Ok(Box::new(std::iter::empty())),
-            None => Tables::open(&dir, TablesOptions::default()).map(|tables| (tables.export(), Some(tables)))?,
+            None => Tables::open(&dir, TablesOptions::default())?.snapshot(),
         };
+        let mut entries = snapshot.export();
         let name = state_name(&dir);
         Ok(Box::new(std::iter::from_fn(move || {
-            let _keep_open = &opened;
             page(&name, &mut entries).map_err(|error| error.to_string()).transpose()
         })))
     };
