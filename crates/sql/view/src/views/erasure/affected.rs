@@ -13,6 +13,7 @@ use daybook_types::{Lsn, TopicId};
 use crate::Views;
 use crate::shared::SharedView;
 use crate::state_dir::{has_checkpoint, state_name};
+use crate::status::ViewState;
 
 /// In the names of the replacements.
 pub(super) const PURPOSE: &str = "erasure";
@@ -143,9 +144,11 @@ impl Survey {
         let topics = BTreeSet::from_iter(definition.relation().map(|table| self.topics_of(table)).unwrap_or_default());
         let last = erasures_of(&self.erasures, &topics).next().filter(|last| last.lsn >= definition.created).cloned();
 
+        // The state that is arriving from another member can be older than the erasure.
+        let is_copying = matches!(shared.status.state(), ViewState::Copying { .. });
         let identity = shared.kept.read().as_ref().and_then(|kept| Some(kept.table.as_ref()?.identity.clone()));
         let judge = |reached: Option<Lsn>| {
-            let reached = reached.or_else(|| has_checkpoint(dir).then_some(Lsn(0)));
+            let reached = reached.or_else(|| (is_copying || has_checkpoint(dir)).then_some(Lsn(0)));
             match reached.filter(|reached| last.as_ref().is_some_and(|last| *reached < last.lsn)) {
                 Some(reached) => (Condition::Outdated, reached.max(before(definition.created))),
                 None => (Condition::Clean, self.erasures.last_lsn()),
