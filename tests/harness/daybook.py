@@ -36,6 +36,7 @@ class Daybook:
         self.settings, self.program, self.arguments = dict(settings), program, arguments
         self.environment = environment_without_settings()
         self.process, self.is_ready = None, False
+        self.checked_log_bytes = 0
 
         # A suite can start thousands of servers, so the locks end with this object.
         self.port_locks = {name: lock_port() for name in LISTENERS}
@@ -94,10 +95,16 @@ class Daybook:
 
     def check(self):
         """Fails if the server has panicked, has found its state to be different, or has ended without being asked to."""
-        log = self.log.read_text(errors="replace")
+        # A long run calls this thousands of times, so it reads only the new lines.
+        with self.log.open("rb") as file:
+            file.seek(self.checked_log_bytes)
+            unchecked = file.read()
+        log = unchecked.decode(errors="replace")
         for text in ("panicked", "state differs"):
             if (at := log.find(text)) >= 0:
                 raise RuntimeError(f"{self} logged:\n{log[max(at - 200, 0):at + 1000]}")
+        self.checked_log_bytes += unchecked.rfind(b"\n") + 1
+
         if self.process and self.process.poll() is not None:
             raise RuntimeError(self.explain(f"ended by itself with status {self.process.returncode}"))
 
