@@ -63,14 +63,14 @@ def erase(world, table, key):
         world.in_model("DELETE FROM expired_clicks")
 
     topic = world.node.topic(table)
-    key = record_key(world, table, topic, key)
-    world.node.command("erase", "--topic", topic, "--key", key, "--wait", *flags)
-    if remaining := offsets(world, topic, key):
+    erased_key = record_key(world, table, topic, key)
+    world.node.command("erase", "--topic", topic, "--key", erased_key, "--wait", *flags)
+    if remaining := offsets(world, topic, erased_key):
         raise Failure(f"erased records of {table.id} remain", f"offsets {remaining} of {topic}")
     table.has_erasure = True
     # The table keeps the history of its other rows, but its views are built again.
     position = table.column_names.index(table.key)
-    kept = [(lsn, [row for row in rows if str(row[position]) != str(key)]) for lsn, rows in world.snapshots[table.id]]
+    kept = [(lsn, [row for row in rows if row[position] != key]) for lsn, rows in world.snapshots[table.id]]
     world.snapshots.clear()
     world.snapshots[table.id] = kept
     world.backup = None
