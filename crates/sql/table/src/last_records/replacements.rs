@@ -109,7 +109,7 @@ impl LastRecords {
         let expected_keys =
             self.keys_of_rows.as_ref().filter(|_| !self.has_key_format()).map(|keys_of| keys_of(&decoded.rows));
         let mut row = 0;
-        for (NewRecords { records, .. }, Outcome { has_row, reason, unfit_columns }) in
+        for (NewRecords { key, records, .. }, Outcome { has_row, reason, unfit_columns }) in
             new.iter().zip(&decoded.outcomes)
         {
             if let Some(reason) = reason {
@@ -118,7 +118,8 @@ impl LastRecords {
             }
 
             let expected = expected_keys.as_ref().filter(|_| *has_row);
-            if expected.is_some_and(|keys| keys.as_ref().map(|keys| &keys[row]) != records.last().key.as_ref()) {
+            if expected.is_some_and(|keys| keys.as_ref().map(|keys| &keys[row]) != records.last().key.as_ref())
+ && !self.accepts_spelling(key, &decoded.rows.slice(row, 1))? {
                 self.omitted.misplaced.set(records.position(), Some(Bytes::new())).map_err(DataflowError::State)?;
             }
             row += usize::from(*has_row);
@@ -180,6 +181,13 @@ impl LastRecords {
             self.rows.replace_row(&key, records.partition.0, records.encode())?;
         }
         Ok(origins)
+    }
+
+    /// Whether SQL can change `row`, whose record has this `identity` but not the key that SQL would write. In a topic of
+    /// producers, that needs a `KEY FORMAT`, because its consumers may not understand the keys of SQL.
+    fn accepts_spelling(&self, identity: &[u8], row: &RecordBatch) -> Result<bool, DataflowError> {
+        let owns_topic = matches!(&*self.relation, Relation::Table { definition, .. } if definition.own_topic.is_some());
+        Ok(owns_topic && self.primary_keys_of(row)?.is_some_and(|keys| keys.row(0).data() == identity))
     }
 
     /// If so, SQL can change a row whose key has any spelling, because the consumers of such a topic decode keys too.

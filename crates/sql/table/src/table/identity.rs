@@ -14,7 +14,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use datafusion::arrow::array::{ArrayRef, AsArray, LargeBinaryArray};
+use datafusion::arrow::array::{ArrayRef, AsArray, BooleanArray, LargeBinaryArray};
+use datafusion::arrow::compute::filter;
+use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::error::ArrowError;
 use daybook_dataflow::with_one_zero;
 use daybook_format::json::{self, Kind, Slot, WantedPaths};
@@ -74,6 +76,8 @@ struct PrimaryKeyReader {
     slots: Vec<Slot>,
     /// Whether a key without fields is the value of the only column.
     takes_whole_key: bool,
+    /// Whether quotes and spaces around such a key are not a part of the value.
+    ignores_quotes: bool,
     has_change_events: bool,
     is_captured: bool,
 }
@@ -82,6 +86,14 @@ impl TableDefinition {
     /// Whether its `KEY FORMAT` uses the registry. The identity of a record then also depends on its headers.
     pub fn has_registered_keys(&self) -> bool {
         matches!(self.key_format.as_deref(), Some(Format::Registry(_)))
+    }
+
+    /// Whether each key is the value of the primary key. SQL writes a text as it is, also one that looks like an object.
+    pub(crate) fn has_verbatim_keys(&self) -> bool {
+        let [only] = self.primary_key[..] else { return false };
+        let column = &self.columns[only];
+        let is_plain = self.own_topic.is_some() && self.key_format.is_none();
+        is_plain && can_look_like_json(column) && !matches!(column.origin, ColumnOrigin::Key(Some(_)))
     }
 
     pub(crate) fn has_captured_key(&self) -> bool {
@@ -95,8 +107,7 @@ impl KeyDecoder {
         let is_whole_key = |column: &Column| column.origin == ColumnOrigin::Key(None);
         let is_whole = match table.primary_key[..] {
             [] => table.columns.iter().any(is_whole_key),
-            // SQL writes any text as it is, also one that looks like an object.
-            [only] if table.own_topic.is_some() => !matches!(table.columns[only].origin, ColumnOrigin::Key(Some(_))),
+            [_] if table.has_verbatim_keys() => true,
             _ => table.primary_key.iter().any(|at| is_whole_key(&table.columns[*at])),
         };
 
@@ -168,11 +179,7 @@ impl KeyDecoder {
             return Ok(records.map(|record| self.other_identity(record, partition)).collect());
         };
 
-        let are_primary = Vec::from_iter(records.clone().map(|record| {
-            let (payload, key) = self.formats.open(record, partition);
-            primary.push(payload, key)
-        }));
-        let arrays = primary.builders.iter_mut().map(Builder::finish).collect::<Result<Vec<_>, _>>()?;
+        let (arrays, are_primary) = primary.read(&mut self.formats, records.clone(), partition)?;
         let keys = primary.format.encode(&arrays)?;
 
         let identity = |(at, record): (usize, &Record)| match are_primary[at] {
@@ -185,6 +192,15 @@ impl KeyDecoder {
     /// The identities that new records with these keys would have.
     pub fn identities_of_keys(&mut self, keys: &[Bytes], partition: PartitionId) -> Result<Vec<Bytes>, ArrowError> {
         self.identities(Vec::from_iter(keys.iter().map(Self::new_record)).iter(), partition)
+    }
+
+    /// The primary keys that the keys of `records` contain, as an array for each column. It omits the other records, and
+    /// ignores schema ids in headers.
+    pub(crate) fn primary_keys(&mut self, records: &[Record], partition: PartitionId) -> Result<Vec<ArrayRef>, ArrowError> {
+        let Some(primary) = &mut self.primary else { return Ok(Vec::new()) };
+        let (arrays, are_primary) = primary.read(&mut self.formats, records.iter(), partition)?;
+        let are_primary = BooleanArray::from(are_primary);
+        arrays.iter().map(|values| filter(values.as_ref(), &are_primary)).collect()
     }
 
     /// A tombstone for `key` that follows all records and schemas of the log.
@@ -284,6 +300,8 @@ impl PrimaryKeyReader {
         let columns = Vec::from_iter(table.key_columns()?.iter().map(|at| &table.columns[*at]));
         let is_captured = table.has_captured_key();
         let takes_whole_key = matches!(columns[..], [only] if !matches!(only.origin, ColumnOrigin::Key(Some(_))));
+        let ignores_quotes =
+            matches!(columns[..], [only] if !can_look_like_json(only) && !matches!(only.origin, ColumnOrigin::Key(_)));
 
         let mut layouts = Vec::new();
         if !is_captured {
@@ -307,20 +325,39 @@ impl PrimaryKeyReader {
             layouts,
             slots: vec![Slot::default(); columns.len()],
             takes_whole_key,
+            ignores_quotes,
             has_change_events: table.envelope == Envelope::Debezium,
             is_captured,
         })
     }
 
+    /// Returns an array for each column, and for each record whether its key contains a primary key.
+    fn read<'r>(
+        &mut self,
+        formats: &mut KeyFormats,
+        records: impl Iterator<Item = &'r Record>,
+        partition: PartitionId,
+    ) -> Result<(Vec<ArrayRef>, Vec<bool>), ArrowError> {
+        let are_primary = Vec::from_iter(records.map(|record| {
+            let (payload, key) = formats.open(record, partition);
+            self.push(payload, key)
+        }));
+        let arrays = self.builders.iter_mut().map(Builder::finish).collect::<Result<Vec<_>, _>>()?;
+        Ok((arrays, are_primary))
+    }
+
     /// Appends one value to each builder. Returns whether these values are the primary key that `key` contains.
     fn push(&mut self, payload: &Payload, key: &[u8]) -> bool {
         let text = if self.is_captured { self.find_by_position(key) } else { self.find_by_name(payload, key) };
-        let is_whole = self.takes_whole_key && matches!(payload, Payload::Whole);
+        // A uuid in braces only looks like an object.
+        let is_in_braces = matches!(self.builders[..], [Builder::Uuid(_)]) && key.starts_with(b"{");
+        let is_whole = self.takes_whole_key && (matches!(payload, Payload::Whole) || is_in_braces);
 
         let mut is_valid = true;
         for (builder, slot) in self.builders.iter_mut().zip(&self.slots) {
             let cell = match &text {
                 Some(text) => Cell::of(text, *slot),
+                None if is_whole && self.ignores_quotes => Cell::Bytes(without_quotes(key)),
                 None if is_whole => Cell::Bytes(key),
                 None => Cell::Null,
             };
@@ -358,6 +395,19 @@ impl PrimaryKeyReader {
             *slot = fields.next()?.1;
         }
         fields.next().is_none().then_some(text.into())
+    }
+}
+
+/// Whether the text of a value can be a JSON object or string, or can begin like a schema id.
+fn can_look_like_json(column: &Column) -> bool {
+    matches!(column.data_type, DataType::Utf8 | DataType::Binary | DataType::List(_)) && column.pg_type != Some("uuid")
+}
+
+/// A JSON serializer writes a uuid or a date in quotes.
+fn without_quotes(key: &[u8]) -> &[u8] {
+    match key.trim_ascii() {
+        [b'"', inner @ .., b'"'] => inner,
+        other => other,
     }
 }
 

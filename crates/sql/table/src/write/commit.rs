@@ -281,7 +281,7 @@ impl TopicWrites {
                 if has_any || keys.any(|key| self.keys.get(&KeyHash::of(key)).is_some()) {
                     return Err(conflict());
                 }
-                self.identities.check(&chunk.records, partition, shard)?;
+                self.identities.check(&chunk.records, partition, shard, |key| self.keys.get(key).is_some())?;
                 self.unique.check(&chunk.records)?;
                 self.removed.check(&chunk.records)?;
             }

@@ -18,7 +18,7 @@ use crate::subject::{Part, codec_of, schema_of};
 use crate::write::error::{conflict, internal};
 use crate::write::key_map::KeyMap;
 use crate::write::{KeyHash, Table};
-use crate::{ColumnOrigin, KeyDecoder, PrimaryKeyFormat, TableDefinition};
+use crate::{Column, ColumnOrigin, KeyDecoder, PrimaryKeyFormat, Relation, TableDefinition};
 
 /// Converts the JSON of a key into its format.
 #[derive(Debug)]
@@ -31,7 +31,12 @@ pub(super) struct KeyEncoder {
 
 /// The identities of the rows that a transaction has written, for each table whose keys producers can spell differently.
 #[derive(Debug, Default)]
-pub(crate) struct WrittenIdentities(Vec<(TableDefinition, KeyMap<()>)>);
+pub(crate) struct WrittenIdentities {
+    by_table: Vec<(TableDefinition, KeyMap<()>)>,
+    /// The table that owns the topic, if it has no `KEY FORMAT`. Producers rarely write there, so its identities are not
+    /// computed. The keys of concurrent records are converted to the spelling of SQL instead.
+    owner: Option<Arc<Relation>>,
+}
 
 impl KeyEncoder {
     pub fn new(table: &Table, format: &Format) -> Result<Self, SqlError> {
@@ -88,25 +93,40 @@ impl Table {
 impl WrittenIdentities {
     pub fn add(&mut self, table: &Table, keys: impl Iterator<Item = Bytes>) -> Result<(), SqlError> {
         let definition = &table.definition;
-        // In the topic of any other table, a record with another spelling stops all later writes until it is corrected.
-        if !definition.replaces_by_key() || (definition.own_topic.is_some() && definition.key_format.is_none()) {
+        if !definition.replaces_by_key() || definition.has_verbatim_keys() {
+            return Ok(());
+        }
+        if definition.own_topic.is_some() && definition.key_format.is_none() {
+            self.owner = Some(Arc::clone(&table.relation));
             return Ok(());
         }
 
-        let at = self.0.iter().position(|(known, _)| known == definition).unwrap_or(self.0.len());
-        if at == self.0.len() {
-            self.0.push((definition.clone(), KeyMap::default()));
+        let at = self.by_table.iter().position(|(known, _)| known == definition).unwrap_or(self.by_table.len());
+        if at == self.by_table.len() {
+            self.by_table.push((definition.clone(), KeyMap::default()));
         }
         let mut decoder = KeyDecoder::new(definition, &table.shard)?;
         for identity in decoder.identities_of_keys(&Vec::from_iter(keys), table.partition()).map_err(internal)? {
-            self.0[at].1.insert(KeyHash::of(&identity), ());
+            self.by_table[at].1.insert(KeyHash::of(&identity), ());
         }
         Ok(())
     }
 
-    /// Fails with SQLSTATE 40001 if one of `records` changes a written row.
-    pub fn check(&self, records: &[Record], partition: PartitionId, shard: &ShardClient) -> Result<(), SqlError> {
-        for (table, written) in &self.0 {
+    /// Fails with SQLSTATE 40001 if one of `records` changes a written row. `is_written` knows the keys of the transaction.
+    pub fn check(
+        &self,
+        records: &[Record],
+        partition: PartitionId,
+        shard: &ShardClient,
+        is_written: impl Fn(&KeyHash) -> bool,
+    ) -> Result<(), SqlError> {
+        if let Some(Relation::Table { definition, .. }) = self.owner.as_deref()
+            && respelled_keys(definition, records, partition, shard)?.iter().any(is_written)
+        {
+            return Err(conflict());
+        }
+
+        for (table, written) in &self.by_table {
             let keyed = records.iter().filter(|record| record.key.is_some());
             let identities = KeyDecoder::new(table, shard)?.identities(keyed, partition).map_err(internal)?;
             if identities.iter().any(|identity| written.get(&KeyHash::of(identity)).is_some()) {
@@ -115,4 +135,25 @@ impl WrittenIdentities {
         }
         Ok(())
     }
+}
+
+/// The hashes of the keys that SQL gives to the rows that `records` change. It can omit the keys that have this spelling already.
+fn respelled_keys(
+    definition: &TableDefinition,
+    records: &[Record],
+    partition: PartitionId,
+    shard: &ShardClient,
+) -> Result<Vec<KeyHash>, SqlError> {
+    let primary_key = &definition.primary_key;
+    let is_integer = |column: &Column| column.data_type.is_integer() && matches!(column.origin, ColumnOrigin::Value(_));
+    let has_integer_key = matches!(primary_key[..], [only] if is_integer(&definition.columns[only]));
+    let is_plain_number = |key: &[u8]| !key.starts_with(b"0") && key.iter().all(u8::is_ascii_digit);
+    if has_integer_key && records.iter().filter_map(|record| record.key.as_deref()).all(is_plain_number) {
+        return Ok(Vec::new());
+    }
+
+    let table = Table::new(definition, shard)?;
+    let values = KeyDecoder::new(definition, shard)?.primary_keys(records, partition).map_err(internal)?;
+    let of_column = |column: &usize| values.get(primary_key.iter().position(|at| at == column)?).cloned();
+    Ok(table.keys(&Vec::from_iter(table.key.iter().filter_map(of_column)))?.hashes)
 }
