@@ -159,8 +159,19 @@ impl ErasureApi {
         self.catch_up().await?;
         let spellings =
             self.sql.key_spellings(request.topic.clone(), keys.clone()).await.map_err(Problem::unavailable)?;
-        request.selectors.extend(spellings.iter().map(|(_, spelling)| Selector::Key(spelling.clone())));
-        Ok(spellings.into_iter().flat_map(|(at, spelling)| [keys[at].clone(), spelling]).map(Selector::Key).collect())
+
+        let mut respelled = Vec::new();
+        for (at, spelling) in spellings {
+            let Some(spelling) = spelling else {
+                return Err(Problem::change_refused(format!(
+                    "key number {} is only one of several fields in the keys of some records; name its field, as in {{\"id\":7}}",
+                    at + 1
+                )));
+            };
+            request.selectors.push(Selector::Key(spelling.clone()));
+            respelled.extend([keys[at].clone(), spelling].map(Selector::Key));
+        }
+        Ok(respelled)
     }
 
     async fn erase(&self, user: &str, request: EraseRequest) -> Result<EraseAnswer, Problem> {

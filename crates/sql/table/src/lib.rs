@@ -81,7 +81,7 @@ pub use row_format::{PackedRows, PrimaryKeyFormat, RowFormat, primary_key_values
 pub use scan::RelationTable;
 pub use scan_report::{RecordCounts, ScanReport};
 pub use subject::{with_schema_ids, without_schema_ids};
-pub use table::{KeyDecoder, REMOVAL_HEADER, comparable, is_removal};
+pub use table::{KeyDecoder, KeySearch, KeySpellings, REMOVAL_HEADER, comparable, is_removal};
 pub use time_unit::TimeUnit;
 pub use type_change::{REPLACE_COLUMN, TypeChange};
 pub use uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};

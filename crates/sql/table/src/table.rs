@@ -25,7 +25,7 @@ use daybook_record::Record;
 use daybook_text::SqlError;
 use daybook_types::{Lsn, Offset, PartitionId};
 
-pub use self::identity::{KeyDecoder, comparable};
+pub use self::identity::{KeyDecoder, KeySearch, KeySpellings, comparable};
 pub use self::removals::{REMOVAL_HEADER, is_removal};
 pub(crate) use self::schema_versions::MissingValue;
 use self::schema_versions::SchemaVersions;

@@ -6,7 +6,21 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use daybook_format::json::{self, Kind, Slot};
+use daybook_format::value::decimal128;
+use daybook_types::uuid_of_text;
 use daybook_value::write_json_string;
+
+/// How the key of a record relates to a key that a user has given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum KeyMatch {
+    /// It has all the given values.
+    AllValues,
+    /// The given key is a value without a name, such as `7`, and this is its only field: `{"id":7}`.
+    OnlyField,
+    /// The same, but it has further fields: `{"id":7,"version":2}`.
+    OneOfFields,
+    Different,
+}
 
 /// `None` if `text` is not JSON.
 pub(super) fn canonical(text: &str) -> Option<String> {
@@ -26,24 +40,44 @@ pub(super) fn without_schema(text: &str, key: Slot) -> Slot {
     fields.get("payload").copied().filter(|_| has_schema).unwrap_or(key)
 }
 
-/// Whether the canonical key `other` has all values of the canonical `key`. It can have more fields if `key` has fields.
-pub(super) fn has_values_of(key: &[u8], other: &[u8]) -> bool {
-    let (Ok(key), Ok(other)) = (std::str::from_utf8(key), std::str::from_utf8(other)) else { return key == other };
-    let object = |text: &str| json::whole(text).filter(|slot| slot.kind == Kind::Object);
-    let values = |text: &str| match object(text) {
-        Some(object) => json::fields(text, object).map(|(name, slot)| (name, plain_value(text, slot))).collect(),
-        None => {
-            vec![(String::new(), json::whole(text).map_or_else(|| text.to_owned(), |slot| plain_value(text, slot)))]
-        }
+/// Compares the key `other` with the `given` one. A binary key must have been converted to its canonical form.
+pub(super) fn compare_values(given: &[u8], other: &[u8]) -> KeyMatch {
+    let (Ok(given), Ok(other)) = (std::str::from_utf8(given), std::str::from_utf8(other)) else {
+        return if given == other { KeyMatch::AllValues } else { KeyMatch::Different };
+    };
+    let others = values_of(other);
+    let has_value = |value: &str| others.iter().any(|(_, found)| is_same_value(value, found));
+    let has_field = |(name, value): &(String, String)| {
+        others.iter().any(|(field, found)| name.eq_ignore_ascii_case(field) && is_same_value(value, found))
     };
 
-    // A uuid can have either case. Texts that differ in case have different identities anyway.
-    match (&values(key)[..], &values(other)[..]) {
-        ([(_, value)], [(_, found)]) => value.eq_ignore_ascii_case(found),
-        (fields, others) => fields.iter().all(|(name, value)| {
-            others.iter().any(|(field, found)| name.eq_ignore_ascii_case(field) && value.eq_ignore_ascii_case(found))
-        }),
+    match (&values_of(given)[..], &others[..]) {
+        ([(_, value)], _) if !has_value(value) => KeyMatch::Different,
+        ([(name, _)], [(field, _)]) if name.is_empty() && !field.is_empty() => KeyMatch::OnlyField,
+        ([_], [_]) => KeyMatch::AllValues,
+        ([(name, _)], _) if name.is_empty() => KeyMatch::OneOfFields,
+        (fields, _) if fields.iter().all(has_field) => KeyMatch::AllValues,
+        _ => KeyMatch::Different,
     }
+}
+
+/// The names and values of the fields of `text`. Anything but an object is one value with an empty name.
+pub(super) fn values_of(text: &str) -> Vec<(String, String)> {
+    match json::whole(text) {
+        Some(object) if object.kind == Kind::Object => {
+            json::fields(text, object).map(|(name, slot)| (name, plain_value(text, slot))).collect()
+        }
+        Some(value) => vec![(String::new(), plain_value(text, value))],
+        None => vec![(String::new(), text.to_owned())],
+    }
+}
+
+/// This can be generous, because texts such as `07` and `7` have different identities in a column of the type `text`.
+fn is_same_value(left: &str, right: &str) -> bool {
+    let number = |text: &str| decimal128(text.trim_ascii(), 38, 18);
+    left.eq_ignore_ascii_case(right)
+        || number(left).is_some_and(|value| number(right) == Some(value))
+        || uuid_of_text(left).is_some_and(|uuid| uuid_of_text(right) == Some(uuid))
 }
 
 fn plain_value(text: &str, slot: Slot) -> String {

@@ -9,6 +9,8 @@
 //!
 //! Invariant: an identity depends only on the table's definition and on the log, so all readers compute the same one.
 
+mod search;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +29,8 @@ use daybook_text::SqlError;
 use daybook_types::{Lsn, PartitionId, SchemaId, SchemaKey, TimestampMs};
 use daybook_value::Numeric;
 
-use super::canonical_key::{canonical, has_values_of, without_schema};
+pub use self::search::{KeySearch, KeySpellings};
+use super::canonical_key::{KeyMatch, canonical, compare_values, without_schema};
 use crate::columns::{Builder, Cell};
 use crate::decode::Change;
 use crate::definition::{Column, ColumnOrigin, Envelope, TableDefinition};
@@ -216,12 +219,12 @@ impl KeyDecoder {
 
     /// Whether the key of `other` has all values of `key`. Two keys with one identity need not, because the primary key can be only
     /// a part of them.
-    pub fn is_spelling_of(&mut self, key: &Bytes, other: &Record, partition: PartitionId) -> bool {
+    fn compare(&mut self, key: &Bytes, other: &Record, partition: PartitionId) -> KeyMatch {
         let records = [Self::new_record(key), other.clone()];
         let records =
             self.headers.as_mut().map_or(Cow::Borrowed(&records[..]), |headers| headers.with_prefixes(&records));
         let [key, other] = [0, 1].map(|at| self.canonical_form(&records[at], partition));
-        has_values_of(&key, &other)
+        compare_values(&key, &other)
     }
 
     /// Replaces the bytes of record keys in `changes`, which are in the order of their `records`.
