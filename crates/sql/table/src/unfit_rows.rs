@@ -20,6 +20,8 @@ use crate::write::type_name;
 
 /// In place of the id of a column, for rows that fail every reader.
 pub(crate) const WHOLE_ROW: ColumnId = ColumnId(u32::MAX);
+/// The end of the reason for such rows.
+const DUPLICATE_KEY: &str = "has several records with the same primary key";
 
 /// Returns false if a reader discards all of these rows.
 pub type NeedsRows = Arc<dyn Fn(&AffectedRows) -> bool + Send + Sync>;
@@ -66,7 +68,7 @@ impl UnfitColumn {
     /// Finds the column with this id in `table`. `None` if it was dropped, or is not among the columns that are `read`.
     pub fn find(table: &TableDefinition, id: ColumnId, read: Option<&[usize]>) -> Option<Self> {
         if id == WHOLE_ROW {
-            let reason = format!("table \"{}\" has several records with the same primary key", table.name);
+            let reason = format!("table \"{}\" {DUPLICATE_KEY}", table.name);
             return Some(Self { index: None, reason: reason.into() });
         }
 
@@ -91,7 +93,16 @@ impl UnfitColumn {
 /// The error for a statement that reads an unfit value. `reason` is that of an [`UnfitColumn`].
 pub fn unfit_error(reason: &str) -> SqlError {
     SqlError::new(sqlstate::SYSTEM_ERROR, reason)
-        .with_hint("daybook.table_errors lists the records; correct them, or give the column a wider type")
+        .with_hint(unfit_remedy(reason))
+}
+
+/// What a user can do about the `reason` of an [`UnfitColumn`].
+pub fn unfit_remedy(reason: &str) -> &'static str {
+    if reason.ends_with(DUPLICATE_KEY) {
+        "daybook.table_errors lists one of the records; correct the wrong one, or delete it with a tombstone for its key"
+    } else {
+        "daybook.table_errors lists the records; correct them, or give the column a wider type"
+    }
 }
 
 /// Fails if a reader of the `read` columns needs any of the `unfit` rows. Without `needs`, it needs all rows.

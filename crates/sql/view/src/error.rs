@@ -34,7 +34,12 @@ pub enum SnapshotError {
     Stalled { view: String, reason: String },
     /// Its query fails over a row at this LSN. The view continues to advance.
     #[error("view \"{view}\" has failing rows: {reason}")]
-    Failing { view: String, reason: String },
+    Failing {
+        view: String,
+        reason: String,
+        /// Whether the cause is in a table or view that it reads. Its own option `on_error` then has no effect.
+        is_inherited: bool,
+    },
     /// The reader needs a value of a table that does not fit its column. The reason quotes no value.
     #[error("{reason}")]
     Unfit { reason: String },

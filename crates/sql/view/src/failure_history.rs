@@ -166,6 +166,10 @@ impl Periods {
         current.chain(ended.cloned())
     }
 
+    fn has_reason(&self, reason: &str) -> bool {
+        &*self.reason == reason || self.ended.iter().any(|period| &*period.reason == reason)
+    }
+
     fn merge_oldest(&mut self) {
         let latest = self.ended.split_off(self.ended.len() - EXACT_PERIODS);
         let mut merged = BTreeMap::new();
@@ -179,12 +183,14 @@ impl Periods {
 }
 
 impl Period {
+    /// The caller must not hold the lock of the failures of `view`.
     pub fn error(&self, view: &SharedView) -> SnapshotError {
         let reason = self.reason.to_string();
         if view.is_table {
             SnapshotError::Unfit { reason }
         } else {
-            SnapshotError::Failing { view: view.name(), reason }
+            let is_inherited = view.status.failures().inherited.has_reason(&self.reason);
+            SnapshotError::Failing { view: view.name(), reason, is_inherited }
         }
     }
 

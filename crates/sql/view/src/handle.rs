@@ -230,6 +230,19 @@ impl ViewHandle {
         self.shared.with_all_upstreams().iter().find_map(|view| view.status.rejected().summary())
     }
 
+    /// Like [`Self::rejected_summary`], but without the records of stored tables that were corrected or deleted since.
+    pub fn uncorrected_summary(&self) -> Option<RejectedSummary> {
+        self.shared.with_all_upstreams().iter().find_map(|view| {
+            let all = view.status.rejected().summary()?;
+            let counts = view.recent().and_then(|kept| kept.table.as_ref().map(|table| table.counts.clone()));
+            let Some(counts) = counts else { return Some(all) };
+
+            let daybook_table::Rejected { partition, offset, time, reason, value, .. } = counts.first_rejected?;
+            let oldest = RejectedRecord { table: view.name(), partition, offset, time, reason, value };
+            Some(RejectedSummary { total: counts.rejected, oldest, is_first: true })
+        })
+    }
+
     /// The current state, lag and sizes of the view.
     pub fn status(&self) -> ViewStatus {
         let shared = &self.shared;

@@ -380,7 +380,7 @@ fn report_rejected(session: &SessionState, planned: &Planned) {
         if view.omits_failing_rows() {
             session.at.notices.push(omitted_records::of_failing_rows(name));
         }
-        if let Some(summary) = view.rejected_summary() {
+        if let Some(summary) = view.uncorrected_summary() {
             session.at.notices.push(omitted_records::of_view(Some(name), &summary, &session.privileges));
         }
     }

@@ -20,6 +20,8 @@ pub(crate) fn snapshot_error(error: &SnapshotError) -> SqlError {
         SnapshotError::Stalled { .. } => SqlError::new(sqlstate::SYSTEM_ERROR, message).with_hint(
             "daybook.views shows its state; a view that is created again has only the records that still exist",
         ),
+        SnapshotError::Failing { is_inherited: true, .. } => SqlError::new(sqlstate::SYSTEM_ERROR, message)
+            .with_hint("correct the rows in the table or view that it reads; daybook.table_errors and daybook.errors list them"),
         SnapshotError::Failing { .. } => SqlError::new(sqlstate::SYSTEM_ERROR, message).with_hint(
             "daybook.errors lists them; correct them, or omit them with ALTER MATERIALIZED VIEW … SET (on_error = 'skip')",
         ),

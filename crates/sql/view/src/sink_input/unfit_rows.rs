@@ -11,6 +11,7 @@ use datafusion::arrow::datatypes::Schema;
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::row::{RowConverter, SortField};
 use daybook_dataflow::AffectedRows;
+use daybook_table::unfit_remedy;
 use daybook_types::Lsn;
 use hashbrown::HashSet;
 
@@ -18,7 +19,6 @@ use super::keyed_view::{KeyRows, KeyedView};
 use super::keys::{RowKey, RowKeys, batch_of};
 use crate::SnapshotError;
 
-const REMEDY: &str = "correct the value, or give the column a wider type; daybook.table_errors lists the records";
 /// The reason of a view can quote values that the user of the sink may not read.
 const OF_VIEW: &str = "the row depends on a value that does not fit its column, or on a failing row; daybook.views and \
                        daybook.table_errors have the reason";
@@ -87,7 +87,7 @@ impl KeyedView {
                     && nullable.is_none_or(|column| found.rows.column(column).is_null(*row))
                     && encoded.as_ref().is_none_or(|encoded| values.contains(encoded.row(*row).data()))
             };
-            unfit.extend((0..found.counts.len()).filter(is_unfit).map(|row| (row, format!("{reason}; {REMEDY}"))));
+            unfit.extend((0..found.counts.len()).filter(is_unfit).map(|row| (row, format!("{reason}; {}", unfit_remedy(&reason)))));
         }
         Ok(unfit)
     }

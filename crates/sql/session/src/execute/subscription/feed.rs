@@ -188,7 +188,7 @@ impl Feed {
 
     /// Sends a notice if the inputs have rejected further records. Those change no row, so each tick also checks this.
     fn report_rejected(&mut self) {
-        let summaries = self.result.inputs.views().filter_map(|view| Some((view.rejected_summary()?, view)));
+        let summaries = self.result.inputs.views().filter_map(|view| Some((view.uncorrected_summary()?, view)));
         let summaries = Vec::from_iter(summaries);
         let rejected = summaries.iter().map(|(summary, _)| summary.total).sum();
         if std::mem::replace(&mut self.rejected, rejected) < rejected {
