@@ -240,3 +240,17 @@ def test_a_schema_can_be_in_a_header_or_arrive_after_its_record():
         for table in ("accounts", "log"):
             app.sql(f"ALTER TABLE {table} REFRESH SCHEMA")
             app.expect(f"SELECT * FROM largest_in_{table}", [(12,)])
+
+
+def test_a_view_reports_an_unfit_value_only_until_it_is_corrected():
+    with accounts() as app, app.connect() as session:
+        notices = []
+        session.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+        produce(app, account(1, "ann", LARGE))
+        assert "on_error" not in app.refusal("SELECT * FROM totals").diag.message_hint
+        session.execute("SELECT * FROM totals WHERE owner = 'bob'")
+        assert "rejected 1 record" in notices.pop()
+
+        produce(app, account(1, "ann", 11))
+        session.execute("SELECT * FROM totals")
+        assert not notices, notices

@@ -92,8 +92,7 @@ impl UnfitColumn {
 
 /// The error for a statement that reads an unfit value. `reason` is that of an [`UnfitColumn`].
 pub fn unfit_error(reason: &str) -> SqlError {
-    SqlError::new(sqlstate::SYSTEM_ERROR, reason)
-        .with_hint(unfit_remedy(reason))
+    SqlError::new(sqlstate::SYSTEM_ERROR, reason).with_hint(unfit_remedy(reason))
 }
 
 /// What a user can do about the `reason` of an [`UnfitColumn`].

@@ -119,7 +119,8 @@ impl LastRecords {
 
             let expected = expected_keys.as_ref().filter(|_| *has_row);
             if expected.is_some_and(|keys| keys.as_ref().map(|keys| &keys[row]) != records.last().key.as_ref())
- && !self.accepts_spelling(key, &decoded.rows.slice(row, 1))? {
+                && !self.accepts_spelling(key, &decoded.rows.slice(row, 1))?
+            {
                 self.omitted.misplaced.set(records.position(), Some(Bytes::new())).map_err(DataflowError::State)?;
             }
             row += usize::from(*has_row);
@@ -186,7 +187,8 @@ impl LastRecords {
     /// Whether SQL can change `row`, whose record has this `identity` but not the key that SQL would write. In a topic of
     /// producers, that needs a `KEY FORMAT`, because its consumers may not understand the keys of SQL.
     fn accepts_spelling(&self, identity: &[u8], row: &RecordBatch) -> Result<bool, DataflowError> {
-        let owns_topic = matches!(&*self.relation, Relation::Table { definition, .. } if definition.own_topic.is_some());
+        let owns_topic =
+            matches!(&*self.relation, Relation::Table { definition, .. } if definition.own_topic.is_some());
         Ok(owns_topic && self.primary_keys_of(row)?.is_some_and(|keys| keys.row(0).data() == identity))
     }
 

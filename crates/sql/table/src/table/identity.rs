@@ -199,7 +199,11 @@ impl KeyDecoder {
 
     /// The primary keys that the keys of `records` contain, as an array for each column. It omits the other records, and
     /// ignores schema ids in headers.
-    pub(crate) fn primary_keys(&mut self, records: &[Record], partition: PartitionId) -> Result<Vec<ArrayRef>, ArrowError> {
+    pub(crate) fn primary_keys(
+        &mut self,
+        records: &[Record],
+        partition: PartitionId,
+    ) -> Result<Vec<ArrayRef>, ArrowError> {
         let Some(primary) = &mut self.primary else { return Ok(Vec::new()) };
         let (arrays, are_primary) = primary.read(&mut self.formats, records.iter(), partition)?;
         let are_primary = BooleanArray::from(are_primary);

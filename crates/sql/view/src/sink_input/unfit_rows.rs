@@ -87,7 +87,11 @@ impl KeyedView {
                     && nullable.is_none_or(|column| found.rows.column(column).is_null(*row))
                     && encoded.as_ref().is_none_or(|encoded| values.contains(encoded.row(*row).data()))
             };
-            unfit.extend((0..found.counts.len()).filter(is_unfit).map(|row| (row, format!("{reason}; {}", unfit_remedy(&reason)))));
+            unfit.extend(
+                (0..found.counts.len())
+                    .filter(is_unfit)
+                    .map(|row| (row, format!("{reason}; {}", unfit_remedy(&reason)))),
+            );
         }
         Ok(unfit)
     }

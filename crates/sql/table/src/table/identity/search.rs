@@ -186,7 +186,8 @@ fn as_source_writes(table: &TableDefinition, key: &[u8]) -> Option<Bytes> {
 
 /// Returns what to select for the `key` of a captured record, which has the same identity as `form`.
 fn compare_captured<'b>(form: &'b Bytes, key: &'b Bytes) -> (&'b Bytes, KeyMatch) {
-    let fields = |key: &[u8]| -> (Vec<String>, Vec<String>) { values_of(&String::from_utf8_lossy(key)).into_iter().unzip() };
+    let fields =
+        |key: &[u8]| -> (Vec<String>, Vec<String>) { values_of(&String::from_utf8_lossy(key)).into_iter().unzip() };
     let (given_names, given_values) = fields(form);
     let (names, values) = fields(key);
     if names == given_names {
@@ -199,7 +200,8 @@ fn compare_captured<'b>(form: &'b Bytes, key: &'b Bytes) -> (&'b Bytes, KeyMatch
 
 /// `text` is the content of a string, or else JSON.
 fn captured_field(column: &Column, text: &str, is_string: bool) -> Option<String> {
-    let is_decimal = matches!(column.data_type, DataType::Decimal128(..) | DataType::Decimal256(..)) || column.data_type == NUMERIC;
+    let is_decimal =
+        matches!(column.data_type, DataType::Decimal128(..) | DataType::Decimal256(..)) || column.data_type == NUMERIC;
     let json = if column.pg_type == Some("uuid") {
         quoted(&uuid_of_text(text)?.to_string())
     } else if column.data_type.is_integer() {
