@@ -1,4 +1,4 @@
-"""The operations that fail today. Apart from `try_backup`, this is the only place that avoids a fault of Daybook.
+"""The operations that fail today. This is the only place that avoids a fault of Daybook.
 
 Each function describes a fault, and returns whether the step could cause it. Such a step is skipped, unless the run has
 `--enable NAME`. When you fix a fault, delete its function, and its entry in docs/known-problems.md.
@@ -25,5 +25,6 @@ def new_row_with_erased_key_is_lost(world, step):
 
 
 def unawaited(world, table, *names):
-    """The steps with these names that the source may not have read yet."""
-    return [step for step in world.unawaited if step.table == table and step.name in names]
+    """The steps with these names that the source may not have read yet, or would read again after a restore."""
+    steps = world.unawaited + (world.backup.unawaited if world.backup else [])
+    return [step for step in steps if step.table == table and step.name in names]

@@ -73,11 +73,13 @@ class World:
         if not all(self.node.metrics[name] for name in FREQUENT_METRICS):
             self.node.read_metrics()
 
-        self.unawaited.clear()
         # After a restore, the source must read the changes since the backup again.
-        if not self.backup:
+        if self.backup:
+            self.backup.unawaited += self.unawaited
+        else:
             for table in self.tables.values():
                 table.unread_change = None
+        self.unawaited.clear()
 
     def wait_for_names(self, text):
         """A statement can use the new names of a captured table only when the source has read the migration."""

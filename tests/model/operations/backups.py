@@ -13,6 +13,8 @@ from steps import Failure, operation
 @dataclass
 class Backup:
     is_source_paused: bool
+    # The steps whose changes the source may have to read again after a restore.
+    unawaited: list
 
 
 @operation()
@@ -22,7 +24,7 @@ def back_up(world):
     for table in own_tables(world):
         world.in_model(f"DROP TABLE IF EXISTS saved_{table.id}")
         world.in_model(f"CREATE TABLE model.saved_{table.id} AS TABLE {table.name}")
-    world.backup = Backup(world.is_source_paused)
+    world.backup = Backup(world.is_source_paused, [])
 
 
 @operation()
@@ -35,6 +37,7 @@ def restore(world):
         world.in_model(f"DELETE FROM {table.name}")
         world.in_model(f"INSERT INTO {table.name} TABLE saved_{table.id}")
     world.is_source_paused = world.backup.is_source_paused
+    world.unawaited += world.backup.unawaited
     world.changed.update(world.tables)
     world.snapshots.clear()
 
@@ -44,7 +47,7 @@ def restore(world):
 
 
 def try_backup(world):
-    """If a migration closes a table meanwhile, the command asks its user to repeat it; see docs/known-problems.md."""
+    """If a table replaces its directory at that moment, the command asks its user to repeat it."""
     ran = world.node.running().run("backup", world.directory / "backup", status=None)
     if ran.returncode and "closed meanwhile; try again" not in ran.stderr:
         raise Failure("a backup has failed", ran.stderr)
