@@ -12,6 +12,8 @@ from steps import ACTIONS, Step, actions
 
 # This follows every episode, because a later operation could repair a wrong row.
 REGULAR_READER = "changes"
+# Costly operations take turns at this distance, which is more than the length of the short form.
+COSTLY_INTERVAL_STEPS = 450
 # The steps before and after a burst. The source follows it, reads it later, or loses it in a restore. A start costs as much as ten steps.
 BURST_SURROUNDINGS = [
     *4 * [([], [])],
@@ -24,9 +26,15 @@ BURST_SURROUNDINGS = [
 def generate(seed, is_enough):
     """Yields steps until `is_enough()`, and then each reader. A longer sequence with the same seed begins with the same steps."""
     rng = random.Random(seed)
-    yield from itertools.takewhile(lambda _: not is_enough(), episodes(rng))
+    yield from itertools.takewhile(lambda _: not is_enough(), with_costly_operations(episodes(rng), random.Random(seed)))
     for reader in actions("reader"):
         yield reader.random_step(rng)
+
+
+def with_costly_operations(steps, rng):
+    for action in shuffled_cycle(rng, actions("costly")):
+        yield from itertools.islice(steps, COSTLY_INTERVAL_STEPS)
+        yield action.random_step(rng)
 
 
 def episodes(rng):

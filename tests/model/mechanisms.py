@@ -1,7 +1,8 @@
 """What a run must have reached. Without this check, a changed default or a skipped step could leave a part untested."""
 
+from generate import COSTLY_INTERVAL_STEPS
 from schema import Writer
-from steps import ACTIONS
+from steps import ACTIONS, actions
 
 # Without the prefix `daybook_`.
 FREQUENT_METRICS = ("checkpoints_total", "checkpoint_bytes_total", "column_cache_read_chunks_total", "column_cache_written_bytes_total")
@@ -41,7 +42,7 @@ ONLY_WITH_POSTGRES = ("rewrite_column", "an update without its large value")
 ONLY_IN_CLUSTER = ("use_member",)
 
 
-def count(world):
+def count(world, steps):
     """Returns a number for each operation, reader and mechanism, which is 0 if it was never reached."""
     node = world.node
     node.read_metrics()
@@ -54,4 +55,7 @@ def count(world):
     impossible = ONLY_WITH_POSTGRES if world.mysql else ()
     if len(node.members) == 1:
         impossible += ONLY_IN_CLUSTER
+    costly = tuple(action.name for action in actions("costly"))
+    if steps < len(costly) * (COSTLY_INTERVAL_STEPS + 1):
+        impossible += costly
     return {name: count for name, count in counts.items() if name not in impossible}

@@ -18,6 +18,7 @@ from steps import Failure, Skip, Step
 from world import World
 
 PROGRESS_STEPS = 500
+SLOWEST_SHOWN = 5
 
 
 class Runner:
@@ -26,6 +27,8 @@ class Runner:
         self.directory = directory
         self.performed = []
         self.skipped = collections.Counter()
+        # The time of each action since the last line of progress.
+        self.seconds = collections.Counter()
 
     def run(self):
         """Returns whether the test has passed."""
@@ -53,6 +56,8 @@ class Runner:
     def perform_all(self, world, steps):
         """Returns the first error, or None."""
         for number, step in enumerate(steps, 1):
+            if number % PROGRESS_STEPS == 0:
+                self.show_progress()
             started = time.monotonic()
             self.performed.append(step)
             try:
@@ -64,15 +69,23 @@ class Runner:
             except Exception as error:
                 print(f"step {number} failed: {step}")
                 return error
-            if self.options.verbose or number % PROGRESS_STEPS == 0:
+            self.seconds[step.name] += time.monotonic() - started
+            if self.options.verbose:
                 print(f"{number:6} {time.monotonic() - started:5.2f} s  {step}")
         return None
 
+    def show_progress(self):
+        """The lines of a long run show which actions become slower."""
+        slowest = ", ".join(f"{name} {seconds:.0f} s" for name, seconds in self.seconds.most_common(SLOWEST_SHOWN))
+        print(f"{len(self.performed)} steps; the latest took {self.seconds.total():.0f} s: {slowest}")
+        self.seconds.clear()
+
     def finish(self, world):
+        self.show_progress()
         for reason, count in self.skipped.most_common():
             print(f"skipped {count}: {reason}")
         if not self.options.replay:
-            counts = mechanisms.count(world)
+            counts = mechanisms.count(world, self.options.steps)
             if self.options.verbose:
                 print(*(f"{count:8.0f} {name}" for name, count in counts.items()), sep="\n")
             if missing := [name for name, count in counts.items() if not count]:

@@ -88,6 +88,11 @@ def operation(weight=1, **choices):
     return declare("operation", weight, choices)
 
 
+def costly_operation(**choices):
+    """Declares an operation that takes seconds. Only long runs have it, and it does not change the other steps of a seed."""
+    return declare("costly", 1, choices)
+
+
 def migration(weight=1, **choices):
     """Declares an operation that alters its `table`. It also runs in bursts and in transactions."""
     return declare("migration", weight, choices)
