@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
+use daybook_dataflow::KeyReader;
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_sql_catalog::{CatalogItem, IndexDefinition};
 
@@ -246,10 +247,11 @@ fn entries_of(
     let mut only_rows = Vec::new();
     // The storage keys that can have other rows than those of the batch.
     let mut others = BTreeSet::new();
+    let mut reader = KeyReader::default();
     for at in 0..batch.num_rows() {
         let storage_key = rows.storage_key(at);
         let key = entry::key(prefix, values.row(at).data(), &storage_key);
-        let found = result.get(&storage_key).map_err(state_failed)?;
+        let found = result.get_next(&storage_key, &mut reader).map_err(state_failed)?;
         if matches!(&found[..], [(only, _)] if **only == *rows.row(at)) {
             only_rows.push((at, key, entry::of_only_row(&found, &storage_key, result.total_bytes())));
         } else {

@@ -144,6 +144,14 @@ impl ResultRows {
         }
     }
 
+    /// Like [`Self::get`], but faster for many keys that follow each other.
+    pub fn get_next(&self, storage_key: &[u8], reader: &mut KeyReader) -> Result<Cow<'_, Rows>, TablesError> {
+        if self.is_complete || self.entries.contains_key(storage_key) {
+            return self.get(storage_key);
+        }
+        Ok(Cow::Owned(stored(storage_key, reader.get(&self.table, storage_key)?, self.dropping_format.as_ref())))
+    }
+
     /// Whether a scan copies the rows from memory. It holds the lock meanwhile, so a large result is read from the table.
     fn is_scanned_in_memory(&self) -> bool {
         self.is_complete && self.bytes <= COPIED_BYTES_MAX
