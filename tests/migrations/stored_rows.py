@@ -142,3 +142,16 @@ def test_a_field_that_a_producer_has_written_reaches_its_new_column_and_a_replic
         assert rewrites(app) == 0
         app.sql("ALTER TABLE orders ADD coupon text", "INSERT INTO orders VALUES (2)", "WAIT FOR SINK copy")
         assert app.replica.sql("SELECT coupon FROM copy WHERE id = 1") == [("early",)]
+
+
+def test_changes_of_consecutive_keys_find_their_rows_on_disk():
+    with Deployment() as app:
+        app.upstream.sql("CREATE TABLE accounts (id int PRIMARY KEY, balance int)",
+                         "INSERT INTO accounts SELECT i, i FROM generate_series(-300, 600) i WHERE i % 7 <> 0")
+        app.capture()
+        app.expect_equal("accounts")
+        app.stop()
+        app.start()
+        app.migrate("DELETE FROM accounts WHERE id > 0 AND id % 9 = 0",
+                    "INSERT INTO accounts SELECT i, 0 FROM generate_series(-300, 700) i ON CONFLICT (id) DO UPDATE SET balance = accounts.balance + 1")
+        app.expect_equal("accounts")
