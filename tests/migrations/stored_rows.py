@@ -155,3 +155,17 @@ def test_changes_of_consecutive_keys_find_their_rows_on_disk():
         app.migrate("DELETE FROM accounts WHERE id > 0 AND id % 9 = 0",
                     "INSERT INTO accounts SELECT i, 0 FROM generate_series(-300, 700) i ON CONFLICT (id) DO UPDATE SET balance = accounts.balance + 1")
         app.expect_equal("accounts")
+
+
+@long_tier
+def test_migrations_that_overtake_a_rewrite_keep_the_stored_rows():
+    with Deployment() as app:
+        app.sql("CREATE TABLE notes (number int)", "INSERT INTO notes SELECT n FROM generate_series(1, 20000) AS s(n)")
+        for number in range(8):
+            app.sql(f"ALTER TABLE notes ADD old_{number} int DEFAULT 1", "SELECT count(*) FROM notes")
+            # Without a key, the drop writes the rows again. Each further statement replaces a run that still waits.
+            app.sql(f"ALTER TABLE notes DROP old_{number}", *(f"ALTER TABLE notes ADD {name}_{number} int" for name in "abc"))
+            app.expect("SELECT count(*) FROM notes", [(20000,)])
+
+        assert rewrites(app) > 0
+        assert [line for line in app.log.read_text().splitlines() if "WARN daybook_view" in line or "ERROR" in line] == []

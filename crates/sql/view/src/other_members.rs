@@ -38,7 +38,6 @@ impl RunContext {
         if self.shared.presence() != Presence::Arriving || topics.named.is_empty() && !topics.has_all_events {
             return Ok(());
         }
-        self.wait_for_earlier_run()?;
 
         let began = Instant::now();
         let mut copies = 0;

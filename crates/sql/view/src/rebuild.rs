@@ -6,8 +6,6 @@
 //! Only the first build of a view may find records missing that existed when the view was created. A later build would
 //! replace a result that clients have read by one from less input, so it stalls instead.
 
-use std::time::Duration;
-
 use crate::checkpoint::stored_input;
 use crate::run_context::RunContext;
 use crate::run_error::{RunError, USE_REMAINING_RECORDS};
@@ -16,8 +14,6 @@ use crate::status::ViewState;
 
 /// The same for a table.
 const CREATE_TABLE_AGAIN: &str = "To use the remaining records, drop the table and create it again";
-/// How often a view checks whether its previous run has closed the state.
-const CLOSE_INTERVAL: Duration = Duration::from_millis(2);
 
 impl RunContext {
     /// Discards the state, replaces it by that of another member, or stalls. `cause` says why it cannot be used.
@@ -95,14 +91,14 @@ impl RunContext {
         self.dir.join(FIRST_BUILD_FILE).exists()
     }
 
-    /// After a change of its name or options, a view starts while its previous run is still storing the state.
-    pub fn wait_for_earlier_run(&self) -> Result<(), RunError> {
-        let earlier = self.shared.registration.take_earlier_run();
-        while earlier.upgrade().is_some_and(|earlier| !earlier.is_stopped()) {
-            if self.rest(ViewState::Opening, CLOSE_INTERVAL) {
-                return Err(RunError::Stopped);
-            }
+    /// Releases the hold of the previous run, which has finished. If this run was replaced while it waited for that, it
+    /// stops without opening the state.
+    pub fn take_over_from_earlier_run(&self) -> Result<(), RunError> {
+        let Some(earlier) = self.shared.registration.take_earlier_run() else { return Ok(()) };
+        if self.is_stopping() {
+            return Err(RunError::Stopped);
         }
+
         earlier.upgrade().inspect(|earlier| earlier.hold.release());
         Ok(())
     }

@@ -84,6 +84,7 @@ impl Runner {
             self.context.begin_first_build();
         }
 
+        self.context.take_over_from_earlier_run()?;
         self.context.copy_arriving()?;
 
         let mut starts = 0;
@@ -198,7 +199,6 @@ impl Runner {
 
     /// Each iteration is one turn in the pool.
     async fn follow(&self) -> Result<(), RunError> {
-        self.context.wait_for_earlier_run()?;
         self.wait_for_topic().await?;
         if let Some(topic) = &self.context.definition.topic {
             self.context.shared.create_changelog_topic(topic).await;

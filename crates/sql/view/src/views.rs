@@ -120,8 +120,9 @@ struct StateStart {
     moved_to: BTreeSet<String>,
     /// Whether it already has the name of an earlier state, whose readers expect the same input.
     is_successor: bool,
-    /// The job that removes an earlier copy of the same state.
-    removal: Option<Job>,
+    /// The job that has last used the directory: the previous run, or the removal of its state. Each job waits for its
+    /// predecessor, even if it is stopped meanwhile, so a directory never has two writers.
+    earlier_job: Option<Job>,
 }
 
 impl std::fmt::Debug for Views {

@@ -21,7 +21,7 @@ pub(crate) struct Registration {
     links: Mutex<Arc<Links>>,
     presence: Mutex<Presence>,
     is_scanned: AtomicBool,
-    earlier_run: Mutex<Weak<SharedView>>,
+    earlier_run: Mutex<Option<Weak<SharedView>>>,
     earlier_result: Mutex<Option<Box<Published>>>,
     has_erased_rows: AtomicBool,
     free_of_erased_up_to: Mutex<Lsn>,
@@ -68,12 +68,12 @@ impl Registration {
     }
 
     /// Names the run that used the same state before this one.
-    pub fn set_earlier_run(&self, run: Weak<SharedView>) {
+    pub fn set_earlier_run(&self, run: Option<Weak<SharedView>>) {
         *self.earlier_run.lock() = run;
     }
 
-    pub fn take_earlier_run(&self) -> Weak<SharedView> {
-        std::mem::take(&mut *self.earlier_run.lock())
+    pub fn take_earlier_run(&self) -> Option<Weak<SharedView>> {
+        self.earlier_run.lock().take()
     }
 
     /// Keeps a frozen state of that run until this one knows whether it can use the stored state.

@@ -109,7 +109,7 @@ impl Inner {
             let known = binding.state().and_then(|state| by_state.remove(state));
             let presence = presences[&view.id];
             let running = match plans.remove(&view.name) {
-                Some(plan) => self.update(set, known, plan, (view, &binding), presence, &definitions),
+                Some(plan) => self.update(known, plan, (view, &binding), presence, &definitions),
                 None => known.expect("only a running view is not planned"),
             };
 
@@ -255,7 +255,6 @@ impl Inner {
     /// Keeps the view running if its plan and options are unchanged. Otherwise it starts again with its stored state.
     fn update(
         &self,
-        set: &mut Set,
         mut known: Option<Running>,
         plan: NewPlan,
         (definition, binding): (&CatalogItem, &Binding),
@@ -296,7 +295,7 @@ impl Inner {
         });
 
         let start = StateStart {
-            removal,
+            earlier_job: known.as_mut().and_then(|known| known.job.take()).or(removal),
             is_temporary: false,
             created: binding.origin_lsn(),
             // A table follows the topic that has its name now.
@@ -317,17 +316,16 @@ impl Inner {
             );
             (planned, compiled, shared)
         });
-        let earlier = known.as_ref().map(|known| Arc::downgrade(&known.shared)).unwrap_or_default();
+        let earlier = known.as_ref().map(|known| Arc::downgrade(&known.shared));
         if let Some(known) = known {
             plan.iter().for_each(|(.., next)| known.shared.pass_subscribers_to(next));
             plan.iter().for_each(|(.., next)| known.shared.pass_result_to(next));
             known.shared.requests.set_stop(Stop::Close);
-            set.ending.extend(known.job);
         }
 
         let (planned, compiled, shared) = match plan {
             Ok(plan) => plan,
-            Err(reason) => return Running { job: start.removal, ..self.stalled(definition, dir, reason) },
+            Err(reason) => return Running { job: start.earlier_job, ..self.stalled(definition, dir, reason) },
         };
         shared.status.details().report.fingerprint = planned.shape.fingerprint;
         shared.registration.set_earlier_run(earlier);
@@ -341,7 +339,7 @@ impl Inner {
             let topics = inputs.flat_map(|input| input.topics(&catalog).unwrap_or_default());
             shared.status.details().names =
                 topics.filter_map(|id| Some((id, catalog.topic_by_id(id)?.name.to_string()))).collect();
-            return Running { planned: Some(planned), shared, job: start.removal, account: None, dir };
+            return Running { planned: Some(planned), shared, job: start.earlier_job, account: None, dir };
         }
 
         let owner = Owner::View { id: account_id(binding), name: definition.name.clone(), is_planning: false };

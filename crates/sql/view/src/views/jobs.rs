@@ -72,7 +72,7 @@ impl Inner {
 
     pub(super) fn run(
         &self,
-        StateStart { is_temporary, created, is_new, moved_to, is_successor, removal }: StateStart,
+        StateStart { is_temporary, created, is_new, moved_to, is_successor, earlier_job }: StateStart,
         definition: ViewDefinition,
         compiled: Compiled,
         shared: Arc<SharedView>,
@@ -103,7 +103,7 @@ impl Inner {
         let account = Account::open(owner);
         let temporary_dir = is_temporary.then(|| dir.clone());
         let job = self.pool.spawn(account.clone(), async move {
-            removal.into_iter().for_each(Job::join);
+            earlier_job.into_iter().for_each(Job::join);
             Runner::new(context).run().await;
             temporary_dir.inspect(|dir| remove_dir(dir));
         });

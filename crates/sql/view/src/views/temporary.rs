@@ -72,7 +72,7 @@ impl Views {
             is_new: true,
             moved_to: BTreeSet::new(),
             is_successor: false,
-            removal: None,
+            earlier_job: None,
         };
         let running = self.inner.run(start, definition, compiled, Arc::clone(&shared), dir, owner);
         set.ending.retain(|job| !job.is_finished());
