@@ -27,8 +27,6 @@ from kurrentdbclient import KurrentDBClient, NewEvent, StreamState, exceptions
 from judges import Operation, PauseMeter, Violation, linearizable, require, same
 from harness import WAIT_SECONDS_MAX, wait_until
 
-# After this query, a session includes all captured changes that the log has.
-SOURCE_STATUS = "SELECT state FROM daybook.sources"
 PARTITIONS = 3
 ACCOUNTS = 20
 # The longest time for which an operation may leave a partition without writes.
@@ -54,7 +52,7 @@ def connect(member):
 def sql(member, *statements):
     """Returns the rows of the last statement."""
     with connect(member) as db:
-        for statement in (f"SET daybook.wait_ms = '{WAIT_SECONDS_MAX}s'", *statements):
+        for statement in (f"SET daybook.wait_ms = '{WAIT_SECONDS_MAX}s'", "SET daybook.source_lag_ms_max = 0", *statements):
             cursor = db.execute(statement)
         return cursor.fetchall() if cursor.description else None
 
@@ -352,7 +350,7 @@ class Source:
         self.check_journal(self.reader)
 
     def is_streaming(self, member):
-        return sql(member, SOURCE_STATUS) == [("streaming",)]
+        return sql(member, "SELECT state FROM daybook.sources") == [("streaming",)]
 
     def check_journal(self, reader):
         same("the journal", range(1, self.written + 1), [json.loads(value)["after"]["n"] for *_, value in reader.read(self.written)])
@@ -361,7 +359,7 @@ class Source:
         self.check_journal(Reader(self.cluster, self.reader.topic, 1))
         wait_until("every member shows the source as streaming", lambda: all(map(self.is_streaming, self.cluster.members)))
         query = "SELECT id, amount FROM accounts ORDER BY id"
-        same("the accounts", self.db.execute(query).fetchall(), sql(member, SOURCE_STATUS, query))
+        same("the accounts", self.db.execute(query).fetchall(), sql(member, query))
         return f"{self.written} transactions captured once"
 
 
@@ -403,8 +401,8 @@ class Views:
     def judge(self, member):
         require(self.counts, "no view could be compared")
         for name, key in zip(self.NAMES, ("n", "n", "id")):
-            same(f"{name}_view and its query", sql(member, SOURCE_STATUS, f"SELECT {key} % 7, count(*), sum(amount) FROM {name} GROUP BY 1 ORDER BY 1"),
-                 sql(member, SOURCE_STATUS, f"SELECT * FROM {name}_view ORDER BY 1"))
+            same(f"{name}_view and its query", sql(member, f"SELECT {key} % 7, count(*), sum(amount) FROM {name} GROUP BY 1 ORDER BY 1"),
+                 sql(member, f"SELECT * FROM {name}_view ORDER BY 1"))
         view = dict(sql(member, "SELECT class, records FROM numbers_view"))
         wait_until("the changelog equals its view", lambda: self.read_changelog() == view)
         return f"{self.counts.total()} comparisons between two members at one LSN"

@@ -58,7 +58,7 @@ CHANGELOGS = {"payers": "payer_changes"}
 def sql(member, *statements):
     """Returns the rows of the last statement, in a fixed order."""
     with psycopg.connect(f"postgresql://test@{member.addresses['sql']}/daybook", autocommit=True) as db:
-        for statement in (f"SET daybook.wait_ms = '{WAIT_SECONDS_MAX}s'", *statements):
+        for statement in (f"SET daybook.wait_ms = '{WAIT_SECONDS_MAX}s'", "SET daybook.source_lag_ms_max = 0", *statements):
             cursor = db.execute(statement)
         return sorted(cursor.fetchall(), key=repr) if cursor.description else None
 
@@ -159,7 +159,6 @@ class Application:
         wait_until("the sink", lambda: erased_in(self.in_sink(self.member)) == {"customer", "parked"})
 
         for member in self.cluster.members:
-            sql(member, "WAIT FOR SOURCE crm")
             assert sql(member, "SELECT n FROM visitors") == [(4,)]
         self.daybook("topic", "trim", "visits", "--partition=0", "--before=1")
         self.before = consume(self.member, [erasure.topic for erasure in ERASURES])

@@ -38,7 +38,9 @@ class Daybook:
         """Returns the rows as dictionaries of texts."""
         def connect():
             try:
-                return psycopg.connect(f"postgresql://test@{self.member.addresses['sql']}/daybook", autocommit=True)
+                # Some scenarios wait for a source by a marker table, and then read other tables.
+                options = "-c daybook.source_lag_ms_max=0"
+                return psycopg.connect(f"postgresql://test@{self.member.addresses['sql']}/daybook", autocommit=True, options=options)
             except psycopg.OperationalError:
                 return self.member.check()
 

@@ -21,6 +21,8 @@ pub async fn upstream(postgres: &Postgres) -> Client {
 pub async fn daybook(server: &Server) -> Client {
     let (host, port) = server.sql().rsplit_once(':').unwrap();
     let client = connect(&format!("host={host} port={port} user=test dbname=daybook")).await.unwrap();
+    // These tests wait for a source by its status, which does not make queries wait for its tables.
+    client.batch_execute("SET daybook.source_lag_ms_max = 0").await.unwrap();
     // On a busy machine, building a view takes longer than a statement waits by default.
     rows(&client, &format!("SET daybook.wait_ms = {}", TEST_TIMEOUT.as_millis())).await;
     client
@@ -221,8 +223,6 @@ impl Pair {
     /// Waits until a query sends exactly these notices.
     pub async fn expect_notices(&self, sql: &str, expected: &[&str]) {
         expect_notices(&self.server, sql, expected).await;
-        // That was another session. After it has read the status, this one includes the same changes in its queries.
-        rows(&self.here, "SELECT state FROM daybook.sources").await;
     }
 
     /// Waits until a query has the same rows on both sides.
