@@ -92,7 +92,8 @@ def test_early_compaction_spares_the_versions_that_relations_read():
         for table in tables:
             app.sql(f"INSERT INTO {table} SELECT i, 0, {LARGE} FROM generate_series(1, 110) i", f"UPDATE {table} SET n = 1")
 
-        stored_batches(app, "plain", 110)
+        # The segments also have 110 records before the UPDATE reaches them, so they do not show that compaction has run.
+        wait_until("the compaction", lambda: app.sql("SELECT count(*) FROM records('plain')") == [(110,)])
         stored_batches(app, "joined", 220)
         app.expect("SELECT count(*) FROM versions", [(220,)])
 
