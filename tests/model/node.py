@@ -13,6 +13,7 @@ import signal
 import psycopg
 from database import connect, execute
 from harness import WAIT_SECONDS_MAX, Cluster, process_tree, send_signal, wait_until
+from harness.process import has_ended
 
 PASSWORD = "model-test-secret"
 ADMINISTRATOR = "ANONYMOUS"
@@ -172,5 +173,8 @@ class Node:
 
 def kill(member):
     if member.process:
-        send_signal(process_tree(member.process.pid), signal.SIGKILL)
+        pids = process_tree(member.process.pid)
+        send_signal(pids, signal.SIGKILL)
         member.kill()
+        # Until the SQL process has ended, it holds the SQL port.
+        wait_until("the end of the SQL process", lambda: all(map(has_ended, pids)), pause_seconds=0.005)
