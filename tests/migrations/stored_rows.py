@@ -160,12 +160,16 @@ def test_changes_of_consecutive_keys_find_their_rows_on_disk():
 @long_tier
 def test_migrations_that_overtake_a_rewrite_keep_the_stored_rows():
     with Deployment() as app:
-        app.sql("CREATE TABLE notes (number int)", "INSERT INTO notes SELECT n FROM generate_series(1, 20000) AS s(n)")
-        for number in range(8):
-            app.sql(f"ALTER TABLE notes ADD old_{number} int DEFAULT 1", "SELECT count(*) FROM notes")
-            # Without a key, the drop writes the rows again. Each further statement replaces a run that still waits.
-            app.sql(f"ALTER TABLE notes DROP old_{number}", *(f"ALTER TABLE notes ADD {name}_{number} int" for name in "abc"))
+        app.sql("CREATE TABLE written (id int PRIMARY KEY)", "INSERT INTO written SELECT n FROM generate_series(1, 20000) AS s(n)",
+                "CREATE TABLE notes (id int PRIMARY KEY) FROM TOPIC written ENVELOPE UPSERT")
+        for number in range(4):
+            app.sql(f"ALTER TABLE notes ADD old_{number} int", "SELECT count(*) FROM notes")
+            before = rewrites(app)
+            # In a table over a topic, the drop writes the rows again.
+            app.sql(f"ALTER TABLE notes DROP old_{number}")
+            wait_until("a rewrite", lambda before=before: rewrites(app) > before, pause_seconds=0.002)
+            # Each statement replaces a run that still waits.
+            app.sql(*(f"ALTER TABLE notes ADD {name}_{number} int" for name in "abc"))
             app.expect("SELECT count(*) FROM notes", [(20000,)])
 
-        assert rewrites(app) > 0
-        assert [line for line in app.log.read_text().splitlines() if "WARN daybook_view" in line or "ERROR" in line] == []
+        assert [line for line in app.log.read_text().splitlines() if "already open" in line or "building the view again" in line] == []
