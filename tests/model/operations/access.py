@@ -39,6 +39,8 @@ def set_policy(world, table, policy):
     require(table.id not in POLICIES[policy])
     if policy == "correlated":
         require(table.id in ("orders", "payments") and "amount" not in world.tables["customers"].columns)
+        # If the source had not yet read the drop of `customers.amount`, the new policy would mean that column.
+        world.catch_up()
     drop_policy(world, table)
     world.define(f"CREATE POLICY visible ON {{{table.id}}} USING ({POLICIES[policy].replace('THIS', table.id)})")
     world.define(f"ALTER TABLE {{{table.id}}} ENABLE ROW LEVEL SECURITY")
