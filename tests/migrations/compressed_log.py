@@ -121,6 +121,20 @@ def test_early_compaction_spares_the_versions_that_relations_read():
 
 
 @long_tier
+def test_a_read_before_an_early_compaction_is_refused():
+    with Deployment(settings=SETTINGS) as app:
+        app.sql(f"CREATE TABLE t (id int PRIMARY KEY, n int, text text) WITH ({EARLY}, retain = '1 changes')",
+                f"INSERT INTO t SELECT i, 0, {LARGE} FROM generate_series(1, 80) i")
+        [(lsn,)] = app.sql("SELECT count(*) FROM t", "SHOW daybook.lsn")
+        app.sql("UPDATE t SET n = 1", "UPDATE t SET n = 2")
+        wait_until("the compaction", lambda: app.sql("SELECT count(*) FROM records('t')") < [(240,)])
+        wait_until("the end of the history", lambda: app.sql("SELECT oldest_lsn FROM daybook.tables") > [(int(lsn),)])
+
+        refusal = app.refusal(f"SELECT sum(n) FROM t AS OF LSN {lsn}")
+        assert isinstance(refusal, psycopg.errors.InvalidParameterValue) and "was compacted" in str(refusal), refusal
+
+
+@long_tier
 def test_merged_batches_keep_late_rows_and_the_position_of_a_mirror():
     with Deployment(settings=SETTINGS) as app, Deployment() as copy:
         def insert(n, day):

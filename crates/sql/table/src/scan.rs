@@ -18,7 +18,7 @@ use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::metrics::{ExecutionPlanMetricsSet, SplitMetrics};
 use datafusion::physical_plan::stream::{BatchSplitStream, RecordBatchReceiverStream};
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
-use daybook_handle::{Cut, PartitionCut, ShardClient};
+use daybook_handle::{Cut, PartitionCut, ShardClient, VisibleError};
 use daybook_record::DecodedRecords;
 use daybook_record::event::StreamName;
 use daybook_text::{SqlError, sqlstate};
@@ -371,6 +371,10 @@ fn external(error: impl Into<RelationError>) -> DataFusionError {
     match error.into() {
         RelationError::Definition(error) if error.sqlstate == daybook_text::sqlstate::FEATURE_NOT_SUPPORTED => {
             DataFusionError::External(Box::new(error))
+        }
+        RelationError::Visible(error @ VisibleError::Compacted { .. }) => {
+            let refusal = SqlError::invalid_parameter(error.to_string()).with_hint("read a later position");
+            DataFusionError::External(Box::new(refusal))
         }
         error => DataFusionError::External(Box::new(error)),
     }
