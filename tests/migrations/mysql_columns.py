@@ -190,3 +190,14 @@ def test_a_replica_causes_no_second_table_for_a_reversed_rename():
 
         app.migrate("CREATE TABLE notes (id INT PRIMARY KEY)", "INSERT INTO notes VALUES (1)")
         app.expect_equal("orders", "notes")
+
+
+@long_tier
+def test_mariadb_successor_of_unknown_type_comes_before_an_earlier_name():
+    with shop(MariaDbDatabase) as app:
+        app.migrate("ALTER TABLE orders RENAME COLUMN amount TO tax, RENAME COLUMN tax TO amount")
+        # The catalog no longer has the name `cents`, so the source learns the type only after the last statement.
+        with app.paused():
+            app.upstream.sql("ALTER TABLE orders ADD cents INT", "UPDATE orders SET cents = 100 * tax",
+                             "ALTER TABLE orders DROP tax, RENAME COLUMN cents TO tax", *20 * ["UPDATE orders SET tax = tax + 1"])
+        app.expect("SELECT * FROM total", [(30040,)])

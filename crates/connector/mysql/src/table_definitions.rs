@@ -241,6 +241,7 @@ impl CatalogTable {
             numbering: table.upstream.numbering,
             missing_values: Vec::new(),
             is_ahead: numbers.is_none(),
+            lacks_columns: numbers.is_some_and(|numbers| !numbers.are_all_defined()),
             warning: None,
         }
     }

@@ -202,6 +202,7 @@ pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Resu
             numbering: captured.upstream.numbering,
             missing_values,
             is_ahead: false,
+            lacks_columns: false,
             warning,
         });
     }

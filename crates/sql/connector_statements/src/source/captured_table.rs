@@ -227,7 +227,7 @@ impl CapturedTable {
                 next.last_id = column.id;
             }
         }
-        next.find_successors(self, history);
+        next.find_successors(self, history, table.lacks_columns);
 
         // A row is missing while its new key is NULL, and with it the values of all its columns.
         let was_key = |id| self.columns.iter().any(|old| old.id == id && old.upstream.is_key);

@@ -23,6 +23,8 @@ pub struct UpstreamTable {
     pub missing_values: Vec<(u32, String)>,
     /// Whether the source cannot number these columns yet, because it has not read all migrations of the table.
     pub is_ahead: bool,
+    /// Whether `columns` omits a new column, because the source does not know its type yet.
+    pub lacks_columns: bool,
     /// Why some changes of the table are not captured, and the remedy.
     pub warning: Option<String>,
 }

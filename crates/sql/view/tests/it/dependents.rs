@@ -183,6 +183,7 @@ async fn a_source_that_changes_a_table_does_not_discard_removed_input() {
             numbering: 1,
             missing_values: Vec::new(),
             is_ahead: false,
+            lacks_columns: false,
             warning: None,
         };
         CapturedTable::new("shop", &table, &Default::default(), &[]).unwrap().text(name)

@@ -31,8 +31,9 @@ pub(super) struct DroppedColumn {
 }
 
 impl CapturedTable {
-    /// Notes which columns of `earlier` are gone, and gives successors to the dropped columns.
-    pub(super) fn find_successors(&mut self, earlier: &Self, history: &SchemaHistory) {
+    /// Notes which columns of `earlier` are gone, and gives successors to the dropped columns. `lacks_columns` says
+    /// whether the database has further columns, which the table gets later.
+    pub(super) fn find_successors(&mut self, earlier: &Self, history: &SchemaHistory, lacks_columns: bool) {
         let mut all = std::mem::take(&mut self.dropped);
         let gone = earlier.columns.iter().filter(|old| self.columns.iter().all(|new| new.id != old.id));
         all.extend(gone.map(|column| DroppedColumn {
@@ -45,7 +46,7 @@ impl CapturedTable {
 
         for mut dropped in all {
             dropped.id_in_topic.take_if(|_| earlier.topic_id != self.topic_id);
-            match dropped.successor(&self.columns, history) {
+            match dropped.successor(&self.columns, history, lacks_columns) {
                 Some(at) => {
                     if let Some(predecessor) = &dropped.enum_column {
                         self.columns[at].find_lost_labels(predecessor);
@@ -63,7 +64,7 @@ impl CapturedTable {
 
 impl DroppedColumn {
     /// The index of its successor in `columns`.
-    fn successor(&self, columns: &[CapturedColumn], history: &SchemaHistory) -> Option<usize> {
+    fn successor(&self, columns: &[CapturedColumn], history: &SchemaHistory, lacks_columns: bool) -> Option<usize> {
         // A column that the source has omitted for some time returns with its id.
         let has_returned = |column: &CapturedColumn| Some(column.id_in_topic) == self.id_in_topic;
 
@@ -75,7 +76,8 @@ impl DroppedColumn {
         };
 
         let by_last_name = || columns.iter().position(|column| column.upstream.name == self.name);
-        let by_earlier_name = || columns.iter().position(has_taken_earlier_name);
+        // The last name comes first, and a column that the table still lacks can have it.
+        let by_earlier_name = || columns.iter().position(has_taken_earlier_name).filter(|_| !lacks_columns);
         columns.iter().position(has_returned).or_else(by_last_name).or_else(by_earlier_name)
     }
 }

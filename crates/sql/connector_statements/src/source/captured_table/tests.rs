@@ -25,6 +25,7 @@ fn upstream(columns: &[(u32, &str)]) -> UpstreamTable {
         numbering: 1,
         missing_values: Vec::new(),
         is_ahead: false,
+        lacks_columns: false,
         warning: None,
     }
 }
