@@ -16,7 +16,8 @@ def expire_clicks(world):
     """The table loses its rows, but the view `visits` must continue to count them."""
     require(world.in_model("SELECT 1 FROM clicks LIMIT 1"))
     world.node.start_all()
-    topics.configure(world.node, "clicks", "retention.ms=1")
+    # The server has grants, so by default retention would wait for the view only for one more millisecond.
+    topics.configure(world.node, "clicks", "retention.ms=1", "daybook.sink.hold.ms=-1")
     remaining = "SELECT 1 FROM daybook.partitions WHERE topic = 'clicks' AND start_offset < end_offset"
     wait_until("the retention of all clicks", lambda: not world.node.sql(remaining))
     topics.configure(world.node, "clicks", "retention.ms=-1")
