@@ -74,15 +74,6 @@ def process_tree(pid):
     return descend(pid)
 
 
-def has_ended(pid):
-    """Whether a process has closed its files. That happens with its last thread, and its parent need not have noticed it."""
-    try:
-        status = pathlib.Path(f"/proc/{pid}/status").read_text()
-    except OSError:
-        return True
-    return "State:\tZ" in status and "Threads:\t1\n" in status
-
-
 def send_signal(pids, number):
     for pid in pids:
         with contextlib.suppress(ProcessLookupError):

@@ -13,7 +13,6 @@ import signal
 import psycopg
 from database import connect, execute
 from harness import WAIT_SECONDS_MAX, Cluster, process_tree, send_signal, wait_until
-from harness.process import has_ended
 
 PASSWORD = "model-test-secret"
 ADMINISTRATOR = "ANONYMOUS"
@@ -173,8 +172,5 @@ class Node:
 
 def kill(member):
     if member.process:
-        pids = process_tree(member.process.pid)
-        send_signal(pids, signal.SIGKILL)
+        send_signal(process_tree(member.process.pid), signal.SIGKILL)
         member.kill()
-        # Until the SQL process has ended, it holds the SQL port.
-        wait_until("the end of the SQL process", lambda: all(map(has_ended, pids)), pause_seconds=0.005)

@@ -5,11 +5,17 @@
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use daybook_command::HostPort;
 use daybook_membership::Remembered;
 use daybook_settings::{Address, Settings, Source};
+
+/// When a node is killed, its SQL process ends a moment later, and holds the SQL port until then. The next start waits this
+/// long for that port.
+const RELEASE_WAIT_MAX: Duration = Duration::from_secs(10);
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A listener of the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,13 +71,25 @@ impl Port {
         let listen = self.configured(settings).0;
         let mut address = resolve(&listen.to_string())
             .with_context(|| format!("{listen} is not an address of this machine; use HOST:PORT"))?;
+
+        let deadline = Instant::now() + RELEASE_WAIT_MAX;
         let mut bound = Err(io::ErrorKind::AddrInUse.into());
         for port in self.candidates(settings, remembered) {
-            if bound.as_ref().is_err_and(|error: &io::Error| error.kind() == io::ErrorKind::AddrInUse) {
-                address.set_port(port);
-                bound = bind(address).await;
+            address.set_port(port);
+            bound = bind(address).await;
+
+            if is_in_use(&bound) && self == Self::Sql && remembered.ports.get(self.name()) == Some(&port) {
+                tracing::warn!(port, "the SQL port of the last run is still in use; waiting for it");
+                while is_in_use(&bound) && Instant::now() < deadline {
+                    tokio::time::sleep(RELEASE_POLL_INTERVAL).await;
+                    bound = bind(address).await;
+                }
+            }
+            if !is_in_use(&bound) {
+                break;
             }
         }
+
         let callers = match self {
             Self::Kafka => "Kafka clients",
             Self::Http => "HTTP",
@@ -97,6 +115,10 @@ impl Port {
         }
         remembered.ports.get(self.name()).copied().into_iter().chain([port, 0]).collect()
     }
+}
+
+fn is_in_use<T>(bound: &io::Result<T>) -> bool {
+    bound.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
 }
 
 /// The host at which the other members reach this one. A listener on every interface is reachable there too.
