@@ -60,6 +60,8 @@ STATEMENTS = [
     ("ALTER ROLE customers SET daybook.end_user = off",),
     ("SELECT pg_terminate_backend(pid::int) FROM generate_series(1, 20) pid",),
 ]
+# One of these attacks for each limit, by its error.
+LIMITS = {413: LARGE_QUERIES[0], "54000": LARGE_QUERIES[1], "53200": LARGE_QUERIES[2], "42501": STATEMENTS[2]}
 ATTACKING_THREADS = 8
 # The attacker keeps a subscription or its idle connections open for this long.
 HOLD_SECONDS = 2
@@ -92,6 +94,7 @@ def check_page_stays_live(seconds, slow_queries):
     with Application({"sql.process_memory_bytes_max": "2GiB"}) as app, concurrent.futures.ThreadPoolExecutor(ATTACKING_THREADS) as pool:
         app.sql(*SCHEMA)
         processes = app.process_ids()
+        check_attacks_reach_limits(app)
         ann = app.token("ann")
         eve = Attacker(app, LARGE_QUERIES + slow_queries, seconds)
 
@@ -111,7 +114,14 @@ def check_page_stays_live(seconds, slow_queries):
         outcomes = sum((thread.result() for thread in threads), collections.Counter())
         print(f"{len(waits)} changes of the page, the slowest in {max(waits):.1f} s; the attacks ended with {dict(outcomes)}")
         assert app.process_ids() == processes
-        assert {413, "53200", "54000", "42501"} <= outcomes.keys(), "the attacks have not reached the limits"
+        assert LIMITS.keys() & outcomes.keys(), "the attacks have not reached the limits"
+
+
+def check_attacks_reach_limits(app):
+    """Eve's threads share her limits, so one of her attacks can fail because of another. Here, another user sends them one at a time."""
+    for expected, statement in LIMITS.items():
+        error = refusal(app.post, app.token("mallory"), *statement)
+        assert (error.sqlstate or error.status) == expected, error
 
 
 class Attacker:
