@@ -31,6 +31,25 @@ def test_a_replica_renames_columns_and_tables_without_a_load():
         app.expect_equal("sales")
 
 
+def test_a_replica_gets_the_values_that_a_new_type_reads_from_the_same_records():
+    changes = {
+        "normalized": ("int PRIMARY KEY", "json", '{"a" : 1}', "jsonb"),
+        "quoted": ("int PRIMARY KEY", "text", "EUR", "jsonb USING to_jsonb(c)"),
+        "lower_case": ("int PRIMARY KEY", "varchar", "A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11", "uuid USING c::uuid"),
+        "keyless": ("int", "json", '{"a":1}', "jsonb"),
+    }
+    with Deployment() as app:
+        for table, (key, old_type, value, _) in changes.items():
+            app.upstream.sql(f"CREATE TABLE {table} (id {key}, c {old_type})", f"ALTER TABLE {table} REPLICA IDENTITY FULL",
+                             f"INSERT INTO {table} VALUES (1, '{value}'), (2, '{value}')")
+        app.capture()
+        app.replicate()
+
+        app.migrate(*(f"ALTER TABLE {table} ALTER c TYPE {new_type}" for table, (*_, new_type) in changes.items()))
+        app.migrate("DELETE FROM keyless WHERE id = 1")
+        app.expect_equal(*changes)
+
+
 def test_a_replica_moves_a_dropped_column_aside_and_fills_its_successor():
     with replicated_orders() as app:
         app.migrate("ALTER TABLE orders DROP a; ALTER TABLE orders RENAME b TO a")

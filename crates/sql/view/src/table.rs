@@ -185,10 +185,14 @@ pub(crate) fn has_same_columns(running: &TableDefinition, other: &TableDefinitio
         && pairs.all(|(own, other)| own.name == other.name && own.predecessors == other.predecessors)
 }
 
-/// Columns with the same names and types can make other rows. For example, DROP NOT NULL adds those that were omitted.
+/// A hash of all that decides which row a record makes. A sink compares it to find out whether a migration has changed rows.
+///
+/// A migration can change rows without changing a record or an Arrow type. For example, `json` and `jsonb` are both text,
+/// but only `jsonb` normalizes it. And DROP NOT NULL adds the rows that were omitted.
 fn decoding_of(table: &TableDefinition) -> u64 {
     let columns = Vec::from_iter(table.columns.iter().map(|column| {
-        (column.id, column.data_type.to_string(), &column.origin, column.nullable, &column.unit, &column.missing_value)
+        let column_type = (column.data_type.to_string(), column.pg_type);
+        (column.id, column_type, &column.origin, column.nullable, &column.unit, &column.missing_value)
     }));
     xxhash_rust::xxh3::xxh3_64(format!("{columns:?} {:?}", table.primary_key).as_bytes())
 }
