@@ -227,3 +227,15 @@ def test_views_of_own_tables_ignore_renames_and_unread_columns():
         app.sql("INSERT INTO clicks VALUES (5000000000, 2, 2)")
         for subscription in subscriptions:
             subscription.expect([(-1, 10), (1, 50)])
+
+
+def test_views_accept_the_values_of_a_numeric_with_more_digits():
+    with Deployment() as app:
+        app.upstream.sql("CREATE TABLE orders (id int PRIMARY KEY, amount numeric(5, 2))", "INSERT INTO orders VALUES (1, 1.25)")
+        app.capture()
+        views = {"amounts": VIEWS["amounts"], "revenue": VIEWS["revenue"], "direct": "SELECT sum(amount) AS total FROM orders"}
+        for name, query in views.items():
+            app.sql(f"CREATE MATERIALIZED VIEW {name} AS {query}", f"SELECT * FROM {name}")
+
+        app.migrate("ALTER TABLE orders ALTER amount TYPE numeric(10, 2)", "INSERT INTO orders VALUES (2, 123456.75)")
+        app.expect("SELECT * FROM revenue, direct", [(123458, 123458)])

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, new_null_array};
-use datafusion::arrow::datatypes::{Field, FieldRef, Schema, SchemaRef};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use daybook_dataflow::type_digest;
 use daybook_table::write::{convert_exactly, type_name};
 use daybook_value::{Comparison, PG_TYPE_KEY};
@@ -37,9 +37,20 @@ pub(crate) fn batch_of(schema: &SchemaRef, columns: Vec<ArrayRef>, count: usize)
 
 /// Whether a view has the same plan with either column.
 pub(crate) fn has_same_type(one: &Field, other: &Field) -> bool {
-    type_digest(one.data_type()) == type_digest(other.data_type())
+    planned_type(one.data_type()) == planned_type(other.data_type())
         && one.metadata().get(PG_TYPE_KEY) == other.metadata().get(PG_TYPE_KEY)
         && Comparison::of_field(one).map(without_labels) == Comparison::of_field(other).map(without_labels)
+}
+
+/// The encoding of a type, and the number of digits of a decimal. More digits can have the same encoding, but a plan for
+/// `numeric(5,2)` does not accept all values of a `numeric(7,2)`.
+pub(crate) fn planned_type(data_type: &DataType) -> (u128, Option<u8>) {
+    let digits = match data_type {
+        DataType::Decimal128(digits, _) | DataType::Decimal256(digits, _) => Some(*digits),
+        DataType::List(item) => planned_type(item.data_type()).1,
+        _ => None,
+    };
+    (type_digest(data_type), digits)
 }
 
 /// A view does not see the labels of a captured enum, because it would have to be rebuilt for each new one.

@@ -13,6 +13,7 @@ use daybook_dataflow::{Source, SourceId};
 use daybook_query::Finality;
 use daybook_table::{Relation, TableDefinition};
 
+use crate::columns::planned_type;
 use crate::columns::{key_names, nullable};
 use crate::names::StoredResult;
 use crate::shared::SharedView;
@@ -110,8 +111,7 @@ impl ViewInput {
 
     /// Identifies the encoding of the consumed rows, and what the reader assumes about later ones.
     pub fn layout(&self) -> String {
-        let column =
-            |field: &FieldRef| format!("{}\0{}\0", field.name(), daybook_dataflow::type_digest(field.data_type()));
+        let column = |field: &FieldRef| format!("{}\0{:?}\0", field.name(), planned_type(field.data_type()));
         self.read.fields().iter().map(column).chain(self.is_relied_on.then(|| self.finality.identity())).collect()
     }
 }
