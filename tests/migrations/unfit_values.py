@@ -92,6 +92,18 @@ def test_only_the_readers_of_an_unfit_value_fail():
         app.expect("SELECT * FROM totals", [("eve", 1)])
 
 
+@long_tier
+def test_a_real_can_become_double_precision_under_a_view():
+    with Deployment() as app:
+        app.sql("CREATE TOPIC accounts", "CREATE TABLE accounts (id int PRIMARY KEY, balance real) FROM TOPIC accounts ENVELOPE UPSERT",
+                "CREATE MATERIALIZED VIEW balances AS SELECT id, balance FROM accounts")
+        produce(app, account(1, "ann", 1.5), account(2, "bob", 1e300))
+        expect_unfit(app, "SELECT balance FROM accounts")
+
+        app.sql("ALTER TABLE accounts ALTER balance TYPE double precision")
+        app.expect("SELECT * FROM balances", [(1, 1.5), (2, 1e300)])
+
+
 def test_sinks_park_an_unfit_row_until_its_column_is_wider():
     with accounts() as app:
         add_sink(app, "whole", "accounts")

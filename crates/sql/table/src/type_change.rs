@@ -60,7 +60,9 @@ impl TypeChange {
         let old = &table.columns[at];
         let is_text = new.data_type == DataType::Utf8 && new.pg_type.is_none();
         let has_no_limit = (is_text || new.data_type == NUMERIC) && new.modifier.is_none();
-        let reads_more = is_wider(&old.data_type, &new.data_type) || has_no_limit && is_convertible(old, new);
+        let is_wider_float = (&old.data_type, &new.data_type) == (&DataType::Float32, &DataType::Float64);
+        let reads_more =
+            is_wider(&old.data_type, &new.data_type) || is_wider_float || has_no_limit && is_convertible(old, new);
         reads_more && table.replaces_by_key() && table.own_topic.is_none()
     }
 
