@@ -104,6 +104,8 @@ def test_changes_that_need_new_records_are_refused():
                        "ADD id uuid DEFAULT gen_random_uuid()", "ADD n float8 DEFAULT random()", "ADD n int NOT NULL", "ADD n serial"]:
             error = app.refusal(f"ALTER TABLE t {action}")
             assert error.sqlstate == "0A000" and error.diag.message_hint, (action, error)
+        app.sql("CREATE TABLE keyed (id int PRIMARY KEY, price numeric(5, 2))", "INSERT INTO keyed VALUES (1, 1.25)")
+        assert "would have to be rewritten" in str(app.refusal("ALTER TABLE keyed ALTER price TYPE int"))
         assert app.refusal("ALTER TABLE t ADD note text NOT NULL DEFAULT ''").sqlstate == "23502"
 
         added = app.sql("ALTER TABLE t ADD added timestamptz NOT NULL DEFAULT now()", "SELECT added FROM t")

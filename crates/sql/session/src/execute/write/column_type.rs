@@ -10,7 +10,7 @@ use std::sync::Arc;
 use daybook_query::{SqlError, to_sql_error};
 use daybook_sql_catalog::CatalogItem;
 use daybook_table::write::{assign, assigned_text};
-use daybook_table::{Column, TableDefinition, TypeChange};
+use daybook_table::{Column, TableDefinition, TypeChange, is_unfit_error};
 use daybook_value::Zone;
 use daybook_view::IndexKey;
 use futures::TryStreamExt;
@@ -52,7 +52,12 @@ pub(super) async fn set_type(
     };
     store_with_other_values(session, item, &create).await?;
     if let Some(expected) = expected {
-        if checksum(session, new, at, None, &hasher).await? != expected {
+        // A cast rounds 1.25 to an integer, but the record of that value cannot be read as one.
+        let found = match checksum(session, new, at, None, &hasher).await {
+            Err(error) if is_unfit_error(&error) => None,
+            result => Some(result?),
+        };
+        if found != Some(expected) {
             let cause = "the records of some rows would have to be rewritten";
             return Err(TypeChange::refusal(&old.columns[at], column, cause));
         }
