@@ -12,25 +12,33 @@
 //! - `expected_version_and_retries.rs`, `condition.rs`: the rules for appends.
 //! - `streams.rs`, `topics.rs`: indexing new events, and the progress in each topic.
 //! - `index.rs`, `lookup.rs`: finding events.
+//! - `first_events.rs`: the streams in the order of their creation.
+//! - `limited_streams.rs`: the streams that can have hidden events.
+//! - `waiters.rs`: waking the subscriptions of a stream.
 //! - `generation.rs`, `stored.rs`, `term.rs`: the contents of the index, in memory and in the store.
 
 mod condition;
 mod expected_version_and_retries;
+mod first_events;
 mod generation;
 mod index;
+mod limited_streams;
 mod lookup;
 pub(crate) mod stored;
 mod streams;
 mod term;
 mod topics;
+mod waiters;
 
 pub use expected_version_and_retries::IDEMPOTENCE_WINDOW;
+pub use first_events::{FirstEvent, STREAM_OF_STREAMS};
 pub use generation::STREAM_KEY_BYTES_MAX;
 pub use index::{InMemory, Located, StoreEpoch, StreamIndex};
 pub use lookup::{Order, ReadLimit};
 pub use stored::{EventLocation, Stream, StreamId};
 pub use streams::{BatchToIndex, Decided, Decision, EventStreams, FrozenIndex, RestoreError};
 pub use topics::{EventTopic, TopicNumber};
+pub use waiters::StreamWatch;
 
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@
 
 use daybook_command::{AppendCondition, TermQuery};
 use daybook_kv::KvError;
-use daybook_types::Position;
+use daybook_types::{Position, TopicId};
 
 use crate::event_stream::index::StreamIndex;
 use crate::event_stream::lookup::Order;
@@ -62,6 +62,19 @@ impl StreamIndex {
             }
         }
         Ok(found)
+    }
+
+    /// The position of the nearest event of one of `topics`: from `from` on, ascending; or from it down, descending.
+    pub fn nearest_in(&self, topics: &[TopicId], from: Position, order: Order) -> Result<Option<Position>, KvError> {
+        let mut found = Vec::new();
+        for topic in topics {
+            let Some(number) = self.topics.read().get(*topic).map(|topic| topic.number) else { continue };
+            found.extend(self.term_positions(IndexTerm::of_topic(number).0, from, order, 1)?);
+        }
+        Ok(match order {
+            Order::Ascending => found.into_iter().min(),
+            Order::Descending => found.into_iter().max(),
+        })
     }
 
     /// Finds an event without a stream by the hash of its id.

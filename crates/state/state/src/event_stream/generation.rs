@@ -5,6 +5,7 @@ use daybook_kv::{ORDERED_KEY_BYTES_MAX, Op, Space};
 use daybook_types::{Offset, PartitionIndex, Position, StreamVersion};
 use hashbrown::HashMap;
 
+use crate::event_stream::first_events::FirstEvent;
 use crate::event_stream::stored::{EventLocation, Stream, StreamId, put_location, put_signed, put_varint};
 use crate::event_stream::topics::TopicNumber;
 
@@ -75,11 +76,23 @@ pub(crate) struct Generation {
     pub versions: Vec<Option<StreamVersion>>,
     /// Positions by term, ascending.
     pub terms: HashMap<u64, Vec<Position>>,
+    /// In the order of their positions.
+    pub first_events: Vec<FirstEvent>,
+    /// The streams whose metadata streams are in `topics`.
+    pub limited: HashMap<TopicNumber, Vec<Box<[u8]>>>,
 }
 
 impl Generation {
     pub fn new(from: Position) -> Self {
-        Self { from, topics: HashMap::new(), runs: Vec::new(), versions: Vec::new(), terms: HashMap::new() }
+        Self {
+            from,
+            topics: HashMap::new(),
+            runs: Vec::new(),
+            versions: Vec::new(),
+            terms: HashMap::new(),
+            first_events: Vec::new(),
+            limited: HashMap::new(),
+        }
     }
 
     /// Position after its last event.
@@ -93,6 +106,13 @@ impl Generation {
 
     pub fn touched(&self, topic: TopicNumber, name: &[u8]) -> Option<&Touched> {
         self.topics.get(&topic)?.get(name).map(Box::as_ref)
+    }
+
+    /// Forgets the streams of a topic. The positions of its events remain.
+    pub fn drop_topic(&mut self, topic: TopicNumber) {
+        self.topics.remove(&topic);
+        self.limited.remove(&topic);
+        self.first_events.retain(|first| first.topic != topic);
     }
 
     /// Records the location of the next event.
@@ -126,6 +146,7 @@ impl Generation {
             }
         }
         self.write_positions(&mut ops);
+        ops.extend(self.first_events.iter().map(FirstEvent::insertion));
         for (term, positions) in &self.terms {
             write_term(*term, positions, &mut ops);
         }

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use crate::event_stream::generation::{Generation, Touched, stream_key};
 use crate::event_stream::stored::Stream;
 use crate::event_stream::topics::{EventTopic, EventTopics, TopicNumber};
+use crate::event_stream::waiters::Waiters;
 
 /// The location of an event, looked up by position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +58,7 @@ pub struct StreamIndex {
     pub(crate) building: watch::Sender<bool>,
     /// Event topics whose keys were all removed by a checkpoint.
     pub(crate) swept: Mutex<Vec<TopicNumber>>,
+    pub(crate) waiters: Arc<Waiters>,
 }
 
 #[derive(Debug)]
@@ -92,6 +94,7 @@ impl StreamIndex {
             topics: RwLock::new(topics),
             end: watch::Sender::new(end),
             swept: Mutex::default(),
+            waiters: Arc::default(),
         }
     }
 

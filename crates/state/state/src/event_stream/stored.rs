@@ -30,7 +30,7 @@ pub struct Stream {
     pub id: StreamId,
     /// Version of the next event.
     pub next: StreamVersion,
-    /// Version of the first event since the stream was created or last recreated.
+    /// Version of the first event since the stream was created or last recreated, or of its tombstone.
     pub created_version: StreamVersion,
     pub settings: StreamSettings,
     pub is_tombstoned: bool,

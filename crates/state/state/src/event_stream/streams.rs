@@ -9,7 +9,7 @@ use daybook_command::{
     StreamSpan,
 };
 use daybook_kv::{KvError, Op, Space, Store};
-use daybook_record::event::{Expectation, Facts};
+use daybook_record::event::{Expectation, Facts, METADATA_PREFIX};
 use daybook_types::codec::{Codec, DecodeError, Layout, Reader, ToEnd};
 use daybook_types::{FaultKind, Offset, PartitionIndex, Position, StreamVersion, TopicId};
 use hashbrown::hash_map::EntryRef;
@@ -17,6 +17,7 @@ use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::event_stream::expected_version_and_retries::{StreamDecision, fits, judge};
+use crate::event_stream::first_events::{FirstEvent, STREAM_OF_STREAMS};
 use crate::event_stream::generation::{Generation, STREAM_KEY_BYTES_MAX, Touched};
 use crate::event_stream::index::{Memory, StreamIndex};
 use crate::event_stream::stored::{EventLocation, Stream, StreamId};
@@ -151,7 +152,7 @@ impl EventStreams {
     pub fn drop_topic(&mut self, id: TopicId) {
         let Some(topic) = self.index.change_topics(|topics| topics.remove(id)) else { return };
         self.chain(&[u64::from(topic.number.0), u64::MAX]);
-        self.index.memory.write().active.topics.remove(&topic.number);
+        self.index.memory.write().active.drop_topic(topic.number);
         self.dropped.insert(topic.number);
         self.changed_topics.insert(id);
     }
@@ -350,15 +351,22 @@ impl EventStreams {
         let first = self.counters.next_position;
         let index = Arc::clone(&self.index);
         let mut memory = index.memory.write();
+        let earlier_streams = memory.active.first_events.len();
         for batch in batches {
             let Some(number) = index.topics.read().get(batch.topic).map(|topic| topic.number) else { continue };
+            let positions = (self.counters.next_position.0..).map(Position).take(batch.facts.len());
+            memory.active.terms.entry(IndexTerm::of_topic(number).0).or_default().extend(positions);
             for (delta, fact) in batch.facts {
                 let offset = Offset(batch.base.0 + delta);
                 self.index_record(&mut memory, number, batch.partition, offset, fact)?;
             }
         }
+        let has_new_streams = memory.active.first_events.len() > earlier_streams;
         drop(memory);
+
         index.end.send_replace(self.counters.next_position);
+        let written = batches.iter().flat_map(|batch| batch.facts).filter_map(|(_, fact)| fact.stream.as_deref());
+        index.waiters.wake(written.chain(has_new_streams.then_some(STREAM_OF_STREAMS.as_bytes())));
         Ok(first)
     }
 
@@ -378,7 +386,7 @@ impl EventStreams {
         if let Some(name) = name {
             let touched = self.touch(memory, topic, name)?;
             let stream = &mut touched.stream;
-            if stream.settings.is_deleted() {
+            if !stream.is_tombstoned && (stream.settings.is_deleted() || fact.is_tombstone()) {
                 stream.created_version = stream.next;
                 stream.settings.truncate_before = None;
             }
@@ -386,12 +394,20 @@ impl EventStreams {
 
             let location = EventLocation { partition, offset, position, id: fact.id };
             touched.locations.push(location);
-            stream.last = Some(location);
+            let is_first = stream.last.replace(location).is_none();
             stream.is_tombstoned |= fact.is_tombstone();
             version = Some(stream.next);
             let fingerprint = [xxh3_64(name), stream.next.0, position.0, offset.0 as u64, partition.0 as u64, fact.id];
+            let first_event = is_first.then(|| FirstEvent::of(name, topic, stream.next, location)).flatten();
             stream.next = stream.next.next();
             self.chain(&fingerprint);
+
+            if !fact.is_tombstone() {
+                memory.active.first_events.extend(first_event);
+            } else if METADATA_PREFIX.len() + name.len() <= STREAM_KEY_BYTES_MAX {
+                // This entry lists the stream as limited.
+                self.touch(memory, topic, &[METADATA_PREFIX.as_bytes(), name].concat())?;
+            }
         } else {
             self.chain(&[position.0, offset.0 as u64, partition.0 as u64, fact.id]);
             if fact.id != 0 {
@@ -433,6 +449,10 @@ impl EventStreams {
             EntryRef::Occupied(touched) => return Ok(touched.into_mut()),
             EntryRef::Vacant(slot) => slot,
         };
+        if let Some(described) = name.strip_prefix(METADATA_PREFIX.as_bytes()) {
+            active.limited.entry(topic).or_default().push(described.into());
+        }
+
         let known = match frozen.iter().rev().find_map(|generation| generation.touched(topic, name)) {
             Some(touched) => Some(touched.stream.clone()),
             None => self.index.stored_stream(topic, name)?,
@@ -529,8 +549,12 @@ fn sweep(kv: &Store, topic: TopicNumber, ops: &mut Vec<Op>) -> Result<(), KvErro
         let (key, value) = item?;
         let stream =
             Stream::decode(&value).map_err(|fault| crate::event_stream::index::malformed(Space::Streams, &fault))?;
-        for item in kv.scan(Space::Versions, &stream.id.0.to_be_bytes()) {
-            ops.push(Op::Remove { space: Space::Versions, key: item?.0 });
+        for (number, item) in kv.scan(Space::Versions, &stream.id.0.to_be_bytes()).enumerate() {
+            let (key, chunk) = item?;
+            if number == 0 {
+                ops.push(FirstEvent::removal(&chunk)?);
+            }
+            ops.push(Op::Remove { space: Space::Versions, key });
         }
         ops.push(Op::Remove { space: Space::Streams, key });
     }

@@ -1,6 +1,8 @@
-//! Terms: the 64-bit hashes under which the positions of a type, a tag or an id are indexed.
+//! Terms: the 64-bit hashes under which the positions of a type, a tag, an id or a topic are indexed.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::event_stream::topics::TopicNumber;
 
 /// The hash of a name and its kind.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +20,11 @@ impl IndexTerm {
     /// The term under which an event without a stream is indexed by the hash of its id.
     pub fn of_id(id: u64) -> Self {
         Self::new(3, &id.to_le_bytes())
+    }
+
+    /// The term of all events of a topic.
+    pub fn of_topic(topic: TopicNumber) -> Self {
+        Self::new(4, &topic.0.to_le_bytes())
     }
 
     /// A seed alone does not separate the kinds: the type `abc` and the tag `abb` would collide. So the kind is also

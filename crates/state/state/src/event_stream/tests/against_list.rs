@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Waker};
 
 use bytes::Bytes;
 use daybook_command::{AppendCondition, TermQuery};
@@ -13,7 +15,7 @@ use proptest::prelude::*;
 use tempfile::TempDir;
 
 use crate::event_stream::streams::{BatchToIndex, EventStreams, FrozenIndex};
-use crate::event_stream::{EventLocation, Order};
+use crate::event_stream::{EventLocation, Order, STREAM_OF_STREAMS, StreamWatch};
 
 const PARTITIONS: i32 = 3;
 
@@ -137,6 +139,7 @@ impl Fixture {
         assert_eq!(*index.end().borrow(), Position(end));
         for from in [0, 1, end / 3, end / 2, end.saturating_sub(1), end, end + 5] {
             self.check_order(Position(from));
+            self.check_first_events(Position(from));
             for item in [query(&[1], &[]), query(&[], &[2]), query(&[0, 3], &[1]), query(&[], &[0, 4])] {
                 self.check_matches(&item, Position(from));
             }
@@ -200,6 +203,23 @@ impl Fixture {
         assert_eq!(back, (0..end).rev().collect::<Vec<_>>());
     }
 
+    fn check_first_events(&self, from: Position) {
+        let index = self.streams.index();
+        let end = Position(self.list.len() as u64);
+        let is_first = |at: &u64| self.list[*at as usize].stream.as_ref().is_some_and(|(_, version)| version.0 == 0);
+        let found = |positions, order| -> Vec<u64> {
+            let found = index.first_events(positions, order, 5).expect("readable");
+            found.iter().map(|(_, first)| first.location.position.0).collect()
+        };
+
+        assert_eq!(found(from..end, Order::Ascending), Vec::from_iter((from.0..end.0).filter(is_first).take(5)));
+        let earlier = (0..from.0.min(end.0)).rev().filter(is_first).take(5);
+        assert_eq!(found(Position(0)..from, Order::Descending), Vec::from_iter(earlier));
+
+        let nearest = index.nearest_in(&[self.topic], from, Order::Ascending).expect("readable");
+        assert_eq!(nearest, (from < end).then_some(from));
+    }
+
     fn check_matches(&self, item: &TermQuery, from: Position) {
         let index = self.streams.index();
         let matching: Vec<u64> = (0..self.list.len())
@@ -255,6 +275,21 @@ fn chunks_longer_than_a_page_are_cut_and_found_again() {
     fixture.run(&Step::Restart);
     fixture.check();
     drop(fixture.dir);
+}
+
+#[test]
+fn an_event_wakes_only_the_watches_of_its_stream() {
+    let has_changed =
+        |watch: &mut StreamWatch| pin!(watch.changed()).poll(&mut Context::from_waker(Waker::noop())).is_ready();
+    let mut fixture = Fixture::new();
+    let mut watches =
+        ["s-1", "s-2", STREAM_OF_STREAMS].map(|name| fixture.streams.index().watch_stream(name.as_bytes()));
+    drop(fixture.streams.index().watch_stream(b"s-1"));
+
+    for expected in [[true, false, true], [true, false, false]] {
+        fixture.index_batches(0, &[(Some(1), 1, vec![])]);
+        assert_eq!(watches.each_mut().map(has_changed), expected);
+    }
 }
 
 #[test]
