@@ -31,6 +31,7 @@ mod data_shards;
 mod decoding_threads;
 mod erasures;
 mod handle;
+mod hidden_events;
 mod leader_service;
 mod leases;
 mod member_reports;
@@ -68,13 +69,15 @@ pub use daybook_state::definition::{
     SequencesOfDefinition, StoredLease, StoredParkedRow, StoredSink, connection_name, policy_name, property_key,
 };
 pub use daybook_state::event_stream::{
-    EventLocation, InMemory, Located, Order, StoreEpoch, Stream, StreamId, StreamIndex,
+    EventLocation, FirstEvent, InMemory, Located, Order, STREAM_OF_STREAMS, StoreEpoch, Stream, StreamId, StreamIndex,
+    StreamWatch,
 };
 pub use daybook_state::partition::{AbortedTransaction, PartitionCut, Placement, ProducerWindow};
 pub use daybook_state::transaction::{Open, Phase, Transactional, Transactions};
 pub use decoding_threads::{BLOCKING_BYTES_MAX, INLINE_BYTES_MAX, on_decoding_thread, report_invalid};
 pub use erasures::{ErasureLocation, LocationReport, LocationState};
 pub use handle::{Proposed, ShardHandle};
+pub use hidden_events::{HidingCut, HidingCuts, VisibleEvents};
 pub use leader_service::{Service, ServiceHandle, Services, StopSignal};
 pub use leases::{HeldLease, LeaseKeeper};
 pub use member_reports::{MemberReport, MissedOffsets, Presence, ReplicaReport, Scavenged, ViewReport};

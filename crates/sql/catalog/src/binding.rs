@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use daybook_connector_statements::source::CapturedTable;
-use daybook_handle::{Definition, DefinitionKind, Definitions};
+use daybook_handle::{Definition, DefinitionKind, Definitions, HidingCuts};
 use daybook_query::StoredQuery;
 use daybook_text::Scope;
 use daybook_types::Lsn;
@@ -37,6 +37,9 @@ pub struct Binding {
     pub inputs: BTreeMap<String, BoundInput>,
     /// The topics that it reads directly. They are known here even if the query can no longer be planned.
     pub topics: InputTopics,
+    /// It omits the events that were hidden at these cuts, whenever and wherever its state is built (decision 266).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hiding_cuts: HidingCuts,
     /// Whether it reads the stored rows of tables with keys. False only after [`Self::read_topics_of_tables`].
     pub reads_stored_tables: bool,
     pub indexes: BTreeMap<String, Vec<IndexPart>>,

@@ -13,7 +13,7 @@ use daybook_types::{ColumnId, Lsn, Offset, PartitionId, TimestampMs};
 
 use crate::definition::TableDefinition;
 use crate::error::RelationError;
-use crate::events::EventsDecoder;
+use crate::events::{EventsDecoder, HiddenEvents};
 use crate::table::TableDecoder;
 use crate::uncommitted::UNCOMMITTED_OFFSET;
 use crate::watermark::Lateness;
@@ -107,6 +107,15 @@ impl Decoder {
 
     pub(crate) fn events(shard: ShardClient) -> Self {
         Self(Kind::Events(Box::new(EventsDecoder::new(shard))))
+    }
+
+    /// Makes a decoder of events omit those in `hidden`.
+    #[must_use]
+    pub fn omitting(mut self, hidden: Option<HiddenEvents>) -> Self {
+        if let Kind::Events(events) = &mut self.0 {
+            events.hidden = hidden;
+        }
+        self
     }
 
     /// Identifies a captured row by the bytes of its key, which stay the same when its columns get other types. This is

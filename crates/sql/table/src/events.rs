@@ -1,6 +1,8 @@
 //! Decodes the records of event topics as events, with their stream versions and global positions.
 //!
-//! The events of a deleted or truncated stream remain visible here until a scavenge removes them.
+//! A decoder returns the events of deleted and truncated streams too, unless it is given [`HiddenEvents`].
+
+mod hidden;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,6 +22,8 @@ use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId, Position, StreamVersion, TopicId};
 use daybook_value::write_json_string;
 
+pub(crate) use self::hidden::DECIDING_COLUMNS;
+pub use self::hidden::HiddenEvents;
 use crate::chunks::count;
 use crate::columns::micros_of_text;
 use crate::decode::{Decoded, Rejected, Remembered};
@@ -61,6 +65,7 @@ pub(crate) struct EventsDecoder {
     schema: SchemaRef,
     /// For each partition, the position after its last decoded event. The next lookup starts there.
     next: BTreeMap<PartitionId, Position>,
+    pub hidden: Option<HiddenEvents>,
 }
 
 /// The position and version of an event, if it is indexed.
@@ -68,7 +73,7 @@ type Indexed = Option<(Position, Option<StreamVersion>)>;
 
 impl EventsDecoder {
     pub fn new(shard: ShardClient) -> Self {
-        Self { shard, schema: schema(), next: BTreeMap::new() }
+        Self { shard, schema: schema(), next: BTreeMap::new(), hidden: None }
     }
 
     pub fn remembered(&self) -> Remembered {
@@ -81,7 +86,12 @@ impl EventsDecoder {
 
     pub fn decode(&mut self, records: &[Record], partition: PartitionId) -> Result<Decoded, RelationError> {
         let positions = self.positions(records, partition)?;
-        rows(&self.schema, records.iter().zip(positions).map(|(record, indexed)| (partition, record, indexed)))
+        let decoded =
+            rows(&self.schema, records.iter().zip(positions).map(|(record, indexed)| (partition, record, indexed)))?;
+        match &self.hidden {
+            Some(hidden) => hidden.omit_in(partition, decoded),
+            None => Ok(decoded),
+        }
     }
 
     /// Finds the records' positions in the store. Positions increase with offsets, so one pass finds them all.

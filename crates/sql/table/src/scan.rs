@@ -31,7 +31,7 @@ use crate::chunks::{TopicChunks, count};
 use crate::column_cache::ChunkScan;
 use crate::decode::Decoded;
 use crate::error::RelationError;
-use crate::events;
+use crate::events::{self, HiddenEvents};
 use crate::last_records::LastRecords;
 use crate::relation::{Relation, RelationId};
 use crate::scan_report::{PartId, RecordCounts, ScanReport};
@@ -59,6 +59,7 @@ pub struct RelationTable {
     is_in_order: bool,
     shows_counts: bool,
     needed: NeededRows,
+    hidden: Option<HiddenEvents>,
 }
 
 /// `None` if the reader needs all rows.
@@ -85,6 +86,7 @@ impl RelationTable {
             is_in_order: false,
             shows_counts: true,
             needed: NeededRows::default(),
+            hidden: None,
         }
     }
 
@@ -111,6 +113,18 @@ impl RelationTable {
     /// Makes the replay of a table with keys fail only for the unfit rows that `test` accepts.
     pub fn needing(self, test: Option<NeedsRows>) -> Self {
         Self { needed: NeededRows(test), ..self }
+    }
+
+    /// Omits the events that are hidden at the cut. `$maxAge` counts from the time of the cut if `is_past`, and otherwise
+    /// from now.
+    pub fn without_hidden_events(self, is_past: bool) -> Result<Self, DataFusionError> {
+        let Relation::Events { .. } = *self.relation else { return Ok(self) };
+        // The scan reports a missing topic.
+        let topics = self.relation.topics(&self.shard.catalog()).unwrap_or_default();
+        let time = if is_past { self.cut.time } else { self.shard.now() };
+
+        let cuts = self.shard.hiding_cuts(topics, &self.cut, time).map_err(external)?;
+        Ok(Self { hidden: HiddenEvents::new(&self.shard, cuts), ..self })
     }
 
     /// Adds the writes of the reader's transaction.
@@ -291,11 +305,15 @@ impl Scan {
     }
 
     fn send_stream(&self, name: &str, out: &Output) -> Result<(), DataFusionError> {
-        let RelationTable { shard, cut, report, .. } = &self.table;
+        let RelationTable { shard, cut, report, hidden, .. } = &self.table;
         // The index covers whole topics, so the first partition represents its topic.
         for (first, _) in self.partitions.iter().filter(|(partition, _)| partition.index == PartitionIndex(0)) {
             let mut counts = RecordCounts::default();
             for decoded in events::of_stream(shard, cut, first.topic, name).map_err(external)? {
+                let decoded = match hidden {
+                    Some(hidden) => decoded.and_then(|decoded| hidden.omit(first.topic, decoded)),
+                    None => decoded,
+                };
                 let Decoded { rows, rejected, .. } = decoded.map_err(external)?;
                 counts.add((rows.num_rows() + rejected.len()) as u64, rejected.len() as u64, rejected.first());
                 report.set_records(PartId { partition: *first, scan: self.number, start: Offset(0) }, &counts);

@@ -14,11 +14,13 @@ use daybook_dataflow::{
     CompileError, Dataflow, OperatorStatus, RecursionLimit, Source, SourceId, StateTables, ZBatch, compile,
     optimize_for_maintenance,
 };
+use daybook_handle::{HidingCuts, ShardClient};
 use daybook_query::{
     Finality, Names, PlanFinality, QueryContext, SqlError, StoredQuery, WatermarkKey, awaited_watermarks, to_sql_error,
 };
 use daybook_sql_catalog::{Binding, InputTopics, SqlCatalog};
 use daybook_table::{ColumnOrigin, Relation, TableDefinition};
+use daybook_text::sqlstate;
 use daybook_types::ColumnId;
 
 use crate::names::{DefinedNames, Input, InputColumns, NoNames};
@@ -49,6 +51,8 @@ pub(crate) struct Compiled {
     pub definition_hash: u128,
     /// See [`Binding::reads_stored_tables`].
     pub reads_stored_tables: bool,
+    /// See [`Binding::hiding_cuts`].
+    pub hiding_cuts: HidingCuts,
     /// Whether the result is the rows of the only input, which is a table with keys.
     is_table: bool,
     /// The watermarks that its operators use. Some can belong to the tables of the views that it reads.
@@ -161,6 +165,7 @@ impl Compiled {
             uses: names.used(),
             definition_hash,
             reads_stored_tables,
+            hiding_cuts: HidingCuts::new(),
             is_table: false,
             watermarks,
             finality,
@@ -186,6 +191,7 @@ impl Compiled {
             uses: Vec::new(),
             definition_hash: 0,
             reads_stored_tables: true,
+            hiding_cuts: HidingCuts::new(),
             is_table: true,
             watermarks: BTreeSet::new(),
             finality: relation.finality(),
@@ -198,6 +204,21 @@ impl Compiled {
         let Some(text) = &binding.recursion_limit else { return Ok(self) };
         let recursion_limit = text.parse::<RecursionLimit>().map_err(SqlError::invalid_parameter)?;
         Ok(Self { recursion_limit, ..self })
+    }
+
+    /// The cuts at which a reader that begins now omits the hidden events of its inputs.
+    pub fn present_hiding_cuts(&self, shard: &ShardClient) -> Result<HidingCuts, SqlError> {
+        let catalog = shard.catalog();
+        let events = self.inputs.iter().filter(|input| matches!(***input, Relation::Events { .. }));
+        let topics = Vec::from_iter(events.flat_map(|input| input.topics(&catalog).unwrap_or_default()));
+        if topics.is_empty() {
+            return Ok(HidingCuts::new());
+        }
+
+        let cut = shard.cut_of(&topics);
+        shard
+            .hiding_cuts(topics, &cut, shard.now())
+            .map_err(|error| SqlError::new(sqlstate::IO_ERROR, error.to_string()))
     }
 
     /// `None` for a view.

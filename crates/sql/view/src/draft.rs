@@ -240,10 +240,19 @@ impl Draft {
         let statement = &view.text_with(next.statement(), next.scope());
         let checked = self.views.check_with(next.view()?, Arc::clone(&self.definitions))?;
         let old = Binding::of(view);
-        let new = checked.binding;
+        let mut new = checked.binding;
 
         if may_keep_state && self.has_same_plan(view, &old, &new)? {
             return self.store(view, old.text(statement), checked.uses);
+        }
+
+        // The new state must not lose the events that were hidden while the view was running.
+        if may_keep_state {
+            for topic in old.topics.existing(&self.views.shard().catalog()) {
+                if new.hiding_cuts.remove(&topic.id).is_some() {
+                    new.hiding_cuts.extend(old.hiding_cuts.get(&topic.id).map(|cut| (topic.id, cut.clone())));
+                }
+            }
         }
 
         let replaces = old.state().map(str::to_owned).or(old.replaces);

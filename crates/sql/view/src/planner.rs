@@ -73,7 +73,9 @@ impl Planner {
     pub fn plan(&self, binding: &Binding) -> Result<Compiled, SqlError> {
         let plan_with = |present_types: InputColumns| -> Result<Compiled, SqlError> {
             let names = Arc::new(DefinedNames::bound(self.clone(), binding).with_present_types(present_types));
-            Compiled::plan(&binding.query(), binding.time_zone(), &names)?.with_recursion_limit(binding)
+            let mut compiled = Compiled::plan(&binding.query(), binding.time_zone(), &names)?;
+            compiled.hiding_cuts.clone_from(&binding.hiding_cuts);
+            compiled.with_recursion_limit(binding)
         };
 
         let bound = plan_with(InputColumns::new())?;

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use daybook_handle::ShardClient;
-use daybook_table::{Decoder, Rejected, Relation};
+use daybook_table::{Decoder, HiddenEvents, Rejected, Relation};
 use daybook_types::{Lsn, TimestampMs, TopicId};
 use parking_lot::Mutex;
 
@@ -64,7 +64,8 @@ impl RunContext {
 
     /// The state of a view that reads the topics of tables with keys has the bytes of those keys.
     pub fn decoder(&self, relation: &Relation) -> Result<Decoder, RunError> {
-        let decoder = relation.decoder(&self.shard).map_err(relation_failed)?;
+        let hidden = HiddenEvents::new(&self.shard, self.compiled.hiding_cuts.clone());
+        let decoder = relation.decoder(&self.shard).map_err(relation_failed)?.omitting(hidden);
         Ok(if self.compiled.reads_stored_tables { decoder } else { decoder.with_key_bytes() })
     }
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use daybook_command::{AlterDefinition, ChangeDefinitions};
 use daybook_connector_statements::sink::{SinkDefinition, SinkInput, SinkOptions, TableDescription};
 use daybook_query::{SqlError, StoredQuery};
-use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
+use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, query_of_sink};
 use daybook_text::sqlstate;
 use daybook_types::TopicId;
 
@@ -124,6 +124,16 @@ impl Views {
         let keys = upsert_keys(sink, &shape, &with_present_names(planned, planner.definitions.named_input(sink)))?;
         let feed = SinkFeed::View(Box::new(KeyedView::new(view, keys.clone(), stored)?));
         Ok(SinkPlan { table: TableDescription::default(), keys, topics: self.topics_of(&shape)?, feed })
+    }
+
+    /// Makes a new sink that has a query but no view omit the events that are hidden now.
+    pub fn bind_hidden_events(&self, sink: &mut SinkDefinition) -> Result<(), SqlError> {
+        let Some(select) = query_of_sink(sink) else { return Ok(()) };
+        let (compiled, _) = self.planner(self.definitions()).bind(&select, "UTC")?;
+
+        let cuts = compiled.present_hiding_cuts(self.shard())?;
+        sink.bound.hiding_cuts = cuts.into_iter().map(|(topic, cut)| (topic, (cut.time, cut.ends))).collect();
+        Ok(())
     }
 
     fn plan_sink_query(&self, sink: &SinkDefinition, select: String, planner: &Planner) -> Result<SinkPlan, SqlError> {

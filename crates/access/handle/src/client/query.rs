@@ -20,15 +20,17 @@ use thiserror::Error;
 
 use super::ShardClient;
 use crate::{
-    BLOCKING_BYTES_MAX, BatchRange, Cut, ErasureLocation, EventLocation, Located, LocationReport, MemberReport,
-    NearestCut, Order, PartitionEnds, PastPosition, PickedRecord, ReadError, RecordPicker, ShardHandle, StoredForm,
-    Stream, TopicHistory,
+    BLOCKING_BYTES_MAX, BatchRange, Cut, ErasureLocation, EventLocation, HidingCut, Located, LocationReport,
+    MemberReport, NearestCut, Order, PartitionEnds, PastPosition, PickedRecord, ReadError, RecordPicker, ShardHandle,
+    StoredForm, Stream, TopicHistory, VisibleEvents,
 };
 
 /// An answer exceeds this by at most one batch or record.
 const READ_BYTES: usize = 512 * 1024;
 /// Entries of the stream index that one query examines.
 const INDEX_ENTRIES: usize = 4096;
+/// The most memory for the names of the limited streams of a topic.
+const LIMITED_STREAMS_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 daybook_net::ipc::requests! {
     /// A request for a read. The methods block, and those without a description are described at [`ShardHandle`].
@@ -100,6 +102,16 @@ daybook_net::ipc::requests! {
     /// Up to `max` events of a partition at or after `from`, and the position at which to continue. `None` at the end.
     PartitionEvents pub fn partition_events(id: PartitionId, from: Position, max: usize)
         -> Result<Option<(Vec<Located>, Position)>, QueryError> = find_events(shard, id, from, max);
+    /// Those of `topics` in which a stream has metadata or a tombstone.
+    WithLimitedStreams pub fn with_limited_streams(topics: Vec<TopicId>) -> Result<Vec<TopicId>, QueryError> =
+        topics_with_limited_streams(shard, topics);
+    /// The names of those streams. `None` if there are too many.
+    LimitedStreams pub fn limited_streams(topic: TopicId) -> Result<Option<Vec<Vec<u8>>>, QueryError> =
+        shard.streams().limited_streams(topic, LIMITED_STREAMS_BYTES_MAX).map_err(failed);
+    /// For each of the streams `names`, the events that were not hidden at `cut`.
+    VisibleEventsAt pub fn visible_events_at(topic: TopicId, names: Vec<String>, cut: HidingCut)
+        -> Result<Vec<VisibleEvents>, QueryError> =
+        names.iter().map(|name| shard.visible_events_at(topic, name.as_bytes(), &cut)).collect();
 
     Schema pub fn schema(key: SchemaKey) -> Option<RegisteredSchema> = shard.schema(key);
     /// The entry that first registered a schema in `subject`, which can end in `*`.
@@ -222,12 +234,26 @@ fn pick_within(
     Ok(found)
 }
 
+fn topics_with_limited_streams(shard: &ShardHandle, topics: Vec<TopicId>) -> Result<Vec<TopicId>, QueryError> {
+    let mut found = Vec::new();
+    for topic in topics {
+        if shard.streams().has_limited_streams(topic).map_err(failed)? {
+            found.push(topic);
+        }
+    }
+    Ok(found)
+}
+
 fn find_events(
     shard: &ShardHandle,
     id: PartitionId,
     from: Position,
     max: usize,
 ) -> Result<Option<(Vec<Located>, Position)>, QueryError> {
+    let Some(from) = shard.streams().nearest_in(&[id.topic], from, Order::Ascending).map_err(failed)? else {
+        return Ok(None);
+    };
+
     let mut found = Vec::new();
     let mut next = None;
     for event in shard.streams().located(from, Order::Ascending, INDEX_ENTRIES).map_err(failed)? {

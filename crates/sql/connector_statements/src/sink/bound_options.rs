@@ -25,6 +25,10 @@ pub struct BoundOptions {
     pub partition_by: BoundColumns,
     /// By the id of the table. A sink `FROM SOURCE` uses its topic instead, because it need not have a SQL table.
     pub excluded: BTreeMap<String, BoundExclusion>,
+    /// For a sink that reads events without a view: the time and the end offsets of each topic that had hidden events when
+    /// the sink was created.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hiding_cuts: BTreeMap<daybook_types::TopicId, (daybook_types::TimestampMs, Vec<daybook_types::Offset>)>,
 }
 
 /// A captured table that `exclude_tables` has matched.

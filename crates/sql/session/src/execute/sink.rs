@@ -157,6 +157,9 @@ async fn create_sink(
         sink.scope = session.context().with_names(names).bind_query(&select).map_err(without_position)?;
     }
     let view = view_of_sink(session, &sink).map_err(without_position)?;
+    if view.is_none() && has_query(&sink, &definitions) {
+        session.shared.views.bind_hidden_events(&mut sink).map_err(without_position)?;
+    }
     let mut warnings = sink_control(&session.shared)?.check(&sink, true).await.map_err(without_position)?;
     warnings.extend(sink.has_stored_secret().then(|| STORED_SECRET.to_owned()));
     warnings.extend(warnings_about_tables(&session.privileges, &session.definitions(), &sink));

@@ -112,6 +112,14 @@ impl PastRead {
             return true;
         }
 
+        // A view keeps the events that were hidden after its creation, but a query omits them.
+        if self.is_rebuild
+            && matches!(relation, Relation::Events { .. })
+            && !self.shard.with_limited_streams(self.topics_of(relation)).is_ok_and(|topics| topics.is_empty())
+        {
+            return true;
+        }
+
         let is_incomplete = |topic: TopicId| {
             let history = self.shard.topic_history(topic);
             // At the cut, the name belonged to another topic or to none.

@@ -175,7 +175,8 @@ impl TopicScan {
             .needing(self.stored.as_ref().and_then(|table| table.rows.needed_rows()))
             .with_order(self.is_in_order)
             .with_counts(self.reports_size)
-            .with_report(self.at.report(&self.relation));
+            .with_report(self.at.report(&self.relation))
+            .without_hidden_events(self.at.is_past.load(Ordering::Relaxed))?;
         let stream = filters.iter().find_map(|filter| table.of_stream(fixed(filter, "stream")?.try_as_str()??));
         if stream.is_none()
             && self.reports_size

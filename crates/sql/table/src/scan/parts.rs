@@ -5,7 +5,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use datafusion::arrow::array::AsArray;
+use datafusion::arrow::array::{AsArray, BooleanBufferBuilder};
 use datafusion::arrow::buffer::BooleanBuffer;
 use datafusion::arrow::datatypes::Int64Type;
 use datafusion::common::DataFusionError;
@@ -17,6 +17,7 @@ use super::{RelationTable, external};
 use crate::chunks::{LogChunk, TopicChunks, count, divide, stable_end};
 use crate::column_cache::{Batches, CacheError, Chunk, Part};
 use crate::decode::Rejected;
+use crate::events::DECIDING_COLUMNS;
 use crate::scan_report::{PartId, RecordCounts};
 use crate::uncommitted::UNCOMMITTED_OFFSET;
 
@@ -171,6 +172,20 @@ impl LogPart {
         Ok(rows)
     }
 
+    /// For each row of the chunk, whether it is not a hidden event. `None` if none can be.
+    fn visible_rows(&self) -> Result<Option<BooleanBuffer>, CacheError> {
+        let topic = self.partition.topic;
+        let hidden = self.scan.table.hidden.as_ref().filter(|hidden| hidden.can_be_in(topic));
+        let Some((hidden, chunk)) = hidden.zip(self.chunk.as_ref()) else { return Ok(None) };
+
+        let mut visible = BooleanBufferBuilder::new(chunk.0.rows());
+        for batch in chunk.0.read(&DECIDING_COLUMNS)? {
+            let batch = batch.map_err(CacheError::of_source)?;
+            visible.append_buffer(&hidden.visible(topic, &batch).map_err(CacheError::of_source)?);
+        }
+        Ok(Some(visible.finish()))
+    }
+
     fn id(&self) -> PartId {
         PartId { partition: self.partition, scan: self.scan.number, start: self.offsets.start }
     }
@@ -191,14 +206,16 @@ impl Part for LogPart {
     }
 
     fn selection(&self) -> Result<Option<BooleanBuffer>, CacheError> {
+        let visible = self.visible_rows()?;
         let Some(chunk) = self.chunk.as_ref().filter(|chunk| chunk.offsets != self.offsets) else {
             self.known_counts().inspect(|counts| self.report(counts));
-            return Ok(None);
+            return Ok(visible);
         };
 
         let rows = self.rows_in(chunk)?;
         self.report(&RecordCounts { read: rows.len() as u64, ..RecordCounts::default() });
-        Ok(Some(BooleanBuffer::collect_bool(chunk.0.rows(), |row| rows.contains(&row))))
+        let is_selected = |row| rows.contains(&row) && visible.as_ref().is_none_or(|visible| visible.value(row));
+        Ok(Some(BooleanBuffer::collect_bool(chunk.0.rows(), is_selected)))
     }
 
     fn read_source(&self, columns: &[usize]) -> Result<Batches, DataFusionError> {
@@ -208,7 +225,7 @@ impl Part for LogPart {
         let table = &self.scan.table;
         table.check_history(&[id.partition.topic])?;
 
-        let mut decoder = table.relation.decoder(&table.shard).map_err(external)?;
+        let mut decoder = table.relation.decoder(&table.shard).map_err(external)?.omitting(table.hidden.clone());
         let mut counts = RecordCounts::default();
         let rows = table.shard.visible_in(id.partition, self.offsets.clone(), &self.cut).map(move |records| {
             let records = records.map_err(external)?;

@@ -8,10 +8,10 @@ use datafusion::arrow::datatypes::SchemaRef;
 use daybook_account::{Account, Owner};
 use daybook_connector_statements::sink::SinkDefinition;
 use daybook_dataflow::{Dataflow, StateTables};
-use daybook_handle::{PartitionCut, ShardClient};
+use daybook_handle::{HidingCut, PartitionCut, ShardClient};
 use daybook_query::SqlError;
 use daybook_record::DecodedRecords;
-use daybook_table::{ChunkReader, Decoded, Decoder, Relation};
+use daybook_table::{ChunkReader, Decoded, Decoder, HiddenEvents, Relation};
 use daybook_text::sqlstate;
 use daybook_types::{Offset, PartitionId};
 
@@ -29,6 +29,7 @@ pub struct RecordQuery {
     shard: ShardClient,
     relation: Arc<Relation>,
     decoder: Decoder,
+    hidden: Option<HiddenEvents>,
     chunks: LogChunks,
     open_chunks: BTreeMap<PartitionId, ChunkReader>,
     dataflow: Dataflow,
@@ -61,10 +62,14 @@ impl RecordQuery {
             return Err(failed(reason));
         }
 
+        let cuts = sink.bound.hiding_cuts.clone().into_iter();
+        let cuts = cuts.map(|(topic, (time, ends))| (topic, HidingCut { time, ends })).collect();
+        let hidden = HiddenEvents::new(views.shard(), cuts);
         Ok(Some(Self {
             shard: views.shard().clone(),
             relation: Arc::clone(relation),
-            decoder: relation.decoder(views.shard()).map_err(failed)?,
+            decoder: relation.decoder(views.shard()).map_err(failed)?.omitting(hidden.clone()),
+            hidden,
             chunks: views.log_chunks().clone(),
             open_chunks: BTreeMap::new(),
             schema: nullable(&output_schema(&dataflow)),
@@ -81,7 +86,8 @@ impl RecordQuery {
         partition: PartitionId,
         is_repeated: bool,
     ) -> Result<RecordRows, SqlError> {
-        let mut fresh = is_repeated.then(|| self.relation.decoder(&self.shard)).transpose().map_err(failed)?;
+        let fresh = is_repeated.then(|| self.relation.decoder(&self.shard)).transpose().map_err(failed)?;
+        let mut fresh = fresh.map(|decoder| decoder.omitting(self.hidden.clone()));
         let decoder = fresh.as_mut().unwrap_or(&mut self.decoder);
         let decoded = self.account.run(|| decoder.decode_chunk(records, partition)).map_err(failed)?;
         self.map(decoded)
@@ -108,7 +114,8 @@ impl RecordQuery {
     /// An open chunk is checked again for each read, because its records can have been removed or erased since.
     fn chunk_at(&mut self, (partition, cut): (PartitionId, &PartitionCut), next: Offset) -> Option<ChunkReader> {
         let open = self.open_chunks.remove(&partition);
-        if self.open_chunks.len() >= OPEN_CHUNKS_MAX {
+        // A chunk has the hidden events too.
+        if self.open_chunks.len() >= OPEN_CHUNKS_MAX || self.hidden.is_some() {
             return None;
         }
 

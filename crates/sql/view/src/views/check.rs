@@ -46,7 +46,9 @@ impl Views {
     /// Like [`Self::check`], over definitions that need not be in the log yet.
     pub fn check_with(&self, create: &CreateView, definitions: Arc<SqlCatalog>) -> Result<Checked, SqlError> {
         let (compiled, binding) = self.planner(Arc::clone(&definitions)).bind(&create.select, create.time_zone())?;
-        let binding = Binding { recursion_limit: create.options.get("recursion_limit").cloned(), ..binding };
+        let hiding_cuts = compiled.present_hiding_cuts(&self.inner.shard)?;
+        let binding =
+            Binding { recursion_limit: create.options.get("recursion_limit").cloned(), hiding_cuts, ..binding };
         let compiled = compiled.with_recursion_limit(&binding)?;
         let shape = compiled.shape()?;
         self.check_options(create, &shape, &definitions)?;

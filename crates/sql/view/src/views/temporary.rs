@@ -37,8 +37,9 @@ impl Views {
     ) -> Result<TemporaryView, SqlError> {
         let started = self.inner.shard.applied();
         let definitions = self.definitions();
-        let (compiled, _) = self.planner(Arc::clone(&definitions)).bind_through(select, time_zone, restrict)?;
+        let (mut compiled, _) = self.planner(Arc::clone(&definitions)).bind_through(select, time_zone, restrict)?;
         check(&compiled.plan, &compiled.inputs)?;
+        compiled.hiding_cuts = compiled.present_hiding_cuts(&self.inner.shard)?;
 
         let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
         let name = format!("{TEMPORARY} {number}");

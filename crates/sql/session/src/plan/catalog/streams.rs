@@ -159,7 +159,9 @@ impl Pages {
                 continue;
             };
             let last = last.clone();
-            let rows = streams.iter().map(|(stream, state)| row(&name, stream, state)).collect();
+            // A tombstone gives its stream an empty metadata stream.
+            let listed = streams.iter().filter(|(stream, state)| state.last.is_some() || !stream.starts_with(b"$$"));
+            let rows = listed.map(|(stream, state)| row(&name, stream, state)).collect();
             return Ok(Some((batch(&self.schema, rows)?, last)));
         }
         Ok(None)

@@ -41,9 +41,11 @@ impl LiveInput<'_> {
         true
     }
 
-    /// The input that reads the partition. Several inputs must advance together, and a chunk has the dropped columns too.
+    /// The input that reads the partition. Several inputs must advance together, and a chunk has the dropped columns and the
+    /// hidden events too.
     fn cached_input(&self, new: &NewRecords) -> Option<usize> {
         let [input] = self.topics.get(&new.partition.topic)?[..] else { return None };
-        self.inputs[input].migrated.is_none().then_some(input)
+        let omits_events = self.context.compiled.hiding_cuts.contains_key(&new.partition.topic);
+        (self.inputs[input].migrated.is_none() && !omits_events).then_some(input)
     }
 }
