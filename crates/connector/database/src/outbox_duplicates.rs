@@ -64,7 +64,12 @@ async fn read_ids(store: &EventStore, stream: &StreamName) -> Result<HashSet<u12
     let mut next = Some(StreamFrom::Start);
     while let Some(from) = next {
         let page = match store.read_stream(stream, from, Direction::Forwards, PAGE_EVENTS).await {
-            Err(ReadError::NoStream { .. } | ReadError::SoftDeleted { .. } | ReadError::Tombstoned { .. }) => break,
+            Err(
+                ReadError::NoStream { .. }
+                | ReadError::SoftDeleted { .. }
+                | ReadError::Tombstoned { .. }
+                | ReadError::SystemStream { .. },
+            ) => break,
             page => page?,
         };
         ids.extend(page.events.iter().map(|event| xxh3_128(event.id.as_bytes())));

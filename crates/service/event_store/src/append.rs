@@ -20,6 +20,7 @@ use self::check::check;
 use crate::authorize::{EventScope, append_operation};
 use crate::query::Query;
 use crate::store::EventStore;
+use crate::system_streams::check_writable;
 use crate::topic_lookup::STREAMLESS_TOPIC;
 
 const JSON: &str = "application/json";
@@ -139,6 +140,10 @@ pub enum AppendError {
     ConditionTooLarge { terms: usize, terms_max: usize },
     #[error("the header {name} is reserved; set the event's field instead")]
     ReservedHeader { name: String },
+    #[error(
+        "the system stream {stream} cannot be written; write to another stream, and limit access with `daybook acl`"
+    )]
+    SystemStream { stream: StreamName },
     #[error("topic {topic} has no stream index; set its config daybook.streams to true")]
     NoEventTopic { topic: String },
     #[error(transparent)]
@@ -253,7 +258,7 @@ impl EventStore {
         if self.restricted_caller().is_some() {
             self.authorize_append(checks, condition.is_some(), payloads)?;
         }
-        self.refuse_access_lists(payloads)?;
+        payloads.iter().filter_map(|(stream, _)| *stream).try_for_each(check_writable)?;
         if self.check_topics(checks).is_err() {
             // Another member may have created the topic.
             self.shard.catch_up().await?;
@@ -312,22 +317,6 @@ impl EventStore {
         }
         checks.iter().try_for_each(|(stream, _)| self.authorize(Operation::Describe, EventScope::Stream(stream)))?;
         if has_condition { self.authorize(Operation::Read, EventScope::All) } else { Ok(()) }
-    }
-
-    /// A client that sets `$acl` relies on it to hide the stream from other users, but only access rules do that.
-    fn refuse_access_lists(&self, payloads: &[(Option<&StreamName>, Payload<'_>)]) -> Result<(), AppendError> {
-        let sets_one = payloads.iter().any(|payload| match payload {
-            (Some(stream), Payload::Event(event)) if event.event_type == header::METADATA_TYPE => {
-                stream.described().is_some() && StreamSettings::has_access_list(&event.data)
-            }
-            _ => false,
-        });
-
-        if sets_one && self.caller().is_some_and(|caller| !caller.access().is_open()) {
-            let cause = "Daybook does not enforce $acl; omit it, and limit access to the category with `daybook acl`";
-            return Err(AppendError::Metadata { cause: cause.to_owned() });
-        }
-        Ok(())
     }
 
     async fn commit(
@@ -409,13 +398,6 @@ impl EventStore {
         };
         let conflicts: Vec<_> = failing.map(conflict).collect();
         if conflicts.is_empty() { Ok(()) } else { Err(AppendError::Conflict(conflicts)) }
-    }
-
-    pub(crate) async fn event_topic(&self, name: &TopicName) -> Result<Arc<Topic>, AppendError> {
-        // Events are kept until they are explicitly deleted.
-        let configs = [("daybook.streams", "true"), ("retention.ms", "-1")];
-        let topic = self.shard.ensure_topic(name, self.options.default_partitions, &configs).await?;
-        if topic.settings.streams { Ok(topic) } else { Err(AppendError::NoEventTopic { topic: name.to_string() }) }
     }
 
     fn refused(&self, refusal: EventsRefusal, checks: &[(StreamName, Expected)]) -> AppendError {

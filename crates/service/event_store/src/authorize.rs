@@ -10,6 +10,7 @@ use crate::filter::Filter;
 use crate::recorded::Recorded;
 use crate::store::EventStore;
 use crate::subscribe::Target;
+use crate::system_streams::{is_stream_of_streams, listed_stream};
 use crate::topic_lookup::STREAMLESS_TOPIC;
 
 /// The category that permits operations across categories. It gives access to no event by itself.
@@ -75,7 +76,9 @@ impl EventStore {
 
     /// Calls `decide` with the category and the topic of `scope`.
     pub fn with_names<T>(&self, scope: EventScope<'_>, decide: impl FnOnce(&str, &str) -> T) -> T {
-        match scope {
+        let listed = if let EventScope::Event(event) = scope { listed_stream(event) } else { None };
+        match listed.as_ref().map_or(scope, EventScope::Stream) {
+            EventScope::Stream(stream) if is_stream_of_streams(stream) => decide(ALL, ALL),
             EventScope::Stream(stream) => {
                 let topic = stream.topic();
                 decide(category_in(topic.as_str(), Some(stream)), topic.as_str())

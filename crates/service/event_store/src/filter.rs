@@ -3,13 +3,13 @@
 use daybook_record::event::StreamName;
 use regex::Regex;
 
-use crate::query::Query;
+use crate::query::{Query, QueryItem};
 use crate::recorded::Recorded;
 
 /// Which events of `$all` are wanted: those that pass every part that is set.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
-    /// Only this category: the topic's streams, without metadata streams.
+    /// Only this category: the topic's streams, without metadata streams and without hidden events.
     pub category: Option<String>,
     /// The stream's name begins with one of these.
     pub stream_prefixes: Vec<String>,
@@ -21,9 +21,17 @@ pub struct Filter {
     pub query: Query,
     /// Exclude system events: streams and types that begin with `$`.
     pub without_system: bool,
+    /// Exclude the events that a deletion or a limit of their stream has hidden. `$all` has them until a scavenge.
+    pub without_hidden: bool,
 }
 
 impl Filter {
+    /// The events of one type, as in the stream `$et-<type>`.
+    pub fn of_type(event_type: &str) -> Self {
+        let item = QueryItem { types: vec![event_type.to_owned()], tags: Vec::new() };
+        Self { query: Query { items: vec![item] }, without_hidden: true, ..Self::default() }
+    }
+
     /// Whether every event passes.
     pub fn is_open(&self) -> bool {
         self.category.is_none()
@@ -33,6 +41,7 @@ impl Filter {
             && self.type_regex.is_none()
             && self.query.items.is_empty()
             && !self.without_system
+            && !self.without_hidden
     }
 
     pub fn passes(&self, event: &Recorded) -> bool {

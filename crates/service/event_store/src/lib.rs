@@ -11,6 +11,7 @@
 //! - Appending and deleting: `append.rs`, `condition.rs`.
 //! - Reading: `read_stream.rs`, `read.rs`, `recorded.rs`, `cache.rs`.
 //! - Selecting events: `filter.rs`, `query.rs`.
+//! - `$streams`, and the other names that begin with `$`: `system_streams.rs`.
 //! - Subscriptions: `subscribe.rs`.
 //! - Which topic stores a stream: `topic_lookup.rs`.
 //! - Who may read or write which events: `authorize.rs`.
@@ -31,6 +32,7 @@ mod recorded;
 mod scavenge;
 mod store;
 mod subscribe;
+mod system_streams;
 mod topic_lookup;
 
 pub use append::{
@@ -49,3 +51,4 @@ pub use recorded::Recorded;
 pub use scavenge::{SCAVENGE_BYTES_PER_SECOND_MAX, ScavengeReport, ScavengeService, ScavengeState, StartScavengeError};
 pub use store::{EventStore, Options};
 pub use subscribe::{FollowFrom, Followed, Subscription, Target};
+pub use system_streams::PARKED_PREFIX;

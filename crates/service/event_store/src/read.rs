@@ -5,7 +5,7 @@ use daybook_handle::{Located, Order, PickedRecord, report_invalid};
 use daybook_kv::KvError;
 use daybook_record::Record;
 use daybook_record::event::{Event, StreamName, StreamSettings, is_shared_topic};
-use daybook_types::{FaultKind, Lsn, PartitionId, Position, StreamVersion};
+use daybook_types::{FaultKind, Lsn, PartitionId, Position, StreamVersion, TopicId};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -81,6 +81,11 @@ pub enum ReadError {
     SoftDeleted { stream: StreamName },
     #[error("stream {stream} was permanently deleted")]
     Tombstoned { stream: StreamName },
+    #[error(
+        "Daybook does not have the system stream {stream}; read $all or $streams, or with a KurrentDB client \
+         $ce-<category> or $et-<type>"
+    )]
+    SystemStream { stream: StreamName },
     #[error("this member has no leader and receives no new events; subscribe again on another member")]
     NoLeader,
     #[error(transparent)]
@@ -94,9 +99,11 @@ pub enum ReadError {
 impl ReadError {
     pub fn kind(&self) -> FaultKind {
         match self {
-            Self::NoStream { .. } | Self::SoftDeleted { .. } | Self::Tombstoned { .. } | Self::Denied(_) => {
-                FaultKind::Reject
-            }
+            Self::NoStream { .. }
+            | Self::SoftDeleted { .. }
+            | Self::Tombstoned { .. }
+            | Self::SystemStream { .. }
+            | Self::Denied(_) => FaultKind::Reject,
             Self::Indexing { .. } | Self::NoLeader => FaultKind::RetryLater,
             Self::Log(error) => error.kind(),
             Self::Index { .. } => FaultKind::Corrupt,
@@ -207,11 +214,13 @@ impl EventStore {
         let wanted_topics = filter.category.as_deref().map(|category| self.topics_of_category(category));
 
         let reads_everything = self.caller().is_none_or(|caller| caller.allows_all_streams(Operation::Read));
+        let omits_hidden = filter.without_hidden || filter.category.is_some();
         let mut events = Vec::new();
         let mut bytes = 0;
         let mut looked = 0;
         'read: while !is_over(at) && events.len() < max && looked < look_max {
-            let found = self.candidates(at, direction, filter, BLOCK.min(look_max - looked))?;
+            let found =
+                self.candidates(at, direction, (filter, wanted_topics.as_deref()), BLOCK.min(look_max - looked))?;
             let Some(last) = found.last() else {
                 // No event that the query could match is left.
                 at = if direction == Direction::Forwards { end.max(at) } else { Position(0) };
@@ -256,6 +265,7 @@ impl EventStore {
                 if filter.passes(&recorded)
                     && !recorded.stream.as_ref().is_some_and(is_misplaced)
                     && (reads_everything || self.allows(Operation::Read, EventScope::Event(&recorded)))
+                    && !(omits_hidden && self.is_hidden_now(&recorded)?)
                 {
                     bytes += recorded.bytes();
                     events.push(recorded);
@@ -268,12 +278,13 @@ impl EventStore {
         Ok(Page { events, next: AllFrom::Position(at), at_end: is_over(at), end })
     }
 
-    /// The next candidate events: all events, or those that the index lists for the query's terms.
+    /// The next candidate events: those that the index lists for the query's terms, or else all events from the next one
+    /// of `topics` on.
     fn candidates(
         &self,
         at: Position,
         direction: Direction,
-        filter: &Filter,
+        (filter, topics): (&Filter, Option<&[TopicId]>),
         limit: usize,
     ) -> Result<Vec<Located>, ReadError> {
         let index = self.shard.streams();
@@ -283,7 +294,7 @@ impl EventStore {
         };
         let is_narrow = !filter.query.items.is_empty()
             && filter.query.items.iter().all(|item| !item.types.is_empty() || !item.tags.is_empty());
-        if !is_narrow {
+        if !is_narrow && topics.is_none() {
             return Ok(index.located(at, order, limit)?);
         }
         let from = match direction {
@@ -291,6 +302,12 @@ impl EventStore {
             Direction::Backwards => at.0.checked_sub(1).map(Position),
         };
         let Some(from) = from else { return Ok(Vec::new()) };
+        if let Some(topics) = topics.filter(|_| !is_narrow) {
+            let Some(nearest) = index.nearest_in(topics, from, order)? else { return Ok(Vec::new()) };
+            let start = if order == Order::Ascending { nearest } else { nearest.next() };
+            return Ok(index.located(start, order, limit)?);
+        }
+
         let mut found = Vec::new();
         for position in index.matches(&filter.query.to_terms(), from, order, limit)? {
             found.extend(index.located(position, Order::Ascending, 1)?);

@@ -16,6 +16,7 @@ use crate::read::{Direction, PAGE_BYTES_MAX, ReadError, StreamFrom, StreamInfo, 
 use crate::read_attempt::{DiskUse, ReadAttempt};
 use crate::recorded::Recorded;
 use crate::store::EventStore;
+use crate::system_streams::{is_stream_of_streams, is_unsupported};
 
 /// The most events for which a page reserves memory before it has found them.
 const RESERVED_EVENTS_MAX: u64 = 256;
@@ -58,6 +59,14 @@ impl EventStore {
         // A loop of reads that never wait must still let other tasks run.
         tokio::task::coop::consume_budget().await;
         self.authorize(Operation::Read, EventScope::Stream(stream))?;
+        if is_stream_of_streams(stream) {
+            let name = stream.clone();
+            let read = move |store: &Self, attempt: &mut ReadAttempt<'_>| {
+                store.read_streams(attempt, &name, (from, direction), max)
+            };
+            return self.read_records(DiskUse::Lookup, read).await;
+        }
+
         let Some((looked_up, located_from)) = self.look_up_in_memory(stream)? else {
             let name = stream.clone();
             let read = move |store: &Self, attempt: &mut ReadAttempt<'_>| {
@@ -90,8 +99,40 @@ impl EventStore {
         self.run_blocking(move |store| Ok(store.look_up(&name)?.info)).await
     }
 
+    /// Whether a deletion or a limit of its stream has hidden `event`, which was read earlier.
+    pub async fn is_hidden(&self, event: &Recorded) -> Result<bool, ReadError> {
+        let Some(name) = &event.stream else { return Ok(false) };
+        let known = match self.shard.streams().in_memory(event.partition.topic, name.as_str().as_bytes()) {
+            Some(InMemory::Unchanged(epoch)) => self.cache.stream(name, epoch),
+            Some(InMemory::Changed { stream, .. }) => Some(stream),
+            None => None,
+        };
+        if let Some(stream) = known {
+            return Ok(self.hides(&stream, event));
+        }
+
+        let event = event.clone();
+        self.run_blocking(move |store| store.is_hidden_now(&event)).await
+    }
+
+    /// The same. May read the index store.
+    pub(crate) fn is_hidden_now(&self, event: &Recorded) -> Result<bool, ReadError> {
+        let Some(name) = &event.stream else { return Ok(false) };
+        Ok(self.stream_in(event.partition.topic, name)?.is_some_and(|stream| self.hides(&stream, event)))
+    }
+
+    fn hides(&self, stream: &Stream, event: &Recorded) -> bool {
+        event
+            .version
+            .is_some_and(|version| self.shard.visible_events(stream, self.now()).hides(version, event.recorded))
+    }
+
     /// `None` if the index store must be read. Otherwise also returns the first version whose location is in memory.
     fn look_up_in_memory(&self, name: &StreamName) -> Result<Option<(LookedUp, StreamVersion)>, ReadError> {
+        if is_stream_of_streams(name) {
+            return Ok(None);
+        }
+
         let topic = self.topic_id_of(name);
         let known = topic.and_then(|topic| self.shard.streams().in_memory(topic, name.as_str().as_bytes()));
         let Some((topic, known)) = topic.zip(known) else {
@@ -112,17 +153,25 @@ impl EventStore {
 
     /// May read the index store.
     pub(crate) fn look_up(&self, name: &StreamName) -> Result<LookedUp, ReadError> {
+        if is_stream_of_streams(name) {
+            return Ok(LookedUp { topic: None, id: None, info: self.info_of_streams(name)? });
+        }
+
         let Some(topic) = self.topic_id_of(name) else { return self.looked_up(None, name, None) };
+        self.looked_up(Some(topic), name, self.stream_in(topic, name)?.as_ref())
+    }
+
+    /// May read the index store.
+    fn stream_in(&self, topic: TopicId, name: &StreamName) -> Result<Option<Stream>, ReadError> {
         let index = self.shard.streams();
         let key = name.as_str().as_bytes();
-        let stream = match index.in_memory(topic, key) {
+        Ok(match index.in_memory(topic, key) {
             None => None,
             Some(InMemory::Changed { stream, .. }) => Some(stream),
             Some(InMemory::Unchanged(epoch)) => {
                 index.stream(topic, key)?.inspect(|stream| self.cache.add_stream(name, epoch, stream))
             }
-        };
-        self.looked_up(Some(topic), name, stream.as_ref())
+        })
     }
 
     fn looked_up(
@@ -131,6 +180,10 @@ impl EventStore {
         name: &StreamName,
         stream: Option<&Stream>,
     ) -> Result<LookedUp, ReadError> {
+        if is_unsupported(name) && stream.is_none_or(|stream| stream.last.is_none()) {
+            return Err(ReadError::SystemStream { stream: name.clone() });
+        }
+
         let first = match topic.zip(stream) {
             Some((topic, stream)) => self.first_kept(topic, name, stream)?,
             None => StreamVersion(0),

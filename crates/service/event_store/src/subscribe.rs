@@ -5,10 +5,9 @@
 
 use std::collections::VecDeque;
 
-use daybook_handle::Watch;
+use daybook_handle::StreamWatch;
 use daybook_record::event::StreamName;
-use daybook_record::partition_of_key;
-use daybook_types::{PartitionId, Position, StreamVersion};
+use daybook_types::{Position, StreamVersion};
 use tokio::sync::watch;
 
 use crate::append::StreamState;
@@ -61,6 +60,8 @@ const PAGE: usize = 256;
 pub struct Subscription {
     store: EventStore,
     follow: Follow,
+    /// It exists before the first read, so no event is missed between a read and the wait that follows.
+    change: Change,
     ready: VecDeque<Followed>,
     /// The subscription has reported that it caught up, and has not fallen behind since.
     is_live: bool,
@@ -91,8 +92,6 @@ impl Subscription {
             if self.is_over {
                 return None;
             }
-            // Register before reading, so that no event is missed between the read and the wait.
-            let mut appearance = self.appearance();
             let looked = match self.look().await {
                 Ok(looked) => looked,
                 Err(error) => {
@@ -117,7 +116,7 @@ impl Subscription {
                 };
                 tokio::select! {
                     biased;
-                    () = appearance.changed() => {}
+                    () = self.change.changed() => {}
                     // The next read reports it.
                     () = self.store.read_revoked(scope) => {}
                     () = self.store.shard.isolated() => {
@@ -174,37 +173,25 @@ impl Subscription {
             }
         }
     }
-
-    fn appearance(&self) -> Change {
-        let Follow::Stream { name, .. } = &self.follow else { return Change::Of(self.end()) };
-        let catalog = self.store.shard.catalog();
-        let Some(topic) = catalog.topic(name.topic().as_str()) else { return Change::Of(self.end()) };
-        let index = partition_of_key(name.partition_key(), topic.partitions);
-        Change::In(self.store.shard.watch(&[PartitionId { topic: topic.id, index }]))
-    }
-
-    fn end(&self) -> watch::Receiver<Position> {
-        // The current end: the following read sees all earlier events.
-        self.store.shard.streams().end()
-    }
 }
 
 /// What a subscription waits for.
+#[derive(Debug)]
 enum Change {
-    Of(watch::Receiver<Position>),
-    In(Watch),
+    OfAll(watch::Receiver<Position>),
+    OfStream(StreamWatch),
 }
 
 impl Change {
     async fn changed(&mut self) {
         match self {
-            Self::Of(end) => {
+            Self::OfAll(end) => {
                 // An error means that the log is closed and no more events will arrive.
                 if end.changed().await.is_err() {
                     std::future::pending::<()>().await;
                 }
             }
-            Self::In(watch) => watch.changed().await,
+            Self::OfStream(watch) => watch.changed().await,
         }
     }
 }
@@ -221,6 +208,11 @@ impl EventStore {
     /// Starts a subscription. Waits for a stream that does not exist yet. `checkpoint_interval` is the number of events
     /// scanned between checkpoints.
     pub fn subscribe(&self, target: Target, from: FollowFrom, checkpoint_interval: usize) -> Subscription {
+        let change = match &target {
+            Target::Stream(name) => Change::OfStream(self.shard.streams().watch_stream(name.as_str().as_bytes())),
+            Target::All(_) => Change::OfAll(self.shard.streams().end()),
+        };
+
         let follow = match target {
             Target::Stream(name) => {
                 let next = match from {
@@ -244,6 +236,6 @@ impl EventStore {
                 Follow::All { filter, next, checkpoint_interval: checkpoint_interval.max(1), looked: 0 }
             }
         };
-        Subscription { store: self.clone(), follow, ready: VecDeque::new(), is_live: false, is_over: false }
+        Subscription { store: self.clone(), follow, change, ready: VecDeque::new(), is_live: false, is_over: false }
     }
 }

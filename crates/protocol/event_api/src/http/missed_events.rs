@@ -67,7 +67,7 @@ async fn of_streams(store: &EventStore, conflicts: &[Conflict]) -> Result<Missed
 
 async fn of_condition(store: &EventStore, condition: Condition) -> Result<Missed, ReadError> {
     let from = condition.after.map(Position::next).map_or(AllFrom::Start, AllFrom::Position);
-    let filter = Filter { query: condition.unless, ..Filter::default() };
+    let filter = Filter { query: condition.unless, without_hidden: true, ..Filter::default() };
     let page = store.read_all(from, Direction::Forwards, &filter, PAGE_EVENTS_DEFAULT, PAGE_SCANNED_EVENTS_MAX).await?;
     Ok(Missed { events: page.events, has_more: !page.at_end })
 }

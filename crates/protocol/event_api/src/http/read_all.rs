@@ -178,6 +178,7 @@ fn filter(parameters: &Parameters, query: Option<Query>) -> Result<Filter, Probl
         stream_regex: regex(parameters, "stream_regex")?,
         type_prefixes: words("type_prefix")?,
         type_regex: regex(parameters, "type_regex")?,
+        without_hidden: !query.items.is_empty(),
         query,
         without_system: !parameters.flag("system", true)?,
     })

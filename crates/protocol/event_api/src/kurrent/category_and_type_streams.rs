@@ -2,10 +2,10 @@
 //!
 //! KurrentDB's system projections store these streams as links. Here they are not stored: a read builds the links from the events
 //! of the category or type. The revision of a link is the position of its event, so revisions increase with gaps, and a client
-//! can resume after any of them.
+//! can resume after any of them. A hidden event has no link, whereas KurrentDB keeps a link that does not resolve.
 
 use bytes::Bytes;
-use daybook_event_store::{Filter, Query, QueryItem, Recorded, StreamName};
+use daybook_event_store::{Filter, Recorded, StreamName};
 
 use super::event::{self, ClientEvent, OCTETS, ResolvedEvent};
 use super::ids;
@@ -27,9 +27,7 @@ impl Virtual {
         let filter = if let Some(category) = name.as_str().strip_prefix(CATEGORY_PREFIX) {
             Filter { category: Some(category.to_owned()), ..Filter::default() }
         } else {
-            let event_type = name.as_str().strip_prefix(TYPE_PREFIX)?;
-            let item = QueryItem { types: vec![event_type.to_owned()], tags: Vec::new() };
-            Filter { query: Query { items: vec![item] }, ..Filter::default() }
+            Filter::of_type(name.as_str().strip_prefix(TYPE_PREFIX)?)
         };
         Some(Self { name: name.clone(), filter })
     }

@@ -112,6 +112,7 @@ pub(crate) fn of_read(error: &ReadError) -> Status {
     match error {
         ReadError::Denied(error) => denied(error),
         ReadError::Tombstoned { stream } => stream_deleted(stream),
+        ReadError::SystemStream { .. } => invalid(error.to_string()),
         // Reads report these in a dedicated message; this arm is for other operations.
         ReadError::NoStream { stream } | ReadError::SoftDeleted { stream } => exception(
             Code::NotFound,
@@ -150,6 +151,7 @@ pub(crate) fn of_append(operation: &str, error: &AppendError) -> Status {
         | AppendError::Empty
         | AppendError::ConditionTooLarge { .. }
         | AppendError::TooMany { .. }
+        | AppendError::SystemStream { .. }
         | AppendError::Name(_)
         | AppendError::ReservedHeader { .. }
         | AppendError::Metadata { .. } => invalid(error.to_string()),

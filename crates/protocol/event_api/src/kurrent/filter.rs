@@ -1,6 +1,6 @@
 //! Which events of `$all` a client wants.
 
-use daybook_event_store::{Filter, Query, QueryItem, Recorded};
+use daybook_event_store::{Filter, Recorded};
 use regex::Regex;
 use tonic::Status;
 
@@ -111,6 +111,5 @@ fn index(prefixes: &[String]) -> Result<Filter, Status> {
         return Ok(Filter { category: Some(category.to_owned()), ..Filter::default() });
     }
     let Some(event_type) = name.strip_prefix(TYPE_INDEX_PREFIX) else { return Err(error_code::no_index(name)) };
-    let item = QueryItem { types: vec![event_type.to_owned()], tags: Vec::new() };
-    Ok(Filter { query: Query { items: vec![item] }, ..Filter::default() })
+    Ok(Filter::of_type(event_type))
 }

@@ -41,7 +41,12 @@ async fn read_one(
 ) -> Result<Option<Recorded>, ReadError> {
     match store.read_stream(stream, StreamFrom::Version(version), Direction::Forwards, 1).await {
         Ok(page) => Ok(page.events.into_iter().find(|event| event.version == Some(version))),
-        Err(ReadError::NoStream { .. } | ReadError::SoftDeleted { .. } | ReadError::Tombstoned { .. }) => Ok(None),
+        Err(
+            ReadError::NoStream { .. }
+            | ReadError::SoftDeleted { .. }
+            | ReadError::Tombstoned { .. }
+            | ReadError::SystemStream { .. },
+        ) => Ok(None),
         Err(error) => Err(error),
     }
 }

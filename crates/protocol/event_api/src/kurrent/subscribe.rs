@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use daybook_auth::Operation;
-use daybook_event_store::{AllFrom, EventStore, FollowFrom, Followed, Recorded, StreamFrom, Target};
+use daybook_event_store::{AllFrom, EventScope, EventStore, FollowFrom, Followed, Recorded, StreamFrom, Target};
 use daybook_types::{Position, StreamVersion};
 use prost_types::Timestamp;
 use uuid::Uuid;
@@ -82,17 +82,17 @@ impl SubscriptionTarget {
 async fn begin(store: &EventStore, source: Source) -> Result<Start, End> {
     Ok(match source {
         Source::Stream { name, from } => {
+            // This refuses a system stream that does not exist, before the subscription is confirmed.
+            store.authorize(Operation::Read, EventScope::Stream(&name)).map_err(|error| error_code::denied(&error))?;
+            let info = store.stream_info(&name).await.map_err(|error| error_code::of_read(&error))?;
             let (from, last) = match from {
                 StreamFrom::Start => (FollowFrom::Start, None),
                 StreamFrom::Version(version) => (FollowFrom::AfterVersion(version), Some(version.0)),
                 // Determine the end now, before the confirmation is sent, so that later appends are delivered.
-                StreamFrom::End => {
-                    let info = store.stream_info(&name).await.map_err(|error| error_code::of_read(&error))?;
-                    match info.next_version.0.checked_sub(1) {
-                        Some(last) => (FollowFrom::AfterVersion(StreamVersion(last)), Some(last)),
-                        None => (FollowFrom::Start, None),
-                    }
-                }
+                StreamFrom::End => match info.next_version.0.checked_sub(1) {
+                    Some(last) => (FollowFrom::AfterVersion(StreamVersion(last)), Some(last)),
+                    None => (FollowFrom::Start, None),
+                },
             };
             Start { target: Target::Stream(name.clone()), what: SubscriptionTarget::Stream { name }, from, last }
         }

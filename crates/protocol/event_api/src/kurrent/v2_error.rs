@@ -116,6 +116,7 @@ pub(super) fn of_append(error: &AppendError) -> Status {
         | AppendError::ConditionTooLarge { .. }
         | AppendError::TooMany { .. }
         | AppendError::ReadOnly(_)
+        | AppendError::SystemStream { .. }
         | AppendError::Name(_) => bad_request("stream", &error.to_string()),
         AppendError::Metadata { .. } | AppendError::ReservedHeader { .. } => bad_request("data", &error.to_string()),
         AppendError::NoEventTopic { .. } | AppendError::Indexing { .. } => not_ready(error.to_string()),

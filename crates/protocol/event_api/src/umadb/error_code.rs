@@ -44,6 +44,7 @@ pub(super) fn of_append(error: AppendError) -> Status {
         | AppendError::Empty
         | AppendError::ConditionTooLarge { .. }
         | AppendError::TooMany { .. }
+        | AppendError::SystemStream { .. }
         | AppendError::Name(_)
         | AppendError::Metadata { .. } => invalid_argument(error.to_string()),
         AppendError::Denied(error) => denied(&error),

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use daybook_event_store::{Filter, StreamName};
+use daybook_event_store::{Filter, PARKED_PREFIX, StreamName};
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -16,7 +16,6 @@ pub const CATEGORY_PREFIX: &str = "$ce-";
 /// The stream name prefix that selects an event type.
 pub const TYPE_PREFIX: &str = "$et-";
 
-const PARKED_PREFIX: &str = "$persistentsubscription-";
 const PARKED_SUFFIX: &str = "-parked";
 
 /// Maximum items in the buffer of a subscription.

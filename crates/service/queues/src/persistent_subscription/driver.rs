@@ -312,9 +312,16 @@ impl Subscriptions {
     /// The first number that a new subscription delivers.
     async fn start_of(&self, definition: &Definition) -> Result<u64, ManageError> {
         match (&definition.source, definition.settings.start_from) {
+            (Source::Stream(name), start) => {
+                // This also refuses a system stream that does not exist.
+                let end = self.end_of_stream(name).await?;
+                Ok(match start {
+                    StartFrom::Start => 0,
+                    StartFrom::At(version) => version,
+                    StartFrom::End => end,
+                })
+            }
             (_, StartFrom::Start) => Ok(0),
-            (Source::Stream(_), StartFrom::At(version)) => Ok(version),
-            (Source::Stream(name), StartFrom::End) => self.end_of_stream(name).await,
             (_, StartFrom::End) => Ok(self.inner.store.end().0),
             (_, StartFrom::At(position)) => {
                 let end = self.inner.store.end().0;

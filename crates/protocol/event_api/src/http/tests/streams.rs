@@ -48,7 +48,7 @@ async fn settings_are_shown_replaced_and_kept_to() {
     let shown = node.page("/streams/s-1/settings").await;
     assert_eq!((&shown["version"], &shown["max_count"], &shown["custom"]), (&Value::Null, &Value::Null, &json!({})));
     node.fill("s-1", 0, 10).await;
-    let set = json!({"max_count": 3, "acl": {"$r": "ann"}, "cache_control": 5, "custom": {"owner": "ann"}});
+    let set = json!({"max_count": 3, "acl": {}, "cache_control": 5, "custom": {"owner": "ann"}});
     let answer = node.put("/streams/s-1/settings?expected=none", &set).await;
     let replaced = answer.json(StatusCode::OK);
     assert_eq!((&replaced["stream"], &replaced["version"]), (&"s-1".into(), &0.into()));

@@ -29,6 +29,7 @@ pub(super) fn of_append(error: &AppendError) -> Status {
         | AppendError::Empty
         | AppendError::ConditionTooLarge { .. }
         | AppendError::TooMany { .. }
+        | AppendError::SystemStream { .. }
         | AppendError::Name(_)
         | AppendError::Metadata { .. }
         | AppendError::ReservedHeader { .. }

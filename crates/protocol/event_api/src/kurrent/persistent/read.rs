@@ -105,11 +105,22 @@ impl Session {
     async fn deliver(&self, answers: &Answers<ReadResp>) -> Result<(), End> {
         loop {
             let delivery = self.consumer.recv().await.map_err(|ended| self.end(ended))?;
+            if self.is_hidden(&delivery.item).await? {
+                self.consumer.ack(vec![delivery.id]).await.map_err(|ended| self.end(ended))?;
+                continue;
+            }
+
             let item = self.permissions.readable(Item::clone(&delivery.item), &self.name)?;
             let (id, message) = self.show.message(item, delivery.retry);
             self.held.add(id, delivery.id, |item| self.consumer.holds(item));
             answers.send(message).await?;
         }
+    }
+
+    /// An event of a category or type can wait in the buffer of the group for a long time, and be deleted meanwhile.
+    async fn is_hidden(&self, item: &Item) -> Result<bool, Status> {
+        let Some(event) = item.event.as_ref().filter(|_| self.show.stream.is_some()) else { return Ok(false) };
+        self.permissions.0.is_hidden(event).await.map_err(|error| error_code::of_read(&error))
     }
 
     /// A client that closes its request stream can no longer acknowledge, so it leaves and its events go to other

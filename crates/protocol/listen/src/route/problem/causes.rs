@@ -40,6 +40,7 @@ impl From<AppendError> for Problem {
             | AppendError::ConditionTooLarge { .. }
             | AppendError::TooMany { .. }
             | AppendError::Name(_)
+            | AppendError::SystemStream { .. }
             | AppendError::Metadata { .. } => Self::unprocessable(detail),
             AppendError::Propose(error) => error.into(),
             AppendError::Denied(error) => error.into(),
@@ -113,6 +114,7 @@ impl From<ReadError> for Problem {
                 Self::new(StatusCode::NOT_FOUND, "stream-deleted", title, detail).with("stream", stream.as_str())
             }
             ReadError::Tombstoned { stream } => tombstoned(detail).with("stream", stream.as_str()),
+            ReadError::SystemStream { stream } => Self::unprocessable(detail).with("stream", stream.as_str()),
             ReadError::NoLeader => {
                 Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "this member has no leader", detail)
             }

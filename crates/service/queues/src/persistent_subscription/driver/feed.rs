@@ -1,8 +1,6 @@
 //! Where a subscription's events come from.
 
-use daybook_event_store::{
-    EventStore, Filter, FollowFrom, Query, QueryItem, Recorded, StreamName, Subscription, Target,
-};
+use daybook_event_store::{EventStore, Filter, FollowFrom, Recorded, StreamName, Subscription, Target};
 use daybook_types::{Position, StreamVersion};
 
 use crate::persistent_subscription::definition::{Invalid, LookAroundFilter, Source, is_parked_of_all};
@@ -29,11 +27,7 @@ impl Feed {
                 let filter = Filter { category: Some(category.clone()), ..Filter::default() };
                 (Target::All(filter), LookAroundFilter::default())
             }
-            Source::EventType(event_type) => {
-                let item = QueryItem { types: vec![event_type.clone()], tags: Vec::new() };
-                let filter = Filter { query: Query { items: vec![item] }, ..Filter::default() };
-                (Target::All(filter), LookAroundFilter::default())
-            }
+            Source::EventType(event_type) => (Target::All(Filter::of_type(event_type)), LookAroundFilter::default()),
             Source::All(filter) => {
                 let (filter, looking) = filter.compile()?;
                 (Target::All(filter), looking)

@@ -39,7 +39,12 @@ pub(super) async fn follow(store: &EventStore, link: Recorded) -> Result<Item, R
                 Ok(page) => {
                     page.events.into_iter().next().filter(|event| event.version == Some(StreamVersion(version)))
                 }
-                Err(ReadError::NoStream { .. } | ReadError::SoftDeleted { .. } | ReadError::Tombstoned { .. }) => None,
+                Err(
+                    ReadError::NoStream { .. }
+                    | ReadError::SoftDeleted { .. }
+                    | ReadError::Tombstoned { .. }
+                    | ReadError::SystemStream { .. },
+                ) => None,
                 Err(error) => return Err(error),
             }
         }
