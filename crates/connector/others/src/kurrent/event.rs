@@ -2,9 +2,10 @@
 
 use std::fmt;
 
-use daybook_record::event::{METADATA_PREFIX, NewEvent, header};
+use daybook_record::event::{METADATA_PREFIX, NewEvent, StreamSettings, header};
 use daybook_types::{StreamVersion, TimestampMs};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value as Json};
 use uuid::Uuid;
 
 use crate::kurrent::proto::event_store::client::streams::read_resp::read_event::RecordedEvent;
@@ -57,6 +58,26 @@ impl UpstreamEvent {
 
     pub fn is_tombstone(&self) -> bool {
         self.content.event_type == header::TOMBSTONE_TYPE && self.content.data.is_empty()
+    }
+
+    /// Whether the event limits who may access a stream: by its `$acl`, or by the default for all streams in `$settings`.
+    pub fn restricts_access(&self) -> bool {
+        if self.stream != "$settings" {
+            return self.stream.starts_with(METADATA_PREFIX) && StreamSettings::has_access_list(&self.content.data);
+        }
+
+        let settings: Json = serde_json::from_slice(&self.content.data).unwrap_or_default();
+        let is_open = |roles: &Json| {
+            roles.is_null() || roles == "$all" || roles.as_array().is_some_and(|roles| roles.contains(&"$all".into()))
+        };
+        settings["$userStreamAcl"].as_object().is_some_and(|operations| !operations.values().all(is_open))
+    }
+
+    /// Removes `$acl` from the data of a metadata event.
+    pub fn remove_access_list(&mut self) {
+        let mut metadata: Map<String, Json> = serde_json::from_slice(&self.content.data).unwrap_or_default();
+        metadata.remove("$acl");
+        self.content.data = Json::Object(metadata).to_string().into();
     }
 
     pub fn bytes(&self) -> usize {

@@ -116,6 +116,14 @@ impl<'a> Import<'a> {
         self.context.status.send_modify(|status| status.behind_ms = Some(age_ms.try_into().unwrap_or(0)));
 
         let exclude = self.context.source.options().text_or("exclude", "");
+        let is_relevant = |event: &UpstreamEvent| event.stream == "$settings" || !is_excluded(&event.stream, &exclude);
+        for event in events.iter_mut().filter(|event| is_relevant(event) && event.restricts_access()) {
+            if !omits_acl(self.context.source.options())? {
+                return Err(unenforced_acl(event));
+            }
+            event.remove_access_list();
+        }
+
         events.retain(|event| !is_excluded(&event.stream, &exclude));
         for event in &mut events {
             event.content.headers.push((position_header(self.context), Some(event.position.to_string().into())));
@@ -189,8 +197,8 @@ impl<'a> Import<'a> {
 
     async fn topic_of(&self, stream: &StreamName) -> Result<Arc<Topic>, CaptureError> {
         let SourceContext { source, store, .. } = self.context;
-        let configs = [("daybook.streams", "true"), ("retention.ms", "-1"), (MIRROR_CONFIG, &source.name)];
-        let topic = store.shard().ensure_topic(&stream.topic(), partitions(source.options())?, &configs).await?;
+        let configs = [(MIRROR_CONFIG, source.name.as_str())];
+        let topic = store.ensure_event_topic(&stream.topic(), partitions(source.options())?, &configs).await?;
 
         if !topic.is_mirror_of(&source.name) {
             let what = format!("topic {} already exists and does not belong to this source", topic.name);
@@ -218,6 +226,20 @@ impl<'a> Import<'a> {
 
 pub(crate) fn partitions(options: &ConnectorOptions) -> Result<i32, SqlError> {
     options.number("partitions", 1, 1, 10_000)
+}
+
+pub(crate) fn omits_acl(options: &ConnectorOptions) -> Result<bool, SqlError> {
+    options.flag("omit_acl", false)
+}
+
+fn unenforced_acl(event: &UpstreamEvent) -> CaptureError {
+    CaptureError::lost(
+        format!(
+            "event {} of stream {} has an access list, which Daybook does not enforce",
+            event.version, event.stream
+        ),
+        "Limit access to the categories with `daybook acl`, and then set the option omit_acl = true.",
+    )
 }
 
 fn are_consecutive(earlier: &UpstreamEvent, later: &UpstreamEvent) -> bool {

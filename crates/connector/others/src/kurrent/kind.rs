@@ -5,7 +5,7 @@ use daybook_connector_statements::source::{MIRROR_OPTIONS, SourceKind, TLS_OPTIO
 
 use crate::kurrent::upstream::KurrentUpstream;
 
-const OPTIONS: &[&str] = &["connection", "password", "exclude", "partitions", "subscriptions"];
+const OPTIONS: &[&str] = &["connection", "password", "exclude", "partitions", "subscriptions", "omit_acl"];
 
 pub const KIND: UpstreamKind = UpstreamKind {
     source: SourceKind {

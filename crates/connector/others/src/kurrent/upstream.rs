@@ -9,7 +9,7 @@ use daybook_handle::ServiceHandle;
 use daybook_queues::persistent_subscription::Subscriptions;
 
 use crate::kurrent::client::Client;
-use crate::kurrent::import::{Import, partitions};
+use crate::kurrent::import::{Import, omits_acl, partitions};
 use crate::kurrent::{positions, subscriptions};
 
 /// A promotion completes only after this time without a new event.
@@ -25,6 +25,7 @@ pub(crate) struct KurrentUpstream {
 impl Upstream for KurrentUpstream {
     async fn examine(&self, context: &SourceContext, _is_new: bool) -> Result<Vec<String>, CaptureError> {
         partitions(context.source.options())?;
+        omits_acl(context.source.options())?;
         subscriptions::examine(context, &Client::connect(&context.source.resolve()?).await?).await
     }
 

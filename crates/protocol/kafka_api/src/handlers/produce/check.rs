@@ -7,7 +7,7 @@ use bytes::Bytes;
 use daybook_catalog::{Catalog, TimestampKind, Topic, TopicSettings};
 use daybook_command::{AppendRefusal, Stage};
 use daybook_handle::ShardHandle;
-use daybook_record::event::{BatchFactsFault, Facts, INDEX_ENTRIES_MAX};
+use daybook_record::event::{BatchFactsFault, Facts, INDEX_ENTRIES_MAX, StreamSettings};
 use daybook_record::{
     BatchHeader, CheckedRecords, Compression, EXPANDED_BYTES_MAX, Records, TimestampType, batches, check_records,
     check_records_with_heads, with_max_timestamp,
@@ -216,7 +216,8 @@ fn check_events(records: Records) -> Result<(Vec<(i64, Facts)>, usize), Refusal>
         Err(Refusal::new(ErrorCode::MessageTooLarge, message))
     };
 
-    let facts = Facts::of_records(records).map_err(|fault| unreadable(&fault))?;
+    let facts = Facts::of_records(records.clone()).map_err(|fault| unreadable(&fault))?;
+    refuse_access_lists(records, &facts)?;
     let entries = facts.iter().map(|(_, event)| 1 + event.tags.len()).sum();
     limit(entries, "events and tags", INDEX_ENTRIES_MAX)?;
     if facts.len() > BATCH_STREAMS_MAX {
@@ -224,6 +225,23 @@ fn check_events(records: Records) -> Result<(Vec<(i64, Facts)>, usize), Refusal>
         limit(streams.len(), "streams", BATCH_STREAMS_MAX)?;
     }
     Ok((facts, entries))
+}
+
+/// The writer of an `$acl` would rely on it to hide the stream from other users, but only access rules do that.
+fn refuse_access_lists(records: Records, facts: &[(i64, Facts)]) -> Result<(), Refusal> {
+    let is_metadata = |event: &Facts| event.described().is_some();
+    if !facts.iter().any(|(_, event)| is_metadata(event)) {
+        return Ok(());
+    }
+
+    for (index, (record, (_, event))) in records.zip(facts).enumerate() {
+        let value = record.map_err(|fault| unreadable(&fault.into()))?.value.unwrap_or_default();
+        if is_metadata(event) && StreamSettings::has_access_list(&value) {
+            let message = "Daybook does not enforce $acl; omit it, and limit access to the category with `daybook acl`";
+            return Err(Refusal { records: vec![index as i32], ..Refusal::new(ErrorCode::InvalidRecord, message) });
+        }
+    }
+    Ok(())
 }
 
 fn unreadable(fault: &BatchFactsFault) -> Refusal {
