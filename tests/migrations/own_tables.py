@@ -135,7 +135,9 @@ def test_a_renamed_time_keeps_its_watermark():
     with Deployment() as app:
         app.sql("CREATE TABLE t (at timestamptz, WATERMARK FOR at AS at)", "INSERT INTO t VALUES ('2020-01-02')")
         app.wait_for_rows("SELECT count(watermark) FROM daybook.watermarks", [(1,)])
-        app.sql("INSERT INTO t VALUES ('2020-01-01')", "ALTER TABLE t RENAME at TO seen")
+        # A late row can only be written through a table without the watermark.
+        app.sql("CREATE TABLE plain (at timestamptz) FROM TOPIC t", "INSERT INTO plain VALUES ('2020-01-01')", "DROP TABLE plain")
+        app.sql("ALTER TABLE t RENAME at TO seen")
         app.expect("SELECT seen::date::text FROM t", [("2020-01-02",)])
 
 

@@ -53,6 +53,8 @@ pub enum Space {
     SchemaMarks,
     /// The keys that the latest SQL transactions wrote, by partition.
     RecentKeys,
+    /// The rows that the latest SQL transactions locked, by topic.
+    RowLocks,
     /// The progress and the parked rows of sinks.
     Sinks,
     /// The decisions for data shards that are not known to be placed, by shard and number.
@@ -70,7 +72,7 @@ pub enum Space {
 }
 
 impl Space {
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 34] = [
         Self::Meta,
         Self::Topics,
         Self::Partitions,
@@ -97,6 +99,7 @@ impl Space {
         Self::Schemas,
         Self::SchemaMarks,
         Self::RecentKeys,
+        Self::RowLocks,
         Self::Sinks,
         Self::Decisions,
         Self::Staged,
@@ -140,6 +143,7 @@ impl Space {
             Self::Schemas => 60,
             Self::SchemaMarks => 61,
             Self::RecentKeys => 55,
+            Self::RowLocks => 56,
             Self::Sinks => 70,
             Self::Decisions => 80,
             Self::Staged => 81,
@@ -182,6 +186,7 @@ impl fmt::Display for Space {
             Self::SchemaMarks => "schema marks",
             Self::SchemaHistories => "schema histories",
             Self::RecentKeys => "recent keys",
+            Self::RowLocks => "row locks",
             Self::Decisions => "decisions",
             Self::Staged => "staged",
             Self::Erasures => "erasures",

@@ -128,7 +128,7 @@ pub use transaction::{
     TransactionRefusal, TransactionalProducer,
 };
 pub use trim::{TrimPartition, TrimRefusal};
-pub use writes::{CommitRefusal, CommitWrites, KeysUnchanged, SQL_TRANSACTION_PREFIX};
+pub use writes::{CommitRefusal, CommitWrites, KeysUnchanged, LockedRows, ReserveTopics, SQL_TRANSACTION_PREFIX};
 
 // Every command: its tag on disk, its name in `daybook log dump`, its type, and the answer of apply.
 declare::commands! {

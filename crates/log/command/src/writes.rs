@@ -9,7 +9,7 @@ use crate::append::SizedBatch;
 use crate::declare::EstimatedSize;
 use crate::{
     AppendBatch, AppendRefusal, ChangeDefinitions, CreateTopic, DefinitionRefusal, EndTransaction, NoteDerivation,
-    TopicRefusal, TransactionRefusal,
+    TopicRefusal, TransactionRefusal, WatermarkId,
 };
 
 /// The transactional ids under which SQL writes large transactions begin with this. Apply recognizes SQL by it, so
@@ -35,6 +35,10 @@ pub struct CommitWrites {
     /// later erasure in one of them, the command is refused.
     pub reads: Vec<(TopicId, Lsn)>,
     pub derivations: Vec<NoteDerivation>,
+    pub locks: Vec<LockedRows>,
+    pub reservation: Option<ReserveTopics>,
+    /// For each table with a watermark, the earliest event time of its new rows in microseconds. It must not be late.
+    pub event_times: Vec<(WatermarkId, i64)>,
     /// The topics in which all records of the transaction are before `checked_to`. A producer's later record replaces them
     /// anyway, so their conditions concern only SQL transactions (decision 183).
     #[codec(with = ToEnd)]
@@ -49,6 +53,29 @@ pub struct KeysUnchanged {
     pub checked_to: Vec<Offset>,
     /// The hashes of all those keys. If empty, any later record is a conflict.
     pub hashes: Vec<u32>,
+    /// The snapshot of the transaction, if it changes or locks these rows. No later entry may have locked one of them.
+    pub unlocked_since: Option<Lsn>,
+}
+
+/// The rows that a transaction has read with `FOR UPDATE` or `FOR SHARE`, and has not written (decision 268).
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+pub struct LockedRows {
+    /// After `checked_to`, only the records of SQL transactions are a conflict.
+    pub keys: KeysUnchanged,
+    /// Otherwise the lock does not conflict with another shared lock.
+    pub is_exclusive: bool,
+}
+
+/// Refuses the commits of other owners that have conditions or locks in `topics` (decision 269).
+///
+/// A command that has only this field begins, extends or ends a reservation. The commit of the owner has it without topics.
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+pub struct ReserveTopics {
+    /// A random number.
+    pub owner: u64,
+    pub topics: Vec<TopicId>,
+    /// From the time of the entry on. 0 ends the reservation.
+    pub duration_ms: u16,
 }
 
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +86,12 @@ pub enum CommitRefusal {
     NotWritable { topic: TopicId },
     #[error("an erasure has changed topic {topic} since the transaction read it")]
     Erased { topic: TopicId },
+    #[error("a concurrent transaction has locked rows of topic {topic}")]
+    Locked { topic: TopicId },
+    #[error("another statement has reserved topic {topic}")]
+    Reserved { topic: TopicId },
+    #[error("a row for topic {} is before its watermark", .watermark.topic)]
+    Late { watermark: WatermarkId, watermark_us: i64 },
     #[error(transparent)]
     Topic(#[from] TopicRefusal),
     #[error(transparent)]
@@ -79,7 +112,10 @@ impl EstimatedSize for CommitWrites {
         let ids = self.delete_topics.len() + self.truncate_topics.len() + self.staged_topics.len();
         let topics = of(&self.create_topics) + 16 * ids;
         let reads = 24 * self.reads.len() + of(&self.derivations);
-        of(&self.conditions) + of(&self.end) + topics + of(&self.batches) + of(&self.definitions) + reads
+        let reserved = self.reservation.as_ref().map_or(0, |reservation| 16 * reservation.topics.len());
+        let conditions = of(&self.conditions) + of(self.locks.iter().map(|locked| &locked.keys));
+        let conditions = conditions + reserved + 40 * self.event_times.len();
+        conditions + of(&self.end) + topics + of(&self.batches) + of(&self.definitions) + reads
     }
 }
 

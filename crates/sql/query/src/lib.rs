@@ -26,6 +26,7 @@
 //! - What a name refers to: `rewrite/scopes`; in a stored query, `scope` and `bound_columns`.
 //! - Operators and casts: `bind/operators` and `rewrite`. Enums, `citext`, `char(n)` and `money`:
 //!   `typing/compared_text`.
+//! - Which rows `FOR UPDATE` and `FOR SHARE` lock: `row_locks`.
 //! - The limits of nested views: `bind/expansion`.
 //! - Time windows: `parse/time_windows`. `now()` in views: `time/clock`.
 //! - Which rows are final, and `EMIT ON WINDOW CLOSE`: `time/finality` and `time/emit`.
@@ -56,6 +57,7 @@ mod physical;
 mod query_memory;
 mod rewrite;
 mod row_filter;
+mod row_locks;
 mod scope;
 mod settings;
 mod shared_rows;
@@ -98,6 +100,7 @@ pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_lis
 pub use query_memory::QueryMemory;
 pub use rewrite::{cast_parameters, column_names, output_name, without_marks};
 pub use row_filter::{RowFilter, with_lookup};
+pub use row_locks::{KeyedQuery, LOCKED_PREFIX, LockableTable, LockedTable, RowLocks, misplaced_lock, take_row_locks};
 pub use scope::{SchemaSearch, apply_scope, function_names, relation_names, scope_in_path};
 pub use settings::QuerySettings;
 pub use spill_files::SpillFiles;

@@ -7,6 +7,7 @@ pub(crate) mod create_function;
 pub(crate) mod create_policy;
 pub(crate) mod create_view;
 mod dialect;
+mod locking_clauses;
 pub(crate) mod operator_chains;
 pub(crate) mod print;
 pub(crate) mod role_name;
@@ -71,6 +72,7 @@ fn parse_whole<T: VisitMut>(text: &str, read: fn(&mut Parser<'_>) -> Result<T, P
     refuse_misread(&tokens)?;
     mark_current_role(&mut tokens);
     as_of_join::replace_asof(&mut tokens);
+    locking_clauses::replace_words(&mut tokens);
     let has_windows = time_windows::replace_words(&mut tokens);
 
     let dialect = Postgres(PostgreSqlDialect {}, HasSystemTime(as_of_join::has_system_time(&tokens)));

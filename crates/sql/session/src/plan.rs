@@ -15,6 +15,7 @@ pub(crate) mod inputs;
 pub(crate) mod maintained_names;
 pub(crate) mod names;
 pub(crate) mod policies;
+pub(crate) mod row_locks;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -41,6 +42,7 @@ use crate::plan::functions::set_config::{SET_CONFIG, check_calls};
 use crate::plan::functions::signal_backend::refuse_misplaced_calls;
 use crate::plan::inputs::{PlanTopics, Uses};
 use crate::plan::names::SessionNames;
+use crate::plan::row_locks::LockingQueries;
 use crate::scan::key_lookup::KeyLookup;
 
 /// Maximum cached plans per session.
@@ -69,6 +71,8 @@ pub(crate) struct Planned {
     pub sets_config: bool,
     /// Whether it computes materialized views from their inputs.
     pub is_rebuilt: bool,
+    /// Set if the query has `FOR UPDATE` or `FOR SHARE`. These queries then run instead of `operators`.
+    pub locking: Option<Arc<LockingQueries>>,
 }
 
 /// Plans by statement.
@@ -217,6 +221,7 @@ pub(crate) fn plan(
         reads_clock,
         sets_config,
         is_rebuilt: names.from_log,
+        locking: None,
     })
 }
 

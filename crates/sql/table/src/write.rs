@@ -11,6 +11,8 @@
 //! - Finding existing rows: `stored_keys` and `key_map`. Unique values: `unique`.
 //! - `UPDATE` and `DELETE` without a key: `removals`.
 //! - Committing, and conflicts between transactions: `commit`. `staging` writes records ahead of the commit.
+//! - `FOR UPDATE` and `FOR SHARE`: `locks`. Priority for a statement that has lost conflicts: `reservation`.
+//! - Rows that are before the watermark of their table: `event_times`.
 //! - Temporary tables: `temporary`.
 
 mod assignment_casts;
@@ -18,11 +20,14 @@ mod buffer;
 mod commit;
 mod destination;
 mod error;
+mod event_times;
 mod input;
 mod key_format;
 mod key_map;
+mod locks;
 mod reads;
 mod removals;
+mod reservation;
 mod staging;
 mod stored_keys;
 mod table;
@@ -37,6 +42,7 @@ pub use error::{CommitError, RowError};
 pub use key_map::{KeyHash, KeySet};
 pub use reads::Reads;
 pub use removals::OwnChanges;
+pub use reservation::Reservation;
 pub use stored_keys::{StoredKeys, TABLE_IS_BEHIND, keys_of_rows};
 pub use table::{Encoded, Table};
 pub use temporary::{TemporaryRows, TemporarySavepoint};

@@ -9,7 +9,7 @@
 //! - `dispatch.rs`: applies an entry, and finds the handler of each command.
 //! - `state.rs`, `derived.rs`, `change_counters.rs`: the state of the writer, and what readers see.
 //! - `topics.rs`, `partitions.rs`, `events.rs`, `transactions.rs`: topics, appends, trims, commits and aborts.
-//! - `definitions.rs`, `sql_commit.rs`, `recent_keys.rs`: SQL definitions, and whether concurrent SQL transactions
+//! - `definitions.rs`, `sql_commit.rs`, `recent_keys.rs`, `row_locks.rs`: SQL definitions, and whether concurrent SQL transactions
 //!   conflict.
 //! - `sources.rs`, `mirrors.rs`: the steps of sources, and who may write to a captured or mirrored topic.
 //! - `sinks.rs`, `leases.rs`: the progress of sinks, and the fencing of members that no longer run them.
@@ -45,6 +45,7 @@ mod partitions;
 mod promotion;
 mod recent_keys;
 mod restore_error;
+mod row_locks;
 mod schema_marks;
 mod schemas;
 mod sinks;

@@ -243,6 +243,7 @@ fn bytes_of_transactions_are_those_of_the_format() {
             topic: partition.topic,
             checked_to: vec![Offset(256)],
             hashes: vec![1],
+            unlocked_since: None,
         }],
         end: Some(EndTransaction { producer: producer.clone(), commits: true, bumps_epoch: false, seen: None }),
         truncate_topics: vec![partition.topic],
@@ -250,8 +251,8 @@ fn bytes_of_transactions_are_those_of_the_format() {
         ..Default::default()
     };
     let topics = [&one[..], &partition_bytes[..16]].concat();
-    let conditions = [&topics[..], &one, &step_bytes, &one, &one].concat();
-    let expected = [&conditions[..], &end_bytes, &[0; 8], &topics, &one, &batch_bytes, &[0; 9]].concat();
+    let conditions = [&topics[..], &one, &step_bytes, &one, &one, &[0]].concat();
+    let expected = [&conditions[..], &end_bytes, &[0; 8], &topics, &one, &batch_bytes, &[0; 18]].concat();
     assert_eq!(body(commit.into()), (75, expected));
 
     let time_bytes = [0, 0, 0, 0, 0, 0, 1, 0];
@@ -536,8 +537,23 @@ fn a_derivation_has_the_documented_bytes() {
 
     let reads = vec![(topic, daybook_types::Lsn(9))];
     let commit = crate::CommitWrites { reads, derivations: vec![note], ..Default::default() };
-    data_shards::check(commit, 75, "4:0 1:0 4:0 4:0 4:0 4:0 1:0 4:1 T 8:9 4:1 T 4:1 4:1 t 1:2 8:7");
+    data_shards::check(commit, 75, "4:0 1:0 4:0 4:0 4:0 4:0 1:0 4:1 T 8:9 4:1 T 4:1 4:1 t 1:2 8:7 4:0 1:0 4:0");
 
     let staged = crate::CommitWrites { staged_topics: vec![topic], ..Default::default() };
-    data_shards::check(staged, 75, "4:0 1:0 4:0 4:0 4:0 4:0 1:0 4:0 4:0 T");
+    data_shards::check(staged, 75, "4:0 1:0 4:0 4:0 4:0 4:0 1:0 4:0 4:0 4:0 1:0 4:0 T");
+}
+
+#[test]
+fn row_locks_have_the_documented_bytes() {
+    let topic = daybook_types::TopicId::from_bytes([0xaa; 16]);
+    let lsn = daybook_types::Lsn(9);
+    let keys = crate::KeysUnchanged { topic, checked_to: vec![Offset(2)], hashes: vec![3], unlocked_since: Some(lsn) };
+    let commit = crate::CommitWrites {
+        locks: vec![crate::LockedRows { keys, is_exclusive: true }],
+        reservation: Some(crate::ReserveTopics { owner: 5, topics: vec![topic], duration_ms: 6 }),
+        event_times: vec![(crate::WatermarkId { created: lsn, topic, clause: 7 }, 8)],
+        ..Default::default()
+    };
+    let own = "4:1 T 4:1 8:2 4:1 4:3 1:1 8:9 1:1 1:1 8:5 4:1 T 2:6 4:1 8:9 T 8:7 8:8";
+    data_shards::check(commit, 75, &format!("4:0 1:0 4:0 4:0 4:0 4:0 1:0 4:0 4:0 {own}"));
 }

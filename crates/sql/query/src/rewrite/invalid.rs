@@ -70,6 +70,10 @@ fn flow(checked: Result<(), SqlError>) -> ControlFlow<SqlError> {
 }
 
 fn check_query(query: &mut Query) -> Result<(), SqlError> {
+    // The caller takes the clauses out of a query whose rows it can lock.
+    if !query.locks.is_empty() {
+        return Err(crate::misplaced_lock());
+    }
     check_random(query)?;
     refuse_sets(&mut query.order_by, "ORDER BY")?;
     if let Some(OrderByKind::Expressions(keys)) = query.order_by.as_ref().map(|order| &order.kind)

@@ -6,7 +6,7 @@ use datafusion::physical_plan::display::DisplayableExecutionPlan;
 use datafusion::physical_plan::execute_stream;
 use datafusion::scalar::ScalarValue;
 use daybook_dataflow::Growth;
-use daybook_query::{SqlError, to_sql_error, without_marks};
+use daybook_query::{SqlError, misplaced_lock, to_sql_error, without_marks};
 use daybook_statement::{Kind, QueryStatement};
 use daybook_text::sqlstate;
 use futures::TryStreamExt;
@@ -20,7 +20,7 @@ use crate::execute::answer::{Answer, RowsTag};
 use crate::execute::forward::{RemoteStatement, forward_explain, remote_inputs};
 use crate::execute::session_state::SessionState;
 use crate::execute::source::wait::{has_sources_token, wait_for_inputs};
-use crate::plan::plan;
+use crate::plan::row_locks::plan_with_locks;
 use crate::read::Positioned;
 use crate::read::interruptible_plan::{interruptible, without_checks};
 
@@ -62,7 +62,10 @@ async fn explain_query(
 ) -> Result<Answer, SqlError> {
     let context = session.context();
     let names = Arc::new(session.names());
-    let planned = plan(&context, &names, query, &[])?;
+    let planned = plan_with_locks(&context, &names, query, &[])?;
+    if analyze && planned.locking.is_some() {
+        return Err(misplaced_lock());
+    }
     // A plan shows the sizes of its inputs.
     session.privileges.authorize_reads(&planned.uses.view_inputs)?;
     if analyze && has_sources_token(&session.settings) && query.as_of.is_none() {

@@ -55,6 +55,8 @@ pub(crate) struct Transaction {
     /// What its tables and views read. No administrator can see or drop them yet, so each statement checks this again.
     pub inputs: Vec<Readable>,
     pub reads: StatementReads,
+    /// Set if its only statement runs again after conflicts, and has priority over other writers.
+    pub reservation: Option<daybook_table::write::Reservation>,
 }
 
 /// How much of each part of a transaction a rollback keeps.
@@ -98,6 +100,7 @@ impl Transaction {
             pending: vec![],
             inputs: vec![],
             reads: Default::default(),
+            reservation: None,
         }
     }
 

@@ -13,7 +13,8 @@ use daybook_view::ViewHandle;
 use crate::authorize::privileges::readable::Readable;
 use crate::context::read_at::ReadAt;
 use crate::execute::session_state::SessionState;
-use crate::plan::{Planned, plan};
+use crate::plan::Planned;
+use crate::plan::row_locks::plan_with_locks;
 
 const HINT: &str = "put COMMIT before the query, or send it separately";
 
@@ -36,7 +37,7 @@ pub(super) fn with_own_changes(
     let message = format!("view \"{name}\" does not have the rows that this request has written");
 
     let context = session.statement_context();
-    let computed = plan(&context, &Arc::new(session.names().rebuilt()), query, given)?;
+    let computed = plan_with_locks(&context, &Arc::new(session.names().rebuilt()), query, given)?;
     let has_all_input = views.iter().all(|(_, view)| session.shared.views.is_rebuildable(&view.name()) == Some(true));
     if !has_all_input || session.privileges.first_denied(&computed.uses.view_inputs).is_some() {
         return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)

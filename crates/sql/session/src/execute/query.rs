@@ -34,6 +34,8 @@ use crate::execute::forward::{RemoteStatement, forward_query, remote_inputs};
 use crate::execute::session_state::SessionState;
 use crate::execute::source::wait::{has_sources_token, wait_for_inputs};
 use crate::execute::transaction::lifecycle::{begin_implicit, discard_work};
+use crate::execute::write::lock_rows::locked_rows;
+use crate::plan::row_locks::plan_with_locks;
 use crate::plan::{Planned, plan};
 use crate::read::choose_read_lsn::{SOURCES_TOKEN, nearest, token_lsn};
 use crate::read::{GONE, Positioned, Reader, omitted_records};
@@ -51,14 +53,6 @@ pub(crate) async fn select(
     query: &QueryStatement,
     parameters: &[ScalarValue],
 ) -> Result<Answer, SqlError> {
-    if !query.query.locks.is_empty() {
-        let warning = SqlError::new(sqlstate::WARNING, "FOR UPDATE and FOR SHARE do not lock rows");
-        session
-            .at
-            .notices
-            .push(warning.with_hint("update the rows, so that a concurrent change of them is a conflict"));
-    }
-
     let planned = planned_for_client(session, kind, query, parameters).await?;
     if !planned.sets_config {
         let (_, (schema, rows)) = rows_of_plan(session, planned, kind, query, parameters, Purpose::Read).await?;
@@ -131,7 +125,7 @@ pub(crate) fn plan_query(
     }
     let context = session.statement_context();
     let names = Arc::new(session.names());
-    let planned = Arc::new(plan(&context, &names, query, given)?);
+    let planned = Arc::new(plan_with_locks(&context, &names, query, given)?);
     if planned.keep {
         session.plans.put(kind, given, &names.definitions, &planned);
     }
@@ -174,7 +168,7 @@ pub(crate) async fn plan_with_values(
 }
 
 /// The plan of a query whose rows go to the client.
-async fn planned_for_client(
+pub(super) async fn planned_for_client(
     session: &mut SessionState,
     kind: &Arc<Kind>,
     query: &QueryStatement,
@@ -210,6 +204,22 @@ async fn rows_of_plan(
     parameters: &[ScalarValue],
     purpose: Purpose,
 ) -> Result<(Arc<Planned>, Rows), SqlError> {
+    match &planned.locking {
+        Some(locking) => Box::pin(locked_rows(session, locking, parameters, matches!(purpose, Purpose::Read))).await,
+        None => unlocked_rows(session, planned, kind, query, parameters, purpose).await,
+    }
+}
+
+/// Runs a plan that has no locking clauses, here or on another member.
+pub(super) async fn unlocked_rows(
+    session: &mut SessionState,
+    planned: Arc<Planned>,
+    kind: &Arc<Kind>,
+    query: &QueryStatement,
+    parameters: &[ScalarValue],
+    purpose: Purpose,
+) -> Result<(Arc<Planned>, Rows), SqlError> {
+    assert!(planned.locking.is_none(), "these rows would not be locked");
     let wanted = requested_position(session, query.as_of.as_ref(), parameters).await?;
     session.shared.awaited_sources.start(session.shared.shard.applied());
     let is_plain_read = matches!(purpose, Purpose::Read) && !wanted.is_as_of();

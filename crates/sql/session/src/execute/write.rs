@@ -16,6 +16,7 @@ pub(crate) mod describe;
 mod drop_column;
 mod existing_rows;
 mod like;
+pub(crate) mod lock_rows;
 mod merge;
 mod on_conflict;
 mod plan;
@@ -38,6 +39,7 @@ use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_statement::write::{Modification, TableName, Truncate, Write, WriteAction};
 use daybook_statement::{NewTable, TableAction};
+use daybook_table::write::Reservation;
 use daybook_text::{is_temporary, sqlstate};
 
 use self::alter_table::{alter_table, restart_all};
@@ -52,7 +54,7 @@ use self::reads::begin_reads;
 use self::rows::write_rows;
 use self::target::{require_on_table, target_table};
 use super::pending::change_definition;
-use crate::context::define_error::refusal;
+use crate::context::define_error::{propose, refusal};
 use crate::execute::answer::{Answer, done};
 use crate::execute::open_transaction::Transaction;
 use crate::execute::open_transaction::definition_change::Change;
@@ -61,6 +63,22 @@ use crate::execute::transaction::lifecycle::{begin_implicit, discard_work, refus
 
 /// The longest pause before a statement runs again after a conflict.
 const BACKOFF_MS_MAX: u64 = 32;
+/// A statement has time for this many attempts, however long each one takes.
+const ATTEMPTS_MIN: u32 = 4;
+/// A statement that has lost this much work to conflicts reserves its tables (decision 269).
+const LOST_TIME_MAX: Duration = Duration::from_millis(250);
+/// A reservation does not stop Kafka producers. If these cause the conflicts, it would only delay other sessions.
+const RESERVATIONS_MAX: u32 = 2;
+
+/// The attempts of one statement so far.
+#[derive(Default)]
+struct Attempts {
+    /// The time that counts against `daybook.wait_ms`.
+    counted: Duration,
+    /// The time without commits and pauses.
+    computing: Duration,
+    reservations: u32,
+}
 
 #[derive(Clone, Copy)]
 pub(crate) enum Work<'a> {
@@ -80,22 +98,59 @@ pub(crate) async fn execute_write(session: &mut SessionState, work: Work<'_>) ->
     let is_first = !session.transaction.is_in_block() && !has_added && !has_changed && snapshot.is_none();
     let modes = *modes;
 
-    let started = Instant::now();
+    let mut attempts = Attempts::default();
     let mut backoff_ms = 1;
     loop {
-        match write_once(session, work).await {
-            Err(error)
-                if is_first
-                    && error.sqlstate == sqlstate::SERIALIZATION_FAILURE
-                    && started.elapsed() < session.settings.wait() => {}
+        let started = Instant::now();
+        let written = write_once(session, work).await;
+        attempts.computing += started.elapsed();
+        let result = match written {
+            Ok(answer) if !session.request.is_pipelined => commit_implicit(session).await.map(|()| answer),
+            other => other,
+        };
+
+        // A long attempt, or one that has waited for a reservation, must leave time for further ones.
+        let wait = session.settings.wait();
+        attempts.counted += started.elapsed().min(wait / ATTEMPTS_MIN);
+        match result {
+            Err(error) if is_first && error.sqlstate == sqlstate::SERIALIZATION_FAILURE && attempts.counted < wait => {}
             result => return result,
         }
 
         discard_work(session);
         begin_implicit(&session.settings, &mut session.transaction, modes);
-        tokio::time::sleep(Duration::from_millis(uuid::Uuid::new_v4().as_u64_pair().1 % backoff_ms)).await;
+        let pause = Duration::from_millis(uuid::Uuid::new_v4().as_u64_pair().1 % backoff_ms);
+        tokio::time::sleep(pause).await;
+        attempts.counted += pause;
         backoff_ms = BACKOFF_MS_MAX.min(backoff_ms * 2);
+
+        // If more statements can follow, the client would decide when the reservation ends.
+        let may_reserve = attempts.reservations < RESERVATIONS_MAX && !session.request.is_pipelined;
+        if may_reserve && attempts.computing >= LOST_TIME_MAX {
+            attempts.reservations += 1;
+            reserve_tables(session, work).await?;
+        }
     }
+}
+
+/// Makes other SQL transactions wait with their changes of the tables of `work`, until this transaction has ended.
+async fn reserve_tables(session: &mut SessionState, work: Work<'_>) -> Result<(), SqlError> {
+    let names = match work {
+        Work::Rows(write, _) | Work::Merge([write, ..], _) => std::slice::from_ref(&write.table),
+        Work::Truncate(truncate) => &truncate.tables[..],
+        Work::Merge([], _) | Work::AlterTable(..) | Work::CreateTable(..) => return Ok(()),
+    };
+
+    let mut topics = Vec::new();
+    for name in names {
+        let table = target_table(session, name, None)?;
+        topics.extend(session.shared.shard.catalog().topic(&table.definition.topic).map(|topic| topic.id));
+    }
+    let shard = session.shared.shard.clone();
+    let (reservation, lsn) = Reservation::take(&shard, topics).await.map_err(|error| propose(&error))?;
+    session.transaction.reservation = Some(reservation);
+    session.saw(lsn).await;
+    Ok(())
 }
 
 async fn write_once(session: &mut SessionState, work: Work<'_>) -> Result<Answer, SqlError> {
@@ -104,7 +159,7 @@ async fn write_once(session: &mut SessionState, work: Work<'_>) -> Result<Answer
     }
     begin_write(&session.shared, &session.settings, &mut session.transaction);
     begin_reads(&session.shared, &mut session.transaction);
-    let answer = match work {
+    Ok(match work {
         Work::Rows(write, parameters) => write_rows(session, write, parameters).await?.into_answer(),
         Work::Merge(clauses, parameters) => Box::pin(execute_merge(session, clauses, parameters)).await?,
         Work::Truncate(Truncate { tables, restarts_identity }) => {
@@ -116,12 +171,7 @@ async fn write_once(session: &mut SessionState, work: Work<'_>) -> Result<Answer
         }
         Work::AlterTable(name, actions) => Box::pin(alter_table(session, name, actions)).await?,
         Work::CreateTable(text, table) => create_table_and_topic(session, text, table).await?,
-    };
-
-    if !session.request.is_pipelined {
-        commit_implicit(session).await?;
-    }
-    Ok(answer)
+    })
 }
 
 async fn execute_truncate(session: &mut SessionState, names: &[TableName]) -> Result<Answer, SqlError> {

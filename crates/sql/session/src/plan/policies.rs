@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use daybook_auth::Identity;
 use daybook_handle::DefinitionKind;
-use daybook_query::{Named, Names, PolicyCommand, RowFilter, SqlError, build};
+use daybook_query::{LOCKED_PREFIX, Named, Names, PolicyCommand, RowFilter, SqlError, build};
 use daybook_sql_catalog::{CatalogItem, has_row_security};
 use daybook_text::sqlstate;
 
@@ -87,6 +87,12 @@ impl SessionNames {
 
     /// The relation in the internal schema of a write that has the rows of the written table that pass its policies.
     pub(crate) fn written_with_policies(&self, name: &str) -> Result<Option<Named>, SqlError> {
+        // As in PostgreSQL, a query locks and returns only the rows that the user could also update.
+        if let Some(locked) = name.strip_prefix(LOCKED_PREFIX).and_then(|name| self.definitions.get(name)) {
+            let access = RowAccess { command: PolicyCommand::Update, rows: AccessedRows::Stored, is_read: true };
+            return self.with_policies(self.defined(locked)?, locked, access, &|names| Arc::new(names)).map(Some);
+        }
+
         let table = self.at.written.lock().as_ref().map(|written| written.table.definition.name.clone());
         let table = table.and_then(|table| self.definitions.get(&table));
         let Some((access, table)) = RowAccess::of_relation(name).zip(table) else { return Ok(None) };

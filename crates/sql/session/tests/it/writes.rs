@@ -147,7 +147,12 @@ async fn apply_accepts_later_records_only_if_it_knows_that_they_have_other_keys(
         batch.push(Default::default(), Some(b"0"), None, &[]);
         let partition = node.shard.catalog().topic("t").unwrap().partition(0).unwrap();
         let commit = CommitWrites {
-            conditions: vec![KeysUnchanged { topic, checked_to: vec![Offset(checked_to)], hashes: hashes.to_vec() }],
+            conditions: vec![KeysUnchanged {
+                topic,
+                checked_to: vec![Offset(checked_to)],
+                hashes: hashes.to_vec(),
+                unlocked_since: None,
+            }],
             batches: vec![daybook_command::AppendBatch { partition, batch: batch.build().unwrap() }],
             ..CommitWrites::default()
         };

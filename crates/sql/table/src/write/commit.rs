@@ -1,5 +1,5 @@
 //! Commits the writes of a transaction, unless another one has written one of their keys or unique values, or
-//! removed one of their rows, since the snapshot.
+//! removed one of their rows, since the snapshot. A row that either has locked counts as written.
 //!
 //! The records up to the end of this member's log are compared here. Apply decides about those that follow. It does not know
 //! the keys of producers, so a transaction that cannot find a pause between their records stages its own (decision 183).
@@ -11,15 +11,18 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use daybook_catalog::Topic;
 use daybook_command::{
-    AppendBatch, ChangeDefinitions, CommitRefusal, CommitWrites, CreateTopic, KeysUnchanged, TopicRefusal,
+    AppendBatch, ChangeDefinitions, CommitRefusal, CommitWrites, CreateTopic, KeysUnchanged, LockedRows, TopicRefusal,
 };
 use daybook_handle::{Cut, QueryError, ShardClient, VisibleError};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::{Lsn, PartitionId, TopicId};
+use daybook_types::{Lsn, Offset, PartitionId, TopicId};
+use tokio::sync::oneshot;
 
 use crate::write::error::{CommitError, check_interruption, conflict, internal, unreadable};
+use crate::write::locks::LockedKeys;
 use crate::write::reads::erased_meanwhile;
+use crate::write::reservation::{Reservation, wait_until_free};
 use crate::write::staging::Staging;
 use crate::write::writes::{BATCH_BYTES, Start, TopicWrites};
 use crate::write::{KeyHash, Writes, in_background};
@@ -51,6 +54,9 @@ pub struct Commit {
     pub created: BTreeSet<String>,
     /// How long it may try while other writers interfere.
     pub wait: Duration,
+    pub reservation: Option<Reservation>,
+    /// Ready when the client no longer waits for the result. The commit then does not wait for a reservation.
+    pub abandoned: oneshot::Receiver<()>,
 }
 
 impl Commit {
@@ -58,7 +64,8 @@ impl Commit {
     /// if nothing was to be written.
     pub async fn run(mut self, mut writes: Writes) -> Result<Option<Lsn>, CommitError> {
         let mut command = self.without_records(&mut writes);
-        if writes.topics.is_empty() && command.definitions.is_none() {
+        writes.combine_locks(&self.deleted)?;
+        if writes.topics.is_empty() && writes.locked.is_empty() && command.definitions.is_none() {
             return Ok(None);
         }
 
@@ -84,11 +91,24 @@ impl Commit {
 
         let mut started = Instant::now();
         for attempt in 0..ATTEMPTS_MAX {
-            command.conditions = writes.conditions(&checked, if attempt == 0 { FIRST_HASHES_MAX } else { HASHES_MAX });
+            let hashes_max = if attempt == 0 { FIRST_HASHES_MAX } else { HASHES_MAX };
+            command.conditions = writes.conditions(self.snapshot.lsn, &checked, hashes_max);
+            command.locks =
+                Vec::from_iter(writes.locked.iter().map(|keys| keys.for_apply(self.snapshot.lsn, &checked)));
             let applied = self.shard.propose(command.clone()).await?;
             let changed = match applied.answer {
                 Ok(()) => return Ok(Some(applied.lsn)),
                 Err(CommitRefusal::Unchecked { topic }) => topic,
+                // Without hashes, a lock on any row refuses the commit.
+                Err(CommitRefusal::Locked { topic }) if attempt == 0 && omits_hashes(&command, topic) => topic,
+                Err(CommitRefusal::Reserved { topic }) => {
+                    self.wait_for_reservation(topic).await?;
+                    started = Instant::now();
+                    topic
+                }
+                Err(CommitRefusal::Late { watermark, watermark_us }) => {
+                    return Err(writes.late_at_commit(watermark, watermark_us).into());
+                }
                 Err(CommitRefusal::Erased { .. }) => {
                     // The erasure does not cover the records that were staged after it, so its report must name them.
                     if staging.is_some() {
@@ -113,6 +133,21 @@ impl Commit {
             }
         }
         Err(conflict().with_detail("other clients write to the topic continuously").into())
+    }
+
+    async fn wait_for_reservation(&mut self, topic: TopicId) -> Result<(), CommitError> {
+        let refusal = || conflict().with_detail("a long statement of another session is changing the table");
+        // Two owners of reservations could wait for each other.
+        if self.reservation.is_some() {
+            return Err(refusal().into());
+        }
+
+        let lsn = tokio::select! {
+            free = wait_until_free(&self.shard, topic) => free?,
+            _ = &mut self.abandoned => return Err(refusal().into()),
+        };
+        let _ = tokio::time::timeout(self.wait, self.shard.wait_applied(lsn)).await;
+        Ok(())
     }
 
     /// Gives the records their offsets, and lets `command` make them visible. The caller must then check the keys again.
@@ -170,21 +205,24 @@ impl Commit {
             truncate_topics: with(Start::Truncated).map(|topic| topic.id).collect(),
             delete_topics: self.deleted.clone(),
             definitions: self.definitions.take(),
+            reservation: self.reservation.as_ref().map(Reservation::for_commit),
+            event_times: writes.earliest_times(),
             ..CommitWrites::default()
         }
     }
 
     /// Compares the keys with the records that became visible after `from`. Returns the cut that it has reached.
     async fn check(&self, writes: &Arc<Writes>, from: Cut) -> Result<Cut, SqlError> {
-        if !writes.contested().any(|writes| self.shard.may_have_changed(writes.topic.id, from.lsn)) {
+        if !writes.compared().any(|writes| self.shard.may_have_changed(writes.topic.id, from.lsn)) {
             return Ok(from);
         }
 
         let shard = self.shard.clone();
         let writes = Arc::clone(writes);
         in_background(move || {
-            let to = shard.cut_of(&writes.contested().map(|writes| writes.topic.id).collect::<Vec<_>>());
-            writes.contested().try_for_each(|writes| writes.check(&shard, &from, &to))?;
+            let topics = BTreeSet::from_iter(writes.compared().map(|writes| writes.topic.id));
+            let to = shard.cut_of(&Vec::from_iter(topics));
+            writes.compared().try_for_each(|writes| writes.check(&shard, &from, &to))?;
             Ok(to)
         })
         .await
@@ -236,13 +274,19 @@ impl Writes {
         self.topics.iter().filter(|writes| writes.is_contested && writes.start != Start::Created)
     }
 
-    fn conditions(&self, checked: &Cut, hashes_max: usize) -> Vec<KeysUnchanged> {
+    /// The written and the locked keys that must have no later record.
+    fn compared(&self) -> impl Iterator<Item = &TopicWrites> {
+        self.contested().chain(self.locked.iter().map(|locked| &locked.rows))
+    }
+
+    fn conditions(&self, snapshot: Lsn, checked: &Cut, hashes_max: usize) -> Vec<KeysUnchanged> {
         let count =
             |writes: &TopicWrites| writes.keys.len() + writes.unique.claimed.len() + writes.removed.hashes.len();
         let has_hashes = self.contested().map(count).sum::<usize>() <= hashes_max;
         let condition = |writes: &TopicWrites| KeysUnchanged {
             topic: writes.topic.id,
-            checked_to: checked.of_topic(writes.topic.id).map(|(_, cut)| cut.end).collect(),
+            checked_to: ends_of(checked, writes.topic.id),
+            unlocked_since: (!writes.batches.is_empty()).then_some(snapshot),
             hashes: writes
                 .keys
                 .keys()
@@ -253,6 +297,15 @@ impl Writes {
                 .collect(),
         };
         self.contested().map(condition).collect()
+    }
+}
+
+impl LockedKeys {
+    fn for_apply(&self, snapshot: Lsn, checked: &Cut) -> LockedRows {
+        let topic = self.rows.topic.id;
+        let hashes = self.rows.keys.keys().map(|key| key.short()).collect();
+        let keys = KeysUnchanged { topic, checked_to: ends_of(checked, topic), hashes, unlocked_since: Some(snapshot) };
+        LockedRows { keys, is_exclusive: self.is_exclusive }
     }
 }
 
@@ -290,8 +343,19 @@ impl TopicWrites {
     }
 }
 
+fn ends_of(cut: &Cut, topic: TopicId) -> Vec<Offset> {
+    cut.of_topic(topic).map(|(_, cut)| cut.end).collect()
+}
+
+fn omits_hashes(command: &CommitWrites, topic: TopicId) -> bool {
+    command.conditions.iter().any(|keys| keys.topic == topic && keys.hashes.is_empty())
+}
+
 fn refused(refusal: CommitRefusal) -> CommitError {
     let code = match refusal {
+        CommitRefusal::Locked { .. } => {
+            return conflict().with_detail("another transaction has locked a row with FOR UPDATE or FOR SHARE").into();
+        }
         CommitRefusal::Definition(refusal) => return refusal.into(),
         CommitRefusal::Topic(TopicRefusal::Exists { .. }) => sqlstate::DUPLICATE_TABLE,
         CommitRefusal::Topic(TopicRefusal::Unknown { .. }) | CommitRefusal::Transaction(_) => {

@@ -15,8 +15,10 @@ use parking_lot::Mutex;
 
 use crate::write::buffer::Buffer;
 use crate::write::error::{RowError, conflict, internal};
+use crate::write::event_times::EarliestTime;
 use crate::write::key_format::WrittenIdentities;
 use crate::write::key_map::KeyMap;
+use crate::write::locks::{Lock, LockedKeys};
 use crate::write::removals::RemovedRows;
 use crate::write::unique::UniqueValues;
 use crate::write::{Destination, Encoded, KeyHash, KeySet, Reads, StoredKeys, Table};
@@ -42,6 +44,11 @@ pub struct Writes {
     pub reads: Reads,
     /// For a rollback: the claims that other rows have replaced, each with the index of its topic, its value and its key.
     pub(crate) replaced_claims: Vec<(usize, KeyHash, Bytes)>,
+    /// In the order of their statements. The commit turns them into `locked`.
+    pub(crate) locks: Vec<Lock>,
+    pub(crate) locked: Vec<LockedKeys>,
+    /// Of several for the same watermark, the last one is the earliest.
+    pub(crate) event_times: Vec<EarliestTime>,
 }
 
 #[derive(Debug)]
@@ -77,6 +84,8 @@ pub struct Savepoint {
     topics: usize,
     bytes: usize,
     replaced_claims: usize,
+    locks: usize,
+    event_times: usize,
 }
 
 /// Looks up keys in a topic, at the snapshot of the transaction.
@@ -108,6 +117,9 @@ impl Writes {
             topics: Vec::new(),
             reads: Reads::default(),
             replaced_claims: Vec::new(),
+            locks: Vec::new(),
+            locked: Vec::new(),
+            event_times: Vec::new(),
         }
     }
 
@@ -261,12 +273,16 @@ impl Writes {
             topics: self.topics.len(),
             bytes: self.buffer.lock().end(),
             replaced_claims: self.replaced_claims.len(),
+            locks: self.locks.len(),
+            event_times: self.event_times.len(),
         }
     }
 
     pub fn roll_back(&mut self, to: Savepoint) -> Result<(), SqlError> {
         self.restore_claims(to.replaced_claims);
         self.topics.truncate(to.topics);
+        self.locks.truncate(to.locks);
+        self.event_times.truncate(to.event_times);
         for writes in &mut self.topics {
             let kept = writes.batches.partition_point(|(_, range)| range.start < to.bytes);
             if kept < writes.batches.len() && !writes.keys.is_empty() {
@@ -302,20 +318,18 @@ impl Writes {
         }
 
         let writes = &mut self.topics[at];
-        let cause = match &writes.topic.settings {
-            settings if settings.mirror_of.is_some() => "is a read-only mirror until ALTER SOURCE … PROMOTE",
-            settings if settings.internal => "is internal",
-            settings if settings.streams => "is an event topic; append with an event client",
-            settings if settings.is_compacted() && table.key.is_empty() => {
-                "is compacted; use a table with a PRIMARY KEY"
-            }
-            _ => return Ok(writes),
-        };
-        Err(SqlError::unsupported(format!("SQL cannot write to topic \"{}\", which {cause}", table.definition.topic)))
+        check_writable(&writes.topic, table)?;
+        Ok(writes)
     }
 
     fn begin(&mut self, topic: Arc<Topic>, start: Start) {
-        self.topics.push(TopicWrites {
+        self.topics.push(TopicWrites::new(topic, start));
+    }
+}
+
+impl TopicWrites {
+    pub fn new(topic: Arc<Topic>, start: Start) -> Self {
+        Self {
             topic,
             start,
             batches: Vec::new(),
@@ -326,11 +340,9 @@ impl Writes {
             identities: WrittenIdentities::default(),
             unique: UniqueValues::default(),
             removed: RemovedRows::default(),
-        });
+        }
     }
-}
 
-impl TopicWrites {
     /// Stores a batch of the first `rows`, and returns their number.
     fn push_batch(
         &mut self,
@@ -438,7 +450,18 @@ pub(crate) fn keys_of(
     Ok(keys)
 }
 
-fn topic_of(table: &Table) -> Result<Arc<Topic>, SqlError> {
+pub(crate) fn check_writable(topic: &Topic, table: &Table) -> Result<(), SqlError> {
+    let cause = match &topic.settings {
+        settings if settings.mirror_of.is_some() => "is a read-only mirror until ALTER SOURCE … PROMOTE",
+        settings if settings.internal => "is internal",
+        settings if settings.streams => "is an event topic; append with an event client",
+        settings if settings.is_compacted() && table.key.is_empty() => "is compacted; use a table with a PRIMARY KEY",
+        _ => return Ok(()),
+    };
+    Err(SqlError::unsupported(format!("SQL cannot write to topic \"{}\", which {cause}", table.definition.topic)))
+}
+
+pub(crate) fn topic_of(table: &Table) -> Result<Arc<Topic>, SqlError> {
     let topic = &table.definition.topic;
     let missing =
         || SqlError::new(sqlstate::UNDEFINED_TABLE, RelationError::UnknownTopic { topic: topic.clone() }.to_string());

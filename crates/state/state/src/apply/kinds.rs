@@ -18,6 +18,7 @@ mod memberships;
 pub(crate) mod partitions;
 mod pending_offsets;
 mod recent_keys;
+mod row_locks;
 mod rules_version;
 pub(crate) mod schema_histories;
 mod schema_marks;
@@ -69,6 +70,7 @@ pub(crate) const KINDS: &[&dyn Kind] = &[
     &schemas::SchemasKind,
     &schema_marks::SchemaMarksKind,
     &recent_keys::RecentKeysKind,
+    &row_locks::RowLocksKind,
     &erasures::ErasuresKind,
     &sequences::SequencesKind,
     &leases::LeasesKind,

@@ -167,6 +167,7 @@ impl ShardState {
         self.remove_partitions(topic.partition_ids());
 
         self.streams.drop_topic(topic.id);
+        self.changed.row_locks.extend(self.row_locks.remove(&topic.id).map(|_| topic.id));
         self.derived.removals.write().forget(topic.id);
         self.derived.groups.write().forget_topic(topic.id);
         self.derived.share_groups.write().forget_topic(topic.id);

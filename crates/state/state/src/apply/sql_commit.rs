@@ -11,7 +11,7 @@ use daybook_command::{
     TrimPartition,
 };
 use daybook_record::BatchHeader;
-use daybook_types::{Offset, PartitionId, TimestampMs, TopicId};
+use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 
 use crate::apply::events::circumstances;
 use crate::apply::state::ShardState;
@@ -37,6 +37,9 @@ impl ShardState {
         }
         let catalog = self.catalog_after(commit)?;
         self.check_written_topics(&catalog, commit).map_err(TopicRefusal::from)?;
+        self.check_event_times(at.lsn, commit)?;
+        self.check_row_locks(time, commit)?;
+        commit.locks.iter().try_for_each(|locked| self.check_keys_of_sql(&catalog, &locked.keys))?;
         for condition in &commit.conditions {
             if commit.staged_topics.contains(&condition.topic) {
                 self.check_keys_of_sql(&catalog, condition)?;
@@ -62,6 +65,7 @@ impl ShardState {
         self.change_topics(at, time, commit)?;
         trims.iter().for_each(|trim| _ = self.trim(at.lsn, trim));
         self.append_rows(at, time, &catalog, commit)?;
+        self.note_row_locks(at.lsn, time, &catalog, commit);
         commit.derivations.iter().for_each(|note| self.note_derivation(note.topic, &note.from));
 
         // Last, because a view starts as soon as it is defined.
@@ -119,6 +123,17 @@ impl ShardState {
         let ids = created.chain(appended).chain(commit.truncate_topics.iter().copied());
         let mut topics = ids.flat_map(|id| [before.topic_by_id(id), after.topic_by_id(id)]).flatten();
         topics.try_for_each(|topic| self.check_topic_source(topic, None))
+    }
+
+    /// A table omits a row that is before its watermark when the row becomes visible.
+    fn check_event_times(&self, lsn: Lsn, commit: &CommitWrites) -> Result<(), CommitRefusal> {
+        for &(watermark, time_us) in &commit.event_times {
+            let (current, _) = self.derived.inspect_watermarks(|all| all.at(watermark, lsn));
+            if let Some(watermark_us) = current.filter(|watermark_us| time_us < *watermark_us) {
+                return Err(CommitRefusal::Late { watermark, watermark_us });
+            }
+        }
+        Ok(())
     }
 
     fn check_keys(&self, catalog: &Catalog, condition: &KeysUnchanged) -> Result<(), CommitRefusal> {

@@ -15,6 +15,7 @@ use hashbrown::HashMap;
 use crate::access::AccessChanges;
 use crate::apply::derived::DerivedState;
 use crate::apply::recent_keys::RecentKeys;
+use crate::apply::row_locks::RowLocks;
 use crate::event_stream::EventStreams;
 use crate::partition::Partition;
 
@@ -29,6 +30,7 @@ pub struct ShardState {
     pub(crate) partitions: HashMap<PartitionId, Box<Partition>>,
     pub(crate) streams: EventStreams,
     pub(crate) recent_keys: BTreeMap<PartitionId, RecentKeys>,
+    pub(crate) row_locks: BTreeMap<TopicId, RowLocks>,
     pub(crate) counters: Counters,
     pub(crate) applied: Lsn,
     /// The latest time of an entry that changed a partition or was a tick.
@@ -64,6 +66,7 @@ pub(crate) struct Changed {
     pub has_definition_values: bool,
     pub access: AccessChanges,
     pub recent_keys: BTreeSet<PartitionId>,
+    pub row_locks: BTreeSet<TopicId>,
     /// The offsets whose LSNs are no longer needed.
     pub forgotten_appends: BTreeMap<PartitionId, Vec<Range<Offset>>>,
     /// The number of new erasures.
@@ -101,6 +104,7 @@ impl ShardState {
             partitions: HashMap::new(),
             streams,
             recent_keys: BTreeMap::new(),
+            row_locks: BTreeMap::new(),
             counters: Counters::default(),
             applied: Lsn(0),
             clock: TimestampMs::NONE,

@@ -91,6 +91,9 @@ pub(super) fn plan_subscription(
     is_resumable: bool,
 ) -> Result<SubscriptionPlan, SqlError> {
     let planned = plan_query(session, kind, &subscribe.query, &subscribe.types_of(parameters))?;
+    if planned.locking.is_some() {
+        return Err(daybook_query::misplaced_lock());
+    }
     if let Some(name) = planned.uses.definitions.iter().find(|name| daybook_text::is_temporary(name)) {
         return Err(SqlError::unsupported(format!("a SUBSCRIBE cannot read \"{name}\", which is temporary"))
             .with_hint("subscribe to permanent tables and views"));

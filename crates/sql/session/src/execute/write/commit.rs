@@ -38,9 +38,20 @@ pub(crate) async fn commit_work(session: &mut SessionState) -> Result<(), SqlErr
     let grants = std::mem::take(&mut session.transaction.grants);
     let counters = defer_counters(session);
     let pending = take_pending(&session.privileges, &mut session.transaction, &session.at, 0);
-    let writes = session.at.writes.lock().take();
+    let mut writes = session.at.writes.lock().take();
+    // The client of such a transaction has had no time to act on its locks.
+    if let Some(writes) = writes.as_mut().filter(|_| session.transaction.is_implicit && pending.is_empty()) {
+        writes.release_locks_if_unwritten();
+    }
+    let reservation = session.transaction.reservation.take();
     let tables = std::mem::take(&mut session.transaction.written_tables);
-    let rows = RowChanges { writes, snapshot: session.transaction.snapshot.take(), tables, ..RowChanges::default() };
+    let rows = RowChanges {
+        writes,
+        snapshot: session.transaction.snapshot.take(),
+        tables,
+        reservation,
+        ..RowChanges::default()
+    };
     let _committing = Committing::begin(&session.at.temporary);
     discard_work(session);
     authorized?;

@@ -8,7 +8,7 @@ use daybook_command::{ChangeDefinitions, DropDefinition};
 use daybook_handle::{Cut, DefinitionKind};
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
-use daybook_table::write::{Commit, CommitError, Writes};
+use daybook_table::write::{Commit, CommitError, Reservation, Writes};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TopicId};
 use daybook_view::Draft;
@@ -26,6 +26,7 @@ pub(crate) struct RowChanges {
     pub snapshot: Option<Cut>,
     /// See `Transaction::written_tables`.
     pub tables: Vec<WrittenTable>,
+    pub reservation: Option<Reservation>,
     pub created: BTreeSet<String>,
     pub deleted: Vec<(String, TopicId)>,
 }
@@ -53,6 +54,7 @@ pub(crate) async fn commit_rows(
         definitions.iter().flat_map(|changes| audited_changes(session, changes.clone().into())).collect();
     audited.extend(rows.deleted.iter().map(|(name, _)| AuditedChange::new("delete_topic", name.clone())));
     audited.extend(rows.created.iter().map(|name| AuditedChange::new("create_topic", name.clone())));
+    let (_waiting, abandoned) = tokio::sync::oneshot::channel();
     let commit = Commit {
         shard: session.shared.shard.acknowledging(session.settings.stage()),
         snapshot: rows.snapshot.unwrap_or_else(Cut::empty),
@@ -61,6 +63,8 @@ pub(crate) async fn commit_rows(
         deleted: rows.deleted.into_iter().map(|(_, id)| id).collect(),
         created: rows.created,
         wait: session.settings.wait(),
+        reservation: rows.reservation,
+        abandoned,
     };
 
     // In its own task, so that a client cannot avoid the audit records by cancelling.

@@ -16,7 +16,7 @@ use daybook_value::Zone;
 use futures::TryStreamExt;
 
 use super::begin::write_snapshot;
-use super::buffer::change_writes;
+use super::buffer::{change_writes, with_writes};
 use super::change_keyless_rows::{Consent, allow_removals, remove_rows};
 use super::constraints::{check_for_other_tables, check_rows, identity_values, note_written};
 use super::describe::{plan_part, write_plan, writes_blindly};
@@ -268,6 +268,9 @@ pub(super) async fn insert_rows(
     check_policies(session, run, CheckedRows::Inserted, rows).await?;
     check_rows(session, &run.plan.table, rows).await?;
     let plan = Arc::clone(&run.plan);
+    if plan.table.definition.watermark.is_some() && !is_temporary(&plan.table.definition.name) {
+        with_writes(&session.shared, &session.at, |writes| writes.require_timely(&plan.table, rows))?;
+    }
     if !plan.table.definition.replaces_by_key() || matches!(plan.conflict, ConflictAction::Replace) {
         let claims =
             claims_of_replacements(session, run, plan.unique.iter().collect(), records, (rows, records)).await?;

@@ -310,7 +310,12 @@ impl Generator {
                 Command::AppendBatch(append) => {
                     let checked_to = self.list(|this| this.offset(0));
                     let hashes = self.list(|this| this.i32(1) as u32);
-                    commit.conditions.push(KeysUnchanged { topic: append.partition.topic, checked_to, hashes });
+                    let unlocked_since = Some(Lsn(self.u64(9)));
+                    let keys = KeysUnchanged { topic: append.partition.topic, checked_to, hashes, unlocked_since };
+                    match self.pick(&[None, None, Some(false), Some(true)]) {
+                        Some(is_exclusive) => commit.locks.push(daybook_command::LockedRows { keys, is_exclusive }),
+                        None => commit.conditions.push(keys),
+                    }
                     commit.batches.push(append);
                 }
                 Command::CreateTopic(create) => commit.create_topics.push(create),
@@ -324,6 +329,9 @@ impl Generator {
         commit.reads = self.list(|this| (this.topic(), Lsn(this.u64(9))));
         commit.derivations = self.list(Self::note_derivation);
         commit.staged_topics = self.list(|this| this.topic());
+        commit.reservation = self.pick(&[None, None, Some(0), Some(1), Some(u16::MAX)]).map(|duration_ms| {
+            daybook_command::ReserveTopics { owner: self.u64(1), topics: self.list(|this| this.topic()), duration_ms }
+        });
         commit
     }
 

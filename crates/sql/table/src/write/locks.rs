@@ -1,0 +1,89 @@
+//! The rows that a transaction has read with `FOR UPDATE` or `FOR SHARE` (decision 268).
+//!
+//! The commit compares their keys with later records, as it does for written keys. It also passes them to apply, which
+//! compares them with the locks of other transactions. A lock writes no record.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use datafusion::arrow::array::ArrayRef;
+use daybook_catalog::Topic;
+use daybook_text::{SqlError, sqlstate};
+use daybook_types::TopicId;
+
+use crate::write::writes::{Start, TopicWrites, check_writable, topic_of};
+use crate::write::{KeyHash, Table, Writes};
+
+/// The entry of the commit has four bytes for each row.
+const LOCKED_ROWS_MAX: usize = 1_000_000;
+
+/// Some rows that one statement has locked.
+#[derive(Debug)]
+pub(crate) struct Lock {
+    topic: Arc<Topic>,
+    table: Arc<Table>,
+    keys: Vec<Bytes>,
+    is_exclusive: bool,
+    /// The number of rows in this lock and in all earlier ones of the transaction.
+    total_rows: usize,
+}
+
+/// All rows of one topic that are locked in one mode.
+#[derive(Debug)]
+pub(crate) struct LockedKeys {
+    /// It has keys, but no records.
+    pub rows: TopicWrites,
+    pub is_exclusive: bool,
+}
+
+impl Writes {
+    /// Locks rows of `table`. `key` has one array for each column of the table's key, without NULL.
+    pub fn lock_rows(&mut self, table: &Arc<Table>, key: &[ArrayRef], is_exclusive: bool) -> Result<(), SqlError> {
+        // No other transaction can see a table that this one has created.
+        if self.stored_topic(table)?.is_none() {
+            return Ok(());
+        }
+        let topic = topic_of(table)?;
+        check_writable(&topic, table)?;
+
+        let keys = table.keys(key)?.keys();
+        let total_rows = self.locks.last().map_or(0, |last| last.total_rows) + keys.len();
+        if total_rows > LOCKED_ROWS_MAX {
+            let message = format!("a transaction can lock at most {LOCKED_ROWS_MAX} rows");
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often"));
+        }
+        if !keys.is_empty() {
+            self.locks.push(Lock { topic, table: Arc::clone(table), keys, is_exclusive, total_rows });
+        }
+        Ok(())
+    }
+
+    /// Releases the locks if the transaction has written nothing.
+    pub fn release_locks_if_unwritten(&mut self) {
+        if self.topics.is_empty() {
+            self.locks.clear();
+        }
+    }
+
+    /// Prepares the locks for the commit, which deletes the topics `deleted`. A written row needs no lock, because its
+    /// record conflicts with everything that a lock conflicts with.
+    pub(crate) fn combine_locks(&mut self, deleted: &[TopicId]) -> Result<(), SqlError> {
+        for Lock { topic, table, mut keys, is_exclusive, .. } in std::mem::take(&mut self.locks) {
+            keys.retain(|key| !self.has_written(topic.name.as_str(), &KeyHash::of(key)));
+            if keys.is_empty() || deleted.contains(&topic.id) {
+                continue;
+            }
+
+            let is_same = |known: &LockedKeys| known.rows.topic.id == topic.id && known.is_exclusive == is_exclusive;
+            let at = self.locked.iter().position(is_same).unwrap_or(self.locked.len());
+            if at == self.locked.len() {
+                self.locked.push(LockedKeys { rows: TopicWrites::new(topic, Start::Existing), is_exclusive });
+            }
+
+            let rows = &mut self.locked[at].rows;
+            rows.keys.extend(keys.iter().map(|key| (KeyHash::of(key), (0, 0))));
+            rows.identities.add(&table, keys.into_iter())?;
+        }
+        Ok(())
+    }
+}
