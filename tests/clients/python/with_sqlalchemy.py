@@ -1,6 +1,7 @@
 """SQLAlchemy: the inspector, reflected tables, and queries built from expressions."""
 
 import decimal
+from concurrent.futures import ThreadPoolExecutor
 
 import sqlalchemy as sa
 from sqlalchemy import orm
@@ -128,6 +129,43 @@ def models(store):
     that(inspector.get_columns(store.name)[0]["autoincrement"], "the key is serial")
     Base.metadata.drop_all(store.engine)
     that(not sa.inspect(store.engine).has_table(store.name), "the table is dropped")
+
+
+@scenario
+def row_locks(store):
+    class Base(orm.DeclarativeBase):
+        pass
+
+    class Show(Base):
+        __tablename__ = store.name
+        id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+        seats: orm.Mapped[int]
+
+    class Ticket(Base):
+        __tablename__ = f"tickets_{store.name}"
+        id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+
+    sold = sa.select(sa.func.count()).select_from(Ticket)
+
+    def buy_until_sold_out(options):
+        while True:
+            try:
+                with orm.Session(store.engine) as session, session.begin():
+                    show = session.get(Show, 1, with_for_update=options)
+                    if session.scalar(sold) >= show.seats:
+                        return
+                    session.add(Ticket())
+            except sa.exc.OperationalError as error:
+                equal("40001", error.orig.sqlstate, "the code of a conflict")
+
+    Base.metadata.create_all(store.engine)
+    with orm.Session(store.engine) as session:
+        session.add(Show(id=1, seats=20))
+        session.commit()
+        with ThreadPoolExecutor(6) as pool:
+            list(pool.map(buy_until_sold_out, [True, {"of": Show}, {"key_share": True}] * 2))
+        equal(20, session.scalar(sold), "the tickets for 20 seats")
+    Base.metadata.drop_all(store.engine)
 
 
 @scenario

@@ -7,8 +7,9 @@ import psycopg
 import statements
 import topics
 from compare import expect_rows
-from schema import CAPTURED, KEYED, KEYS, TABLES
+from schema import CAPTURED, KEYED, KEYS, TABLES, Writer
 from steps import SEEDS, Failure, operation, require
+from world import transaction
 
 
 @operation(weight=14, table=TABLES, seed=SEEDS)
@@ -19,6 +20,8 @@ def write(world, table, seed):
 
 @operation(weight=8, table=TABLES, seed=SEEDS, ending=("commit", "commit", "rollback"))
 def write_in_transaction(world, table, seed, ending):
+    if table.writer is Writer.SQL:
+        lock_beside_rival(world, table, seed, ending)
     world.write(table, random_changes(table, seed), ending)
 
 
@@ -71,6 +74,25 @@ def change_key(world, table, seed):
 @operation(table=("orders", "payments", "products"))
 def truncate(world, table):
     world.write(table, [f"TRUNCATE {{{table.id}}}"])
+
+
+def lock_beside_rival(world, table, seed, ending):
+    """Two transactions lock some rows. The second must fail exactly if the first has committed a conflicting lock."""
+    rng = random.Random(seed)
+    modes = [rng.choice(["UPDATE", "SHARE"]) for _ in range(2)]
+    first, second = [f"SELECT {table.key} FROM {{{table.id}}} WHERE {table.key} % {rng.randint(2, 5)} = 1 FOR {mode}" for mode in modes]
+    must_conflict = ending == "commit" and "UPDATE" in modes and bool(set(world.in_model(first)) & set(world.in_model(second)))
+
+    has_conflict = False
+    try:
+        with world.node.connect() as rival, rival.transaction():
+            rival.execute(world.schema.for_daybook(second))
+            with transaction(world.node.session(), ending):
+                expect_rows("locked rows", world.in_daybook(first), world.in_model(first))
+    except psycopg.errors.SerializationFailure:
+        has_conflict = True
+    if has_conflict != must_conflict:
+        raise Failure("a wrong outcome of row locks", f"conflict: {has_conflict}, after {ending} of {first} beside {second}")
 
 
 def random_changes(table, seed):
