@@ -161,7 +161,7 @@ class Chain:
             return self.report["finished"]
 
         wait_until(lambda: f"the end of {self.report} in {self.history}", finished)
-        remains = set(self.report["remains"])
+        remains = self.unclean_places()
         expected = {f"topic {link.topic}" for link in self.links if link.topic and link.is_unreached}
         expected |= {f"keys in topic {self.links[0].topic}"} if self.keeps_keys else set()
 
@@ -178,13 +178,16 @@ class Chain:
             assert self.person not in names or link.is_unreached, f"{link.name} still has the person {context}"
             assert self.other in names or not link.keeps_others, f"{link.name} has lost another person {context}"
 
+    def unclean_places(self):
+        return set(self.report["remains"]) | {place["place"] for place in self.report["places"] if place["state"] == "key remains"}
+
     def check_files(self, files, topics):
         """`files` have the person. `topics` has the name of each topic by its id, and by the id of its table."""
-        remains = self.report["remains"]
+        remains = self.unclean_places()
         for file in files:
             # A table with keys stores what its topic has.
             if found := re.search(r"/partitions/([0-9a-f]{32})", file) or re.search(r"/views/table-([0-9a-f]{16})-", file):
-                is_named = {f"topic {topics[found[1]]}", f"keys in topic {topics[found[1]]}"} & set(remains)
+                is_named = {f"topic {topics[found[1]]}", f"keys in topic {topics[found[1]]}"} & remains
             elif found := re.search(rf"/views/.*({self.label}_\d+(_writer)?)-", file):
                 is_named = any(place.startswith("view ") and place.endswith(f" {found[1]}") for place in remains)
             else:

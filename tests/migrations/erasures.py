@@ -134,7 +134,8 @@ def test_queries_continue_during_erasures_and_a_crash_resumes_them():
 def test_the_readers_of_a_table_lose_an_erased_row_without_a_tombstone():
     with Deployment() as app:
         app.upstream.sql("CREATE TABLE t (id int PRIMARY KEY, name text)", "INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c')")
-        app.capture()
+        # Only then can a row that the table still has be erased.
+        app.capture(skip="delete")
         app.replicate()
         app.sql("CREATE MATERIALIZED VIEW names AS SELECT name FROM t", "SELECT * FROM names")
         erase = ["erase", "--topic", "app.public.t", "--key"]

@@ -96,7 +96,9 @@ def test_a_captured_key_can_be_given_in_another_spelling():
             CREATE TABLE p (a int, b numeric(4,1), s text, PRIMARY KEY (b, a)); INSERT INTO p VALUES (1, 2, '{SECRET}'), (2, 1, '')""")
         app.capture()
         app.migrate("ALTER TABLE n RENAME id TO number; UPDATE n SET s = s")
+        app.migrate(*(f"DELETE FROM {table} WHERE s <> ''" for table in "unp"))
 
         for table, key, remaining in ("u", json.dumps({"id": UUID.upper()}), 0), ("n", "7", 1), ("p", '{"b": 2, "a": 1}', 1):
             erase(app, f"app.public.{table}", key)
             app.expect(f"SELECT s FROM {table}", [("",)] * remaining)
+            app.expect(f"SELECT 1 FROM records('app.public.{table}') WHERE value LIKE '%{SECRET}%'", [])

@@ -75,6 +75,7 @@ def test_an_erasure_follows_renamed_columns():
         capture_people(app)
         for old, new in (("id", "person"), ("mail", "former"), ("phone", "mail"), ("former", "phone")):
             app.migrate(f"ALTER TABLE people RENAME {old} TO {new}")
+        app.migrate("UPDATE people SET phone = NULL WHERE person = 1")
         assert records_with(app, "mail-1") == 1
 
         app.run("erase", "--topic", TOPIC, "--key", '{"person":1}', "--fields", "$.before.phone,$.after.phone", "--wait")
@@ -89,6 +90,7 @@ def test_an_erasure_finds_the_keys_of_an_earlier_source():
         app.migrate("ALTER TABLE people RENAME id TO person")
         app.sql("DROP SOURCE app")
         app.capture()
+        app.migrate("DELETE FROM people WHERE person = 1")
         assert records_with(app, "mail-1") == 2
 
         app.run("erase", "--topic", TOPIC, "--key", '{"person":1}', "--wait")

@@ -49,5 +49,8 @@ def test_a_captured_row_keeps_a_large_value_that_updates_omit():
 
         app.migrate("UPDATE people SET visits = 2 WHERE id > 1")
         app.expect_equal("people")
-        app.run("erase", "--topic", topic, "--key", '{"id":1}', "--fields", "$.before.mail,$.after.mail", "--wait")
+        erase = ["erase", "--topic", topic, "--key", '{"id":1}', "--fields", "$.before.mail,$.after.mail", "--wait"]
+        assert "still has the data" in app.run(*erase, status=1).stderr
+        app.migrate("UPDATE people SET mail = NULL WHERE id = 1")
+        app.run(*erase)
         app.expect("SELECT id, visits, mail, length(story) FROM people", [(1, 1, None, 6400), (2, 2, "mail-2", 6400), (3, 2, "mail-3", 6400)])

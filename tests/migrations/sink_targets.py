@@ -79,7 +79,7 @@ def test_a_table_that_the_sink_does_not_manage_is_loaded_after_a_swap():
 @long_tier
 def test_an_erasure_names_the_dropped_columns_of_a_replica_but_not_the_renamed_ones():
     with replicated_orders() as app:
-        app.migrate("ALTER TABLE orders DROP a; ALTER TABLE orders RENAME b TO a")
+        app.migrate("ALTER TABLE orders DROP a; ALTER TABLE orders RENAME b TO a", "DELETE FROM orders WHERE id = 1")
         [(topic,)] = app.sql("SELECT topic FROM daybook.source_tables")
         plan = app.run("erase", "--topic", topic, "--key", '{"id":1}', "--dry-run").stdout
         assert "a_dropped" in plan and plan.count("of its target") == 1, plan

@@ -203,6 +203,7 @@ SCRIPTS = {
     "DiscardTemporary": ["DISCARD TEMP"],
     "Refresh": ["?REFRESH MATERIALIZED VIEW totals"],
     "Acl": ["!CREATE ACL ALLOW READ ON TOPIC 'orders' TO PUBLIC"],
+    "Erase": ["!ERASE FROM orders WHERE id = 1; !ERASE FROM orders WHERE id = 1 WITH (dry_run)"],
     "CreateTopic": ["!CREATE TOPIC out"],
     "Role": ["!CREATE ROLE ann; !ALTER USER eve SUPERUSER; !DROP ROLE customers"],
     "Nothing": ["ANALYZE orders; VACUUM orders"],

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use daybook_catalog::{Catalog, Topic, UnreachedTopic};
 use daybook_command::Derivation;
 use daybook_record::erasure_rule::{Erasure, Erasures};
-use daybook_types::{Lsn, NodeId, ShardId, TopicId};
+use daybook_types::{Lsn, NodeId, ShardId, TimestampMs, TopicId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -53,12 +53,16 @@ pub struct ErasureLocation {
     pub state: LocationState,
     /// If it is done, this is empty, unless other data was lost too.
     pub reason: String,
+    /// For a key that remains, the time from which compaction or retention removes it. `None` if it stays permanently.
+    pub expires: Option<TimestampMs>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LocationState {
     Done,
     Waiting,
+    /// Only the key remains, in a tombstone or as the name of a stream.
+    KeyRemains,
     OutOfReach,
 }
 
@@ -76,25 +80,43 @@ impl LocationState {
         match self {
             Self::Done => "done",
             Self::Waiting => "waiting",
+            Self::KeyRemains => "key remains",
             Self::OutOfReach => "out of reach",
         }
     }
 }
 
 impl ErasureLocation {
-    /// The location of the erased keys that stay in `topic`.
-    pub fn of_keys(topic: &Topic) -> Self {
-        let reason = match (topic.settings.streams, topic.settings.cleanup_compact) {
-            (true, _) => "the names of the erased streams stay permanently",
-            (false, true) => {
-                "erased keys stay in tombstones until compaction removes them, at least for delete.retention.ms"
-            }
-            (false, false) => "erased keys stay in their tombstones until retention removes them",
+    /// The location of the keys that stay in `topic` after an erasure at `time`.
+    pub fn of_keys(topic: &Topic, time: TimestampMs) -> Self {
+        let settings = &topic.settings;
+        let (reason, kept_ms) = match (settings.streams, settings.cleanup_compact) {
+            (true, _) => ("the names of the erased streams stay permanently", None),
+            (false, true) => (
+                "tombstones have the erased keys, until a compaction after delete.retention.ms",
+                Some(settings.delete_retention_ms),
+            ),
+            (false, false) => (
+                "tombstones have the erased keys, until retention removes them",
+                Some(settings.retention_ms).filter(|ms| *ms >= 0),
+            ),
         };
-        Self::out_of_reach(
-            format!("keys in topic {}", topic.name),
-            format!("{reason}; all readers of the topic get them"),
-        )
+        Self {
+            node: None,
+            place: format!("keys in topic {}", topic.name),
+            state: LocationState::KeyRemains,
+            reason: reason.to_owned(),
+            expires: kept_ms.and_then(|ms| time.0.checked_add(ms)).map(TimestampMs),
+        }
+    }
+
+    /// The location of a file that `COPY TO` has written. The empty path stands for those that a topic has no room to name.
+    pub fn of_file(path: &str) -> Self {
+        let (name, reason) = match path {
+            "" => ("further files".to_owned(), "COPY TO has written them; find copy_to_file in the audit topic"),
+            path => (format!("file {path}"), "COPY TO has written it; delete it, or export it again"),
+        };
+        Self::out_of_reach(name, reason.to_owned())
     }
 
     /// The note for an erased topic in which rows were copied to other keys. It does not make the erasure incomplete.
@@ -115,13 +137,13 @@ impl ErasureLocation {
         Some(Self::out_of_reach(name.to_owned(), format!("it reads topic {}; erase the data there", topic.name)))
     }
 
-    /// Whether the location is known to the server, and can keep erased data although nothing more is done there.
+    /// Whether the location is known to the server, and can keep more than a key although nothing more is done there.
     pub fn keeps_data(&self) -> bool {
         self.state == LocationState::OutOfReach && self.place != OUTSIDE && !self.place.starts_with(MOVED_ROWS)
     }
 
     fn out_of_reach(name: String, reason: String) -> Self {
-        Self { node: None, place: name, state: LocationState::OutOfReach, reason }
+        Self { node: None, place: name, state: LocationState::OutOfReach, reason, expires: None }
     }
 }
 
@@ -143,7 +165,7 @@ impl LocationReport {
             true => (LocationState::OutOfReach, self.reason.clone()),
             false => (LocationState::Waiting, self.reason.clone()),
         };
-        Some(ErasureLocation { node: Some(node), place: self.place.clone(), state, reason })
+        Some(ErasureLocation { node: Some(node), place: self.place.clone(), state, reason, expires: None })
     }
 }
 
@@ -220,8 +242,12 @@ impl ShardHandle {
             locations.extend(reader.map(|reader| ErasureLocation { node: Some(*node), ..reader }).or(state));
         }
 
-        let with_keys = related.iter().flat_map(|erasure| &erasure.rules).filter(|rule| rule.keeps_keys);
-        locations.extend(with_keys.filter_map(|rule| Some(ErasureLocation::of_keys(catalog.topic_by_id(rule.topic)?))));
+        for erasure in &related {
+            let with_keys = erasure.rules.iter().filter(|rule| rule.keeps_keys);
+            let topics = with_keys.filter_map(|rule| catalog.topic_by_id(rule.topic));
+            locations.extend(topics.map(|topic| ErasureLocation::of_keys(topic, erasure.time)));
+        }
+        locations.extend(catalog.exported_files(&erased).into_iter().map(ErasureLocation::of_file));
         locations.extend(unreached.iter().map(ErasureLocation::of_topic));
         locations
             .extend(catalog.topics_with_moved_rows(&erased).iter().map(|topic| ErasureLocation::of_moved_rows(topic)));

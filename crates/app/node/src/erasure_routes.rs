@@ -1,4 +1,4 @@
-//! The HTTP routes of `daybook erase`.
+//! The HTTP routes of `daybook erase`, and the same steps for the records that the statement `ERASE` has found.
 //!
 //! A selector identifies a person. It appears only in the body of a request: never in a path, an answer, an error or the
 //! audit topic.
@@ -10,14 +10,17 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use daybook_auth::Resource;
+use daybook_connector_statements::source::DatabaseSource;
 use daybook_handle::{Erasure, LocationState, Selector, ShardHandle};
 use daybook_listen::route::{Client, Json, Page, Paging, Path, Permission, Problem, Route, Routes, State, detached};
+use daybook_session::{ErasedRecords, RecordsToErase, SqlError};
 use daybook_types::{Offset, PartitionIndex};
-use daybook_upkeep::erasure::{EraseError, Request};
+use daybook_upkeep::erasure::{EraseError, Plan, Request};
 use daybook_view::{ErasureRequest, SqlCatalog, ViewStates};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::connector_settings::source_kinds;
 use crate::restored_erasures::ExportedErasures;
 use crate::sql_process::SqlProcess;
 
@@ -26,6 +29,14 @@ pub(crate) struct ErasureApi {
     pub shard: ShardHandle,
     pub sql: SqlProcess,
     pub cluster_id: String,
+}
+
+/// What a request says besides its records.
+struct Choices {
+    rebuild: Vec<String>,
+    keep: Vec<String>,
+    now: bool,
+    dry_run: bool,
 }
 
 /// A record is erased if it matches any key, header, tag or offset.
@@ -103,12 +114,16 @@ pub struct ErasureReport {
     pub user: String,
     pub topic: String,
     pub fields: Vec<String>,
+    /// `waiting`, `data remains`, `key remains` or `complete`.
+    pub state: String,
     /// No place is waiting.
     pub finished: bool,
-    /// It has finished, and `remains` is empty.
+    /// Every place is clean.
     pub complete: bool,
-    /// The places that can keep erased data although the server knows them. `places` has the reasons.
+    /// The places that can keep more than a key although the server knows them. `places` has the reasons.
     pub remains: Vec<String>,
+    /// The latest `expires_ms` of the places in which a key remains. Null if there is none, or if one does not expire.
+    pub keys_expire_ms: Option<i64>,
     pub places: Vec<ErasurePlaceReport>,
 }
 
@@ -116,9 +131,11 @@ pub struct ErasureReport {
 pub struct ErasurePlaceReport {
     pub place: String,
     pub node: Option<u32>,
-    /// `done`, `waiting` or `out of reach`.
+    /// `done`, `waiting`, `key remains` or `out of reach`.
     pub state: String,
     pub reason: String,
+    /// For a key in a tombstone, the time from which compaction or retention removes it.
+    pub expires_ms: Option<i64>,
 }
 
 impl ErasureApi {
@@ -177,13 +194,43 @@ impl ErasureApi {
     async fn erase(&self, user: &str, request: EraseRequest) -> Result<EraseAnswer, Problem> {
         let selectors = request.selectors()?;
         let EraseRequest { topic, fields, rebuild, keep, now, dry_run, .. } = request;
-        let mut request = Request { topic, selectors, fields };
+        let mut request = Request { topic, selectors, fields, is_from_search: false };
         self.translate_columns(&mut request);
         let respelled = self.add_key_spellings(&mut request).await?;
         let mut plan = daybook_upkeep::erasure::plan(&self.shard, request).await.map_err(problem)?;
         let used = respelled.iter().filter_map(|key| plan.erasure.rules.first()?.position_of(key)).collect();
         plan.add_stored(0, used, BTreeSet::new(), None).map_err(problem)?;
 
+        self.carry_out(user, plan, Choices { rebuild, keep, now, dry_run }).await
+    }
+
+    /// Erases the records that the statement `ERASE` has found. Its session has checked the rights, and writes the audit record.
+    pub async fn erase_found(&self, found: RecordsToErase) -> Result<ErasedRecords, SqlError> {
+        let RecordsToErase { user, topic, topic_id, keys, offsets, rebuild, keep, now, dry_run } = found;
+        let mut selectors = Vec::from_iter(keys.into_iter().map(|key| Selector::Key(key.into())));
+        selectors.extend(offsets.into_iter().map(|(index, offset)| Selector::Offset(index, offset)));
+        let request = Request { topic, selectors, fields: Vec::new(), is_from_search: true };
+
+        let erased = async {
+            let plan = daybook_upkeep::erasure::plan(&self.shard, request).await.map_err(problem)?;
+            if !plan.erasure.concerns(topic_id) {
+                return Err(Problem::change_refused("the table was replaced during the search; try again"));
+            }
+            self.carry_out(&user, plan, Choices { rebuild, keep, now, dry_run }).await
+        };
+        let EraseAnswer { found, effects, warnings, erasure } =
+            erased.await.map_err(|problem| ErasedRecords::refusal(problem.detail()))?;
+
+        Ok(ErasedRecords {
+            lsn: erasure.map(|report| daybook_types::Lsn(report.lsn)),
+            records: found.into_iter().map(|found| (found.topic, found.records)).collect(),
+            effects: [effects, warnings].concat(),
+        })
+    }
+
+    /// Checks `plan` against the tables, views and sinks, and then commits it.
+    async fn carry_out(&self, user: &str, mut plan: Plan, choices: Choices) -> Result<EraseAnswer, Problem> {
+        let Choices { rebuild, keep, now, dry_run } = choices;
         let topics = plan.erasure.rules.iter().map(|rule| rule.topic).collect();
         let fields = plan.erasure.rules.iter().flat_map(|rule| rule.fields.clone()).collect();
         let parts_of_keys = Vec::from_iter(
@@ -201,8 +248,10 @@ impl ErasureApi {
             return Err(Problem::change_refused(views.refusals.join("\n")));
         }
 
-        let daybook_view::StoredMatches { records, used_selectors, used_fields, not_json, .. } = views.stored;
+        let daybook_view::StoredMatches { records, used_selectors, used_fields, not_json, current_row, .. } =
+            views.stored;
         plan.add_stored(records, used_selectors, used_fields, not_json).map_err(problem)?;
+        self.check_captured_rows(&mut plan, current_row)?;
 
         let effects = views.steps.iter().map(|(place, effect)| format!("{place}: {effect}")).collect();
         let found = Vec::from_iter(plan.found.iter().map(|found| MatchingRecords {
@@ -222,6 +271,34 @@ impl ErasureApi {
             answer.erasure = Some(self.find(lsn.0).await?);
         }
         Ok(answer)
+    }
+
+    /// A source writes a row again whenever it compares or copies its table, so it would undo the erasure of data that its
+    /// database still has. `stored` is a record of a present row that only a table has.
+    fn check_captured_rows(&self, plan: &mut Plan, stored: Option<(PartitionIndex, Offset)>) -> Result<(), Problem> {
+        let (Some(found), Some(rule)) = (plan.found.first(), plan.erasure.rules.first()) else { return Ok(()) };
+        let topic = &found.topic;
+        let Some(source) = self.shard.capturing_source(topic) else { return Ok(()) };
+        let Some((index, offset)) = found.captured_row.or(stored) else { return Ok(()) };
+
+        let definitions = SqlCatalog::new(self.shard.definitions());
+        let options =
+            definitions.get(&source).and_then(|item| DatabaseSource::of(item.source(&source_kinds()).ok()?).ok());
+        let skip = options.map(|options| options.skip).unwrap_or_default();
+        if skip.delete || skip.truncate || skip.update && !rule.fields.is_empty() {
+            plan.warnings.push(format!(
+                "source {source}: it skips changes, so its database may still have the data; if so, the source writes it again"
+            ));
+            return Ok(());
+        }
+
+        let change = if rule.fields.is_empty() { "delete the row" } else { "set these columns to NULL" };
+        Err(Problem::change_refused(format!(
+            "the database of source {source} still has the data of the record at {}:{offset} of topic {topic}, and the \
+             source would write it again; {change} in the database, run WAIT FOR SOURCE {source}, and then erase; if the \
+             source can no longer read that table, exclude it from the source",
+            index.0
+        )))
     }
 
     async fn find(&self, lsn: u64) -> Result<ErasureReport, Problem> {
@@ -247,20 +324,32 @@ impl ErasureApi {
         let finished = places.iter().all(|place| place.state != LocationState::Waiting);
         let remains =
             BTreeSet::from_iter(places.iter().filter(|place| place.keeps_data()).map(|place| place.place.clone()));
+        let keys = places.iter().filter(|place| place.state == LocationState::KeyRemains);
+        let expiries = Vec::from_iter(keys.map(|place| place.expires.map(|time| time.0)));
+        let state = match finished {
+            false => LocationState::Waiting.name(),
+            true if !remains.is_empty() => "data remains",
+            true if !expiries.is_empty() => LocationState::KeyRemains.name(),
+            true => "complete",
+        };
+
         ErasureReport {
             lsn: erasure.lsn.0,
             time_ms: erasure.time.0,
             user: erasure.user.clone(),
             topic: topic_of(erasure).to_owned(),
             fields: erasure.rules.first().map(|rule| rule.field_paths()).unwrap_or_default(),
+            state: state.to_owned(),
             finished,
-            complete: finished && remains.is_empty(),
+            complete: finished && remains.is_empty() && expiries.is_empty(),
+            keys_expire_ms: expiries.into_iter().reduce(|one, other| Some(one?.max(other?))).flatten(),
             remains: remains.into_iter().collect(),
             places: Vec::from_iter(places.into_iter().map(|place| ErasurePlaceReport {
                 place: place.place,
                 node: place.node.map(|node| node.0),
                 state: place.state.name().to_owned(),
                 reason: place.reason,
+                expires_ms: place.expires.map(|time| time.0),
             })),
         }
     }

@@ -39,6 +39,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
+use crate::erasure_routes::ErasureApi;
 use crate::member::{LocalMember, Port, QueryServer, SinkVerifier};
 
 pub use self::child::run_sql_process;
@@ -82,7 +83,10 @@ impl SqlProcess {
         let process =
             Self { address: listener.local_addr()?, link, view_reports: Arc::default(), holds: Arc::default() };
 
+        let shard = member.engine().shards().of_metadata().clone();
+        let cluster_id = member.engine().directory().cluster_id.clone();
         let services = NodeServices {
+            erasures: ErasureApi { shard: shard.clone(), sql: process.clone(), cluster_id },
             runtime: tokio::runtime::Handle::current(),
             access,
             leader_sources: member.share_sources(&sources),
@@ -94,7 +98,6 @@ impl SqlProcess {
             view_reports: Arc::clone(&process.view_reports),
             holds: Arc::clone(&process.holds),
         };
-        let shard = member.engine().shards().of_metadata().clone();
         let counters = SharedCounters::create(4)?;
         daybook_world::share_running_syncs(&counters.values[supervisor::RUNNING_SYNCS]);
 

@@ -7,6 +7,9 @@ use daybook_types::{Lsn, TopicId};
 
 use crate::declare::EstimatedSize;
 
+/// The files that one topic names. A nightly export with a date in its name would otherwise add paths without a limit.
+const FILES_MAX: usize = 100;
+
 /// Adds `from` to what a topic is derived from. It has no effect if the topic does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct NoteDerivation {
@@ -30,12 +33,20 @@ pub enum Derivation {
     Letters = 2,
     /// A source has captured the same table into both topics, under its own name and under one that a migration has used.
     SameTable = 3,
+    /// The opposite direction: `COPY TO` has written data of the topic to a file, whose path is in the place of the name.
+    /// The empty path stands for all files that exceed the limit.
+    File = 4,
 }
 
 impl DerivedFrom {
     /// Adds a topic whose data was read without what the erasures up to `read_at` remove. The earliest read counts.
     pub fn add(&mut self, topic: &str, derivation: Derivation, read_at: Lsn) {
-        let known = self.0.entry((topic.to_owned(), derivation)).or_insert(read_at);
+        let mut key = (topic.to_owned(), derivation);
+        if derivation == Derivation::File && !self.0.contains_key(&key) && self.files().count() >= FILES_MAX {
+            key.0.clear();
+        }
+
+        let known = self.0.entry(key).or_insert(read_at);
         *known = read_at.min(*known);
     }
 
@@ -48,7 +59,7 @@ impl DerivedFrom {
     pub fn inherit(&mut self, gone: &str, earlier: &Self) {
         let direct = Vec::from_iter(self.iter().filter(|(topic, ..)| *topic == gone).map(|(_, last, _)| last));
         for last in direct {
-            for (topic, first, read_at) in earlier.iter() {
+            for (topic, first, read_at) in earlier.iter().filter(|(_, first, _)| *first != Derivation::File) {
                 let are_letters = first == Derivation::Letters && last == Derivation::Letters;
                 self.add(topic, if are_letters { Derivation::Letters } else { Derivation::Copy }, read_at);
             }
@@ -62,7 +73,7 @@ impl DerivedFrom {
 
     /// Removes the topics for which `stays` returns false.
     pub fn retain(&mut self, stays: impl Fn(&str) -> bool) {
-        self.0.retain(|(topic, _), _| stays(topic));
+        self.0.retain(|(topic, derivation), _| *derivation == Derivation::File || stays(topic));
     }
 
     /// The arguments of [`Self::add`], ordered by topic.
@@ -70,9 +81,14 @@ impl DerivedFrom {
         self.0.iter().map(|((topic, derivation), read_at)| (topic.as_str(), *derivation, *read_at))
     }
 
+    /// The paths of the files that have data of the topic, each with the LSN of [`Self::add`].
+    pub fn files(&self) -> impl Iterator<Item = (&str, Lsn)> {
+        self.iter().filter(|(_, derivation, _)| *derivation == Derivation::File).map(|(path, _, lsn)| (path, lsn))
+    }
+
     /// Whether the server has put no data of any topic into the topic.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.keys().all(|(_, derivation)| *derivation == Derivation::File)
     }
 }
 

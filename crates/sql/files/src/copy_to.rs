@@ -108,6 +108,11 @@ impl FileExport {
         Ok(Self { location, identity: user.identity().clone() })
     }
 
+    /// The path or the URL of the file.
+    pub fn path(&self) -> String {
+        self.location.shown(&self.location.path)
+    }
+
     /// Writes `rows` to the file, and returns their number. If the rows end with an error, an earlier file with the
     /// path is unchanged.
     pub async fn write(
@@ -128,7 +133,6 @@ impl FileExport {
         };
 
         let shown = location.shown(&location.path);
-        // An erasure does not reach the file, so the audit topic tells an administrator where the copies are.
         identity.audit_change("copy_to_file", Resource::sink(&shown), None);
 
         let mut output = in_background(move || {

@@ -92,6 +92,10 @@ pub(crate) fn authorize_statement(
             .identity
             .authorize_administrator("CREATE TOPIC")
             .map_err(|denied| permission_denied(&denied).with_hint("use daybook topic create")),
+        // It ignores row policies, and also changes the views and sinks of other users.
+        Kind::Erase(_) => {
+            privileges.identity.authorize_administrator("ERASE").map_err(|denied| permission_denied(&denied))
+        }
         Kind::Connection(_) => privileges
             .identity
             .authorize_administrator("changing connections")

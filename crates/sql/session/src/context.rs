@@ -14,6 +14,7 @@ pub(crate) mod client_connection;
 pub(crate) mod commit_turns;
 pub(crate) mod define_error;
 pub(crate) mod engine_context;
+pub(crate) mod erase_control;
 pub(crate) mod internal_relations;
 pub(crate) mod members;
 pub(crate) mod notices;

@@ -13,6 +13,7 @@ pub(crate) mod create_and_drop;
 pub(crate) mod cursor;
 pub(crate) mod definition_inputs;
 pub(crate) mod dump;
+pub(crate) mod erase;
 pub(crate) mod explain;
 pub(crate) mod forward;
 pub(crate) mod function;

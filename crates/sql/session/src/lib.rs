@@ -27,6 +27,7 @@ mod session;
 pub use authorize::owner_rights::source_loss;
 pub use context::backend::Backend;
 pub use context::engine_context::SqlParts;
+pub use context::erase_control::{EraseControl, ErasedRecords, RecordsToErase};
 pub use context::members::ConnectMember;
 pub use context::notices::Notices;
 pub use context::options::SqlOptions;

@@ -235,7 +235,7 @@ fn with_types(planned: &Schema, optimized: &Schema) -> Schema {
 }
 
 /// The parameter types known before planning, from the client and from casts.
-fn known(context: &QueryContext, query: &Query, given: &[Option<DataType>]) -> Vec<Option<FieldRef>> {
+pub(crate) fn known(context: &QueryContext, query: &Query, given: &[Option<DataType>]) -> Vec<Option<FieldRef>> {
     let mut known: Vec<_> =
         given.iter().map(|kind| kind.clone().map(|kind| Arc::new(Field::new("", kind, true)))).collect();
     for (number, sql_type) in cast_parameters(query) {
@@ -251,7 +251,7 @@ fn known(context: &QueryContext, query: &Query, given: &[Option<DataType>]) -> V
 }
 
 /// The types of all parameters, and whether each was given or inferred.
-fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<(Vec<FieldRef>, bool), SqlError> {
+pub(crate) fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<(Vec<FieldRef>, bool), SqlError> {
     let found = plan.get_parameter_fields().map_err(to_sql_error)?;
     let mut types = known;
     let computed = computed_parameters(plan)?;

@@ -241,6 +241,7 @@ impl Session {
             Kind::Connection(_) => "<a statement about a connection, which can contain a password>".into(),
             Kind::Role(role) if role.has_password() => "<a statement about a user, which contains a password>".into(),
             Kind::Source(_) => "<a statement about a source, which can contain a password>".into(),
+            Kind::Erase(_) => "<an ERASE statement, which identifies a person>".into(),
             _ => Arc::clone(&statement.text),
         });
 

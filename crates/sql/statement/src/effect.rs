@@ -20,7 +20,7 @@ pub enum Effect {
     Adds,
     /// Writes rows, or changes or removes something that exists.
     Changes,
-    /// Changes a source, a sink, a connection or a topic. That involves another system, so no rollback can undo it.
+    /// Changes a source, a sink, a connection or a topic, or erases rows. No rollback can undo that.
     ChangesConnector,
 }
 
@@ -92,6 +92,8 @@ impl Statement {
                 InquiryAction::Wait { .. } | InquiryAction::Verify { repairs: false, .. } => Effect::NeedsCommit,
                 InquiryAction::Verify { repairs: true, .. } => Effect::ChangesConnector,
             },
+            Kind::Erase(erase) if erase.options.is_dry_run => Effect::NeedsCommit,
+            Kind::Erase(_) => Effect::ChangesConnector,
             Kind::Sink(sink) => match sink.action {
                 SinkAction::Wait { .. } | SinkAction::Verify { repair: false } => Effect::NeedsCommit,
                 SinkAction::Create { .. }

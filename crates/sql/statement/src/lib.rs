@@ -9,6 +9,7 @@ mod copy_format;
 mod create_and_drop;
 mod cursor;
 mod effect;
+mod erase;
 mod grant;
 mod index;
 mod index_parts;
@@ -44,6 +45,7 @@ pub use copy_format::CopyFormat;
 pub use create_and_drop::{Drop, DropKind};
 pub use cursor::{Count, CursorStatement};
 pub use effect::Effect;
+pub use erase::{Erase, EraseOptions};
 pub use grant::{Grant, GrantTarget, ObjectClass, Objects, Rules};
 pub use owner::{AlterOwner, OwnerStatement};
 pub use policy::{PolicyAction, PolicyStatement};
@@ -90,6 +92,7 @@ pub enum Kind {
     /// One write for each clause that does something. Those that insert come last.
     Merge(Vec<Write>),
     Truncate(Truncate),
+    Erase(Box<Erase>),
     CreateTable(Box<NewTable>),
     TableOfSource(TableOfSource),
     Source(SourceStatement),
@@ -232,6 +235,7 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
         "MERGE" => merge::parse(words).map(Kind::Merge),
         "WITH" if merge::follows_with(words.clone()) => merge::parse(words).map(Kind::Merge),
         "TRUNCATE" => write::truncate(words).map(Kind::Truncate),
+        "ERASE" => Erase::parse(words).map(|erase| Kind::Erase(Box::new(erase))),
         "SELECT" | "VALUES" | "WITH" | "TABLE" => Ok(Kind::Query(QueryStatement::parse(words)?)),
         "SUBSCRIBE" => Ok(Kind::Subscribe(Subscribe::parse(words)?)),
         "EXPLAIN" => explain(words, source_kinds),

@@ -18,6 +18,7 @@
 //! - Which schema reads a record: `reader`, `schema_headers`, `subject` and `renamed_fields`.
 //! - From rows to records: `record_encoder`, and `record_patcher` for the bytes that an `UPDATE` changes.
 //! - The current row of a key: `last_records`. `table/identity` decides which keys are equal.
+//! - The records that the condition of `ERASE` selects: `table/row_search`.
 //! - The bytes of a stored row: `row_format`. `column_changes` decides which migrations keep them.
 //! - Scans: `scan`, `scan_report` and `uncommitted`. `scan/conditions` chooses the offsets to read.
 //! - Copies of rows in Parquet files: `column_cache`. `chunks` decides which offsets they cover, and when they are current.
@@ -82,7 +83,9 @@ pub use row_format::{PackedRows, PrimaryKeyFormat, RowFormat, primary_key_values
 pub use scan::RelationTable;
 pub use scan_report::{RecordCounts, ScanReport};
 pub use subject::{with_schema_ids, without_schema_ids};
-pub use table::{KeyDecoder, KeySearch, KeySpellings, REMOVAL_HEADER, comparable, is_removal};
+pub use table::{
+    FoundRecords, KeyDecoder, KeySearch, KeySpellings, REMOVAL_HEADER, RowCondition, RowSearch, comparable, is_removal,
+};
 pub use time_unit::TimeUnit;
 pub use type_change::{REPLACE_COLUMN, TypeChange};
 pub use uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};

@@ -7,6 +7,7 @@ mod change_events;
 mod identity;
 mod invalid_records;
 mod removals;
+mod row_search;
 mod schema_versions;
 mod value_parts;
 
@@ -27,6 +28,7 @@ use daybook_types::{Lsn, Offset, PartitionId};
 
 pub use self::identity::{KeyDecoder, KeySearch, KeySpellings, comparable};
 pub use self::removals::{REMOVAL_HEADER, is_removal};
+pub use self::row_search::{FoundRecords, RowCondition, RowSearch};
 pub(crate) use self::schema_versions::MissingValue;
 use self::schema_versions::SchemaVersions;
 pub(crate) use self::value_parts::{LocatedValues, ValueParts};
@@ -73,6 +75,8 @@ pub(crate) struct TableDecoder {
     keeps_unfit_rows: bool,
     /// Whether the output is the rows that are late, instead of the others.
     is_late_rows: bool,
+    /// Whether the output is the rows that change events have replaced or deleted, instead of their new rows.
+    is_earlier_rows: bool,
     versions: Option<Box<VersionRows>>,
 }
 
@@ -244,6 +248,7 @@ impl TableDecoder {
             lateness: None,
             keeps_unfit_rows: definition.replaces_by_key() || definition.versions.is_some(),
             is_late_rows: definition.is_late_rows,
+            is_earlier_rows: false,
             versions: definition.versions.clone(),
         })
     }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use daybook_command::Derivation;
-use daybook_types::Lsn;
+use daybook_command::{Derivation, DerivedFrom};
+use daybook_types::{Lsn, TopicId};
 
 use crate::{Catalog, Topic};
 
@@ -47,7 +47,7 @@ impl Catalog {
             let stays = || match derivation {
                 Derivation::Copy => from != topic.name.as_str(),
                 Derivation::Rows => !is_rewritten(topic),
-                Derivation::Letters => false,
+                Derivation::Letters | Derivation::File => false,
                 Derivation::SameTable => !erased.contains_key(topic.name.as_str()),
             };
             erased.get(from).is_some_and(|lsn| *lsn > read_at) && stays()
@@ -55,7 +55,7 @@ impl Catalog {
 
         let unreached = |(topic, from, derivation): (&Arc<Topic>, &str, Derivation)| {
             let reason = match derivation {
-                Derivation::Copy => format!("a statement or a sink has copied data of topic {from}; erase it here too"),
+                Derivation::Copy | Derivation::File => format!("a statement or a sink has copied data of topic {from}; erase it here too"),
                 Derivation::Rows if from == topic.name.as_str() => {
                     "an erasure has rolled back a large transaction, which has left aborted records; repeat that erasure"
                         .to_owned()
@@ -70,6 +70,35 @@ impl Catalog {
             UnreachedTopic { topic: Arc::clone(topic), reason }
         };
         self.walk(begins, |_| true).into_iter().map(unreached).collect()
+    }
+
+    /// The topics whose data a query gets if it reads `read`: those, and all from which they are derived. Each comes with
+    /// the LSN up to which that data reflects its erasures.
+    pub fn origins_of(&self, read: &DerivedFrom) -> BTreeMap<TopicId, Lsn> {
+        let mut origins = BTreeMap::<TopicId, Lsn>::new();
+        let mut remaining = Vec::from_iter(read.iter().map(|(name, _, read_at)| (name, read_at)));
+        while let Some((name, read_at)) = remaining.pop() {
+            let is_new = |topic: &&Arc<Topic>| origins.get(&topic.id).is_none_or(|known| read_at < *known);
+            let Some(topic) = self.topic(name).filter(is_new) else { continue };
+            origins.insert(topic.id, read_at);
+
+            remaining.extend(topic.derived_from.iter().filter_map(|(from, derivation, copied_at)| match derivation {
+                Derivation::Copy if from != name => Some((from, read_at.min(copied_at))),
+                Derivation::Copy | Derivation::File => None,
+                // An erasure in the origin also cleans this topic.
+                Derivation::Rows | Derivation::Letters | Derivation::SameTable => Some((from, read_at)),
+            }));
+        }
+        origins
+    }
+
+    /// The paths of the files that `COPY TO` has written from the topics `erased` before their erasure.
+    pub fn exported_files(&self, erased: &BTreeMap<String, Lsn>) -> BTreeSet<&str> {
+        let mut paths = BTreeSet::new();
+        for (topic, lsn) in erased.iter().filter_map(|(name, lsn)| Some((self.topic(name)?, *lsn))) {
+            paths.extend(topic.derived_from.files().filter(|(_, read_at)| *read_at < lsn).map(|(path, _)| path));
+        }
+        paths
     }
 
     /// The topics of `erased` in which a statement has copied rows to other keys before the erasure.

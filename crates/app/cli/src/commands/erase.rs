@@ -200,19 +200,23 @@ fn wait(client: &Client, report: &mut ErasureReport) -> anyhow::Result<()> {
 fn print_report(report: &ErasureReport) -> anyhow::Result<()> {
     let mut nodes: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for place in &report.places {
-        let row = (&place.state, &place.place, &place.reason);
+        let row = (state_text(&place.state, place.expires_ms), &place.place, &place.reason);
         nodes.entry(row).or_default().extend(place.node.map(|node| node.to_string()));
     }
 
     let mut table = Table::new(&[Text("PLACE"), Text("NODES"), Text("STATE"), Text("REASON")]);
     for ((state, place, reason), nodes) in nodes {
-        table.row([printable(place), nodes.join(","), state.clone(), printable(reason)]);
+        table.row([printable(place), nodes.join(","), state, printable(reason)]);
     }
     table.print()?;
 
     let lsn = report.lsn;
     match report.finished {
         true if report.complete => print_line(&format!("erasure {lsn} is complete")),
+        true if report.remains.is_empty() => {
+            let state = state_text(&report.state, report.keys_expire_ms);
+            print_line(&format!("erasure {lsn} has finished, and only the {state}"))
+        }
         true => print_line(&printable(&format!(
             "erasure {lsn} has finished, but data can remain: {}",
             report.remains.join(", ")
@@ -221,6 +225,10 @@ fn print_report(report: &ErasureReport) -> anyhow::Result<()> {
             print_line(&format!("erasure {lsn} continues; follow it with `daybook erasure describe {lsn} --wait`"))
         }
     }
+}
+
+fn state_text(state: &str, expires_ms: Option<i64>) -> String {
+    expires_ms.map_or_else(|| state.to_owned(), |time_ms| format!("{state} (expires {})", time_text(time_ms)))
 }
 
 fn list(session: &Session, client: &Client) -> anyhow::Result<()> {
@@ -232,11 +240,8 @@ fn list(session: &Session, client: &Client) -> anyhow::Result<()> {
     let mut table =
         Table::new(&[Number("LSN"), Text("TIME"), Text("USER"), Text("TOPIC"), Text("STATE"), Text("FIELDS")]);
     for report in reports {
-        let state = match report.finished {
-            true if report.complete => "complete".to_owned(),
-            true => "data remains".to_owned(),
-            false => "waiting".to_owned(),
-        };
+        let expires_ms = report.keys_expire_ms.filter(|_| report.finished && report.remains.is_empty());
+        let state = state_text(&report.state, expires_ms);
         let user = printable(&report.user);
         let fields = printable(&report.fields.join(","));
         table.row([report.lsn.to_string(), time_text(report.time_ms), user, report.topic, state, fields]);

@@ -20,7 +20,7 @@ use serde_json::json;
 use super::backup::{print, with_progress};
 use super::config::TierFlags;
 
-const WITHOUT_ERASURES: &str = "warning: whatever was erased after this backup is present again; if `daybook erase` \
+const WITHOUT_ERASURES: &str = "warning: whatever was erased after this backup is present again; if ERASE or `daybook erase` \
                                 was used since then, restore with --erasures FILE";
 
 #[derive(Debug, Args)]

@@ -36,7 +36,11 @@ async fn produce(shard: &ShardHandle, partition: PartitionId, codec: Compression
 
 async fn plan(shard: &ShardHandle, selector: Selector, field: Option<&str>) -> Result<Plan, EraseError> {
     let fields = Vec::from_iter(field.map(str::to_owned));
-    daybook_upkeep::erasure::plan(shard, Request { topic: "t".into(), selectors: vec![selector], fields }).await
+    daybook_upkeep::erasure::plan(
+        shard,
+        Request { topic: "t".into(), selectors: vec![selector], fields, ..Request::default() },
+    )
+    .await
 }
 
 async fn erase(shard: &ShardHandle, key: &'static str, field: Option<&str>) -> Lsn {
@@ -186,7 +190,7 @@ async fn the_keys_of_a_later_topic_with_the_same_name_are_erased_in_a_restored_o
     assert_eq!(Vec::from_iter(stored(shard, id).into_iter().map(|record| record.value)), [Some("stays".into())]);
 
     let again =
-        daybook_upkeep::erasure::plan(shard, Request { topic: "t".into(), selectors, fields: Vec::new() }).await;
+        daybook_upkeep::erasure::plan(shard, Request { topic: "t".into(), selectors, ..Request::default() }).await;
     assert_eq!(again.unwrap().warnings, ["no record matches 1 of 2 selectors: number 2"]);
     daybook.close().await;
 }
@@ -198,7 +202,7 @@ async fn keys_that_stay_are_named_and_a_removed_part_of_a_key_is_found() {
     let shard = daybook.store().shard();
     let id = create(shard, "delete").await;
     let remains = |lsn| {
-        let places = shard.erasure_locations(lsn).into_iter().filter(|place| place.keeps_data());
+        let places = shard.erasure_locations(lsn).into_iter().filter(|place| place.state == LocationState::KeyRemains);
         Vec::from_iter(places.map(|place| place.place))
     };
 
@@ -233,8 +237,8 @@ async fn the_follow_up_of_another_erasure_in_the_same_entry_is_not_reported() {
     let lsns: Vec<Lsn> = shard.propose_all(vec![Erase(follow_up), Erase(second)]).await.unwrap();
     assert_eq!(lsns[0], lsns[1]);
 
-    let keeps_data = |lsn| shard.erasure_locations(lsn).iter().any(|place| place.keeps_data());
-    assert!(keeps_data(first_lsn) && !keeps_data(lsns[1]));
+    let keeps_key = |lsn| shard.erasure_locations(lsn).iter().any(|place| place.state == LocationState::KeyRemains);
+    assert!(keeps_key(first_lsn) && !keeps_key(lsns[1]));
     daybook.close().await;
 }
 

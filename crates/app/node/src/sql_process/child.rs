@@ -154,6 +154,7 @@ async fn serve(
         options,
     });
     sql.set_members(node.clone());
+    sql.set_erasures(node.clone());
     sql.set_distances(node);
 
     let mut tls_tasks = JoinSet::new();

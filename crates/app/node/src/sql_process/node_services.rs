@@ -1,4 +1,4 @@
-//! What the SQL process needs from the node besides the shard: sources, the audit topic, and the other members.
+//! What the SQL process needs from the node besides the shard: sources, erasures, the audit topic, and the other members.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -15,7 +15,7 @@ use daybook_distance::{Distances, FrequentKey, Sample};
 use daybook_handle::ViewReport;
 use daybook_net::ipc::{Call, Link, Stream};
 use daybook_sampler::Sampler;
-use daybook_session::{ConnectMember, SqlError};
+use daybook_session::{ConnectMember, EraseControl, ErasedRecords, RecordsToErase, SqlError};
 use daybook_types::NodeId;
 use daybook_view::{OtherMembers, RetentionHolds, StoredOffsets};
 use parking_lot::Mutex;
@@ -26,6 +26,7 @@ use tokio::sync::mpsc;
 
 use super::messages::{Page, receive_pages, send_pages};
 use crate::connector_settings::source_kinds;
+use crate::erasure_routes::ErasureApi;
 use crate::member::{LeaderSources, OtherQueryServers, RemoteSinks};
 
 daybook_net::ipc::requests! {
@@ -46,6 +47,9 @@ daybook_net::ipc::requests! {
     };
     VerifySinkOn fn verify_sink_on(holder: NodeId, name: String, repair: bool) -> Result<Verification, SqlError> =
         node.runtime.block_on(node.remote_sinks.verify(holder, name, repair));
+
+    EraseRecords fn erase_records(records: RecordsToErase) -> Result<ErasedRecords, SqlError> =
+        node.runtime.block_on(node.erasures.erase_found(records));
 
     ExamineSource fn examine_source(source: String, is_new: bool) -> Result<Vec<String>, SqlError> =
         node.runtime.block_on(node.sources.examine(&parse(&source)?, is_new));
@@ -68,6 +72,7 @@ daybook_net::ipc::requests! {
 pub(super) struct NodeServices {
     pub runtime: Handle,
     pub access: Access,
+    pub erasures: ErasureApi,
     pub sources: Arc<dyn SourceControl>,
     pub other_members: Arc<dyn OtherMembers>,
     pub query_servers: Arc<OtherQueryServers>,
@@ -149,6 +154,13 @@ impl SourceControl for NodeClient {
 
     fn status(&self, name: &str) -> Option<SourceStatus> {
         self.0.call(ToNode::source_status(name.to_owned())).ok()?
+    }
+}
+
+#[async_trait]
+impl EraseControl for NodeClient {
+    async fn erase(&self, records: RecordsToErase) -> Result<ErasedRecords, SqlError> {
+        self.call(ToNode::erase_records(records)).await
     }
 }
 

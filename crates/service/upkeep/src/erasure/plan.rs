@@ -30,6 +30,8 @@ pub struct Request {
     pub selectors: Vec<Selector>,
     /// JSON paths, such as `$.name`. If there are none, the records are removed.
     pub fields: Vec<String>,
+    /// Whether a search has taken the selectors from records. Its keys then never have the present names of renamed columns.
+    pub is_from_search: bool,
 }
 
 /// What a request would do.
@@ -64,6 +66,9 @@ pub struct Found {
     /// A record with a key that is removed by a header or an offset. In a table with keys, an older value would take its
     /// place. The caller must refuse that, because only SQL knows the tables.
     pub part_of_key: Option<(PartitionIndex, Offset)>,
+    /// A record with erased data that the database of a source still has. The caller must refuse that too, unless the
+    /// source skips such changes.
+    pub captured_row: Option<(PartitionIndex, Offset)>,
 }
 
 #[derive(Debug, Error)]
@@ -89,8 +94,10 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
     let written_keys = Vec::from_iter(keys(&request.selectors).cloned());
     let history = ShardClient::from(shard.clone()).schema_history(topic.id);
     let fields_by_version = fields_by_version(&history, &fields);
-    let earlier_keys = earlier_keys(&history, &written_keys);
-    request.translate_keys(&key_fields(&history));
+    let earlier_keys = if request.is_from_search { Vec::new() } else { earlier_keys(&history, &written_keys) };
+    if !request.is_from_search {
+        request.translate_keys(&key_fields(&history));
+    }
 
     let mut selectors = [request.selectors.clone(), earlier_keys].concat();
     if topic.settings.streams && fields.is_empty() {
@@ -106,18 +113,12 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
     unused.remove(&matches.used_selectors, &matches.used_fields);
     let warnings = [unused.warnings(), warnings(topic, &request.fields, &matches)].concat();
     let mut plan = Plan { warnings, keys: keys(&selectors).cloned().collect(), unused, ..Plan::default() };
-    if let Some(source) = shard.capturing_source(&request.topic) {
-        plan.warnings.push(format!(
-            "the source {source} captures this topic; delete or change the rows in its database first, or the erased \
-             values return when a row is updated, and when the source reads the table again after a failover or a migration"
-        ));
-    }
     plan.erasure.id = Uuid::new_v4();
 
     let has_streams = topic.settings.streams && matches.records > 0;
     rule.keeps_keys = rule.fields.is_empty() && (has_streams || matches.has_tombstones || !matches.keys.is_empty());
     if rule.keeps_keys {
-        let ErasureLocation { place: location, reason, .. } = ErasureLocation::of_keys(topic);
+        let ErasureLocation { place: location, reason, .. } = ErasureLocation::of_keys(topic, plan.erasure.time);
         plan.warnings.push(format!("{location}: {reason}"));
     }
     plan.add(shard, topic, rule.clone(), &matches)?;
@@ -246,6 +247,7 @@ impl Plan {
             records: matches.records,
             tombstones,
             part_of_key: matches.part_of_key,
+            captured_row: matches.captured_row,
         });
         self.tombstones.extend(matches.tombstones(shard, topic)?);
         self.erasure.rules.push(rule);
@@ -316,7 +318,8 @@ fn warnings(topic: &Topic, fields: &[String], matches: &Matches) -> Vec<String> 
 }
 
 impl Unused {
-    fn all(Request { selectors, fields, .. }: &Request, rule: &ErasureRule) -> Self {
+    fn all(Request { selectors, fields, is_from_search, .. }: &Request, rule: &ErasureRule) -> Self {
+        let selectors = if *is_from_search { &[] } else { &selectors[..] };
         Self {
             fields: fields.iter().cloned().enumerate().collect(),
             selectors: (1..).zip(selectors.iter().map(|selector| rule.position_of(selector))).collect(),

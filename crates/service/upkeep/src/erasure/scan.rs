@@ -15,6 +15,8 @@ use daybook_record::{BatchBuilder, Compression, Record, batches, decode};
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs};
 use uuid::Uuid;
 
+use crate::erasure::captured_rows::CapturedRows;
+
 /// Less than Kafka's consumers fetch by default.
 const TOMBSTONE_BATCH_BYTES: usize = 512 * 1024;
 
@@ -36,6 +38,8 @@ pub(crate) struct Matches {
     pub has_tombstones: bool,
     /// The topic has a dead letter from the rule's origin, or expired records that could be such letters.
     pub may_have_letters: bool,
+    /// A record of a row that the database of a source still has.
+    pub captured_row: Option<(PartitionIndex, Offset)>,
 }
 
 struct Scan {
@@ -44,6 +48,8 @@ struct Scan {
     rule: ErasureRule,
     selected: Erasures,
     selected_by_key: Erasures,
+    /// `None` unless a source captures the topic.
+    captured: Option<CapturedRows>,
     matches: Matches,
 }
 
@@ -67,7 +73,7 @@ pub(crate) async fn scan(shard: &ShardHandle, topic: &Arc<Topic>, rule: &Erasure
                 step.await.ok_or_else(|| QueryError::Failed { cause: "the node is stopping".to_owned() })??;
         }
     }
-    Ok(scan.matches)
+    Ok(Matches { captured_row: scan.captured.and_then(|rows| rows.remaining()), ..scan.matches })
 }
 
 impl Scan {
@@ -83,6 +89,7 @@ impl Scan {
             topic: Arc::clone(topic),
             selected: only(rule.clone()),
             selected_by_key: only(ErasureRule { kinds: vec![SelectorKind::Key], ..rule.clone() }),
+            captured: shard.capturing_source(topic.name.as_str()).map(|_| CapturedRows::new(shard)),
             rule,
             matches: Matches::default(),
         }
@@ -113,7 +120,12 @@ impl Scan {
 
     fn examine(&mut self, partition: PartitionId, record: &Record) {
         self.matches.may_have_letters |= is_letter_of(record, &self.rule.letters_of);
-        if self.selected.rules_for(partition, record).is_empty() {
+        let is_selected = !self.selected.rules_for(partition, record).is_empty();
+        if let Some(captured) = &mut self.captured {
+            captured.add(&self.rule, partition.index, record, is_selected);
+        }
+
+        if !is_selected {
             let deleted = record.key.clone().filter(|_| record.value.is_none() && self.rule.letters_of.is_empty());
             self.matches.has_tombstones |=
                 deleted.is_some_and(|key| self.rule.position_of(&Selector::Key(key)).is_some());

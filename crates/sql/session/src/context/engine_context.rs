@@ -56,6 +56,7 @@ pub(crate) struct EngineContext {
     pub sinks: Option<Arc<dyn SinkControl>>,
     pub options: SqlOptions,
     pub distances: OnceLock<Arc<dyn Distances>>,
+    pub erasures: OnceLock<Arc<dyn crate::context::erase_control::EraseControl>>,
     /// Its own memory pool is not used: see [`Self::runtime_of`].
     runtime: RuntimeEnv,
     memory: Arc<QueryMemory>,
@@ -100,6 +101,7 @@ impl EngineContext {
             runtime,
             memory,
             distances: OnceLock::new(),
+            erasures: OnceLock::new(),
 
             source_statuses: Default::default(),
             awaited_sources: Default::default(),

@@ -97,10 +97,13 @@ pub(crate) async fn copy(
 ) -> Result<Answer, SqlError> {
     let file = copy.file.as_ref().map(|file| FileExport::authorize(&session.privileges, file)).transpose()?;
     let planned = planned_for_client(session, kind, &copy.query, parameters).await?;
-    let (_, (schema, rows)) = rows_of_plan(session, planned, kind, &copy.query, parameters, Purpose::Read).await?;
+    let began_at = session.shared.shard.applied();
+    let (planned, (schema, rows)) =
+        rows_of_plan(session, planned, kind, &copy.query, parameters, Purpose::Read).await?;
 
     match file {
         Some(file) => {
+            Box::pin(super::write::reads::note_export(session, &planned.uses, began_at, &file.path())).await?;
             let zone = daybook_value::Zone::named(session.settings.time_zone());
             Ok(crate::execute::answer::done(&format!("COPY {}", Box::pin(file.write(rows, &copy.format, zone)).await?)))
         }

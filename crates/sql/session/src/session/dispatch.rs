@@ -13,8 +13,8 @@ use crate::execute::definition_inputs::authorize_definition_inputs;
 use crate::execute::source::{self, tables};
 use crate::execute::write::{self, Work, copy_in, describe};
 use crate::execute::{
-    alter, comment, connection, create_and_drop, explain, function, grant, index, owner_statements, policy, query,
-    rename, role, schema, setting, show, sink, subscribe, temporary, topic, transaction,
+    alter, comment, connection, create_and_drop, erase, explain, function, grant, index, owner_statements, policy,
+    query, rename, role, schema, setting, show, sink, subscribe, temporary, topic, transaction,
 };
 use crate::resolve;
 use crate::session::Session;
@@ -46,6 +46,7 @@ impl Session {
             Kind::SourceInquiry(inquiry) => source::results::describe(&inquiry.action),
             Kind::Write(write) => describe::describe_writes(&mut self.state, std::slice::from_ref(&**write), given)?,
             Kind::Merge(clauses) => describe::describe_writes(&mut self.state, clauses, given)?,
+            Kind::Erase(erase) => erase::describe(&self.state, erase, given)?,
             Kind::Explain { .. } | Kind::ExplainView(_) => texts(&["QUERY PLAN"]),
             Kind::Setting(SettingStatement::Show(name)) => texts(&[setting::shown_name(name)]),
             Kind::Show(show) => texts(show.columns()),
@@ -102,6 +103,7 @@ impl Session {
             Kind::Write(write) => Box::pin(write::execute_write(state, Work::Rows(write, parameters))).await,
             Kind::Merge(clauses) => Box::pin(write::execute_write(state, Work::Merge(clauses, parameters))).await,
             Kind::Truncate(truncate) => Box::pin(write::execute_write(state, Work::Truncate(truncate))).await,
+            Kind::Erase(erase) => Box::pin(erase::execute_erase(state, erase, parameters)).await,
             Kind::CopyIn(write, format) => Box::pin(copy_in::start_copy(state, write, format)).await,
             Kind::CreateTable(table) => match table.form {
                 TableForm::OverTopic => {

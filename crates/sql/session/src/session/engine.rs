@@ -12,6 +12,7 @@ use daybook_types::NodeId;
 use tokio::net::UnixStream;
 
 use crate::context::engine_context::{EngineContext, SqlParts};
+use crate::context::erase_control::EraseControl;
 use crate::context::members::ConnectMember;
 use crate::context::running_statement::InheritAccount;
 use crate::execute::session_state::SessionState;
@@ -41,6 +42,11 @@ impl Sql {
     /// Sets where the catalog gets the distances of readers. Until then, the tables of distances are empty.
     pub fn set_distances(&self, distances: Arc<dyn Distances>) {
         self.shared.distances.get_or_init(|| distances);
+    }
+
+    /// Sets what carries out `ERASE`. Until then, that statement fails.
+    pub fn set_erasures(&self, erasures: Arc<dyn EraseControl>) {
+        self.shared.erasures.get_or_init(|| erasures);
     }
 
     /// Sets how queries are forwarded to other members. Until then, a query fails if it needs a relation that only

@@ -35,7 +35,7 @@ impl Session {
                 (_, Effect::ChangesConnector) => follows_connector = true,
                 (_, Effect::Changes) if follows_connector => {
                     let message = format!(
-                        "{} cannot be in one transaction with a statement that changes a source or a sink",
+                        "{} cannot be in one transaction with a statement that changes a source or a sink, or with ERASE",
                         statement.verb()
                     );
                     return Err(not_together(message).at(statement.offset + 1));

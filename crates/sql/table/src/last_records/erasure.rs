@@ -34,9 +34,13 @@ impl LastRecords {
     /// The keys of the records that have made the rows of `keys`, now or in the history of the table.
     pub fn record_keys_of(&mut self, keys: &[Bytes]) -> Result<BTreeSet<Bytes>, RelationError> {
         let stored = BTreeSet::from_iter(self.stored_keys_of(keys)?);
-        let mut found =
-            self.former_keys.as_ref().map(|former| former.of_rows(&stored)).transpose()?.unwrap_or_default();
-        for key in &stored {
+        self.record_keys_of_rows(&stored)
+    }
+
+    /// Like [`Self::record_keys_of`], for the keys under which the rows are `stored`.
+    pub fn record_keys_of_rows(&self, stored: &BTreeSet<Bytes>) -> Result<BTreeSet<Bytes>, RelationError> {
+        let mut found = self.former_keys.as_ref().map(|former| former.of_rows(stored)).transpose()?.unwrap_or_default();
+        for key in stored {
             for row in self.rows.versions(key)?.into_iter().filter_map(|version| version.row) {
                 found.extend(record_keys(&KeyRecords::decode(row)?).cloned());
             }

@@ -13,6 +13,9 @@ use crate::error::RelationError;
 /// Writes wait while a search reads this many keys.
 const SEARCHED_KEYS_MAX: usize = 256;
 
+/// A record with its partition, and whether it is the one that has made the present row of its key.
+type RestoredRecord = (PartitionIndex, Record, bool);
+
 /// The last change of one key in each partition. The last of them determines the row.
 #[derive(Debug)]
 pub(super) struct KeyVersions {
@@ -55,14 +58,17 @@ impl LastRecords {
     }
 
     /// Restores the records of the next few of `keys`. `None` after the last key.
-    pub fn next_records(&self, keys: &mut Keys) -> Result<Option<Vec<(PartitionIndex, Record)>>, RelationError> {
+    pub fn next_records(&self, keys: &mut Keys) -> Result<Option<Vec<RestoredRecord>>, RelationError> {
         let Some(mut part) = self.next_keys(keys, SEARCHED_KEYS_MAX)? else { return Ok(None) };
         self.unpack(&mut part)?;
 
         let mut found = Vec::new();
-        let versions = part.into_iter().flat_map(|found| found.versions);
-        for KeyRecords { partition, records, .. } in versions.filter_map(|(_, records)| records) {
-            found.extend(records.into_iter().map(|stored| (partition, stored.record)));
+        for KeyVersions { versions, .. } in part {
+            for (age, (_, records)) in versions.into_iter().rev().enumerate() {
+                let Some(KeyRecords { partition, records, .. }) = records else { continue };
+                let records = records.into_iter().enumerate();
+                found.extend(records.map(|(at, stored)| (partition, stored.record, age == 0 && at == 0)));
+            }
         }
         Ok(Some(found))
     }

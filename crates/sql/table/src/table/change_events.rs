@@ -35,6 +35,11 @@ impl TableDecoder {
             return Ok(());
         }
         let before = debezium.before(&self.value_slots);
+        if self.is_earlier_rows {
+            let Some(first) = before else { return Ok(()) };
+            let invalid = self.build(record, partition, Some(&text), first);
+            return self.accept(record, partition, invalid, output).map(drop);
+        }
         let matches_no_column = debezium.matches_no_column(&self.value_slots);
         let is_copy = of_record.is_none() && keys.primary.is_none();
         if is_copy && operation != Operation::Nothing && (partition.index.0 != 0 || keys.indexes.is_empty()) {

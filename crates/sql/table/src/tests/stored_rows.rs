@@ -96,7 +96,7 @@ impl Stored {
     fn records(&self) -> Vec<Record> {
         let mut keys = self.last.keys();
         let parts = std::iter::from_fn(|| self.last.next_records(&mut keys).unwrap());
-        let mut records = Vec::from_iter(parts.flatten().map(|(_, record)| record));
+        let mut records = Vec::from_iter(parts.flatten().map(|(_, record, _)| record));
         records.sort_by_key(|record| record.offset);
         records
     }

@@ -10,6 +10,7 @@ mod outputs;
 mod plan;
 mod rebuilds;
 mod removals;
+mod search;
 mod stored_records;
 mod tombstones;
 

@@ -16,6 +16,8 @@ pub struct Terminal {
     history_file: Option<PathBuf>,
     /// The remaining lines of pasted text. Each of them can be a backslash command.
     pending: VecDeque<String>,
+    /// Whether the next line can continue an `ERASE` statement.
+    is_in_erase: bool,
 }
 
 impl Terminal {
@@ -29,7 +31,7 @@ impl Terminal {
             // Without a history file, the history is empty.
             let _ = editor.load_history(file);
         }
-        Ok(Self { editor, history_file, pending: VecDeque::new() })
+        Ok(Self { editor, history_file, pending: VecDeque::new(), is_in_erase: false })
     }
 
     /// The next line; `None` at the end of input. `Some(None)` means the user discarded the line and any incomplete
@@ -50,6 +52,12 @@ impl Terminal {
 
     /// Adds to the history. A failure to write the history file does not stop the session.
     fn remember(&mut self, text: &str) {
+        // The condition of ERASE identifies a person.
+        if self.is_in_erase || text.split([';', ' ', '\t', '\n']).any(|word| word.eq_ignore_ascii_case("erase")) {
+            self.is_in_erase = !text.trim_end().ends_with(';');
+            return;
+        }
+
         let is_added = !text.trim().is_empty() && self.editor.add_history_entry(text).unwrap_or(false);
         if is_added && let Some(file) = &self.history_file {
             let _ = self.editor.append_history(file);

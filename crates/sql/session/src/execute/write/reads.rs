@@ -1,7 +1,7 @@
 //! Notes from which topics a write has computed its rows, so that an erasure can follow them (decisions 144 and 145).
 
 use daybook_auth::Operation;
-use daybook_command::Derivation;
+use daybook_command::{Derivation, DerivedFrom, NoteDerivation};
 use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_statement::write::ConflictAction;
@@ -14,11 +14,16 @@ use super::plan::Source;
 use super::run::Run;
 use crate::authorize::privileges::Privileges;
 use crate::authorize::privileges::readable::Readable;
+use crate::context::define_error::propose;
 use crate::context::engine_context::EngineContext;
 use crate::context::read_at::ReadAt;
 use crate::context::statement_reads::{StatementReads, ViewReads};
 use crate::execute::open_transaction::Transaction;
+use crate::execute::session_state::SessionState;
 use crate::plan::inputs::Uses;
+
+/// Of the path of an exported file, a topic stores only this much.
+const PATH_BYTES_MAX: usize = 512;
 
 /// Call it before a write reads anything.
 pub(super) fn begin_reads(shared: &EngineContext, transaction: &mut Transaction) {
@@ -45,6 +50,41 @@ pub(super) fn add_reads(privileges: &Privileges, transaction: &mut Transaction, 
     reads.daybook_relations.extend(uses.daybook_relations.iter().cloned());
     add_listed_keys(privileges, transaction, uses);
     add_quoted_records(&privileges.shared, transaction);
+}
+
+/// Stores with each topic behind a query that its data goes to the file `path`, so that later erasures name that file.
+/// Call it before the file is written.
+pub(crate) async fn note_export(
+    session: &mut SessionState,
+    uses: &Uses,
+    began_at: Lsn,
+    path: &str,
+) -> Result<(), SqlError> {
+    // A server that follows a bucket cannot write to the log.
+    if session.shared.follows_bucket {
+        return Ok(());
+    }
+
+    let mut query = Transaction::idle();
+    query.reads.began_at = began_at;
+    add_reads(&session.privileges, &mut query, uses);
+    session.at.temporary.rows.lock().trace(&mut query.reads.from);
+
+    let catalog = session.shared.shard.catalog();
+    let mut notes = Vec::new();
+    for (topic, read_at) in catalog.origins_of(&query.reads.from) {
+        let mut from = DerivedFrom::default();
+        from.add(&path[..path.floor_char_boundary(PATH_BYTES_MAX)], Derivation::File, read_at);
+        if catalog.topic_by_id(topic).is_some_and(|known| !known.derived_from.includes(&from)) {
+            notes.push(NoteDerivation { topic, from });
+        }
+    }
+
+    if !notes.is_empty() {
+        let detail = "COPY TO stores the path of its file in the log, so that an erasure can name the file";
+        session.shared.shard.propose_all(notes).await.map_err(|error| propose(&error).with_detail(detail))?;
+    }
+    Ok(())
 }
 
 /// Adds the topics whose keys a query can have read in `daybook.streams` or `daybook.frequent_keys`.

@@ -9,7 +9,7 @@ use crate::plan::names::SessionNames;
 
 pub(super) fn erasures(names: &SessionNames) -> SystemTable {
     let mut fields = vec![bigint("lsn"), time("requested_at"), text("requested_by"), text("topic"), text("fields")];
-    fields.extend([bigint("node"), text("place"), text("state"), text("reason")]);
+    fields.extend([bigint("node"), text("place"), text("state"), text("reason"), time("expires_at")]);
 
     let shared = Arc::clone(&names.shared);
     let identity = names.privileges.identity.clone();
@@ -31,6 +31,7 @@ pub(super) fn erasures(names: &SessionNames) -> SystemTable {
                     texts(location.place),
                     texts(location.state.name()),
                     optional(location.reason),
+                    moment(location.expires.map_or(-1, |time| time.0)),
                 ]
             }));
         }

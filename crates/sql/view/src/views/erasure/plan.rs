@@ -63,6 +63,11 @@ impl Views {
         let mut parts_of_keys = request.parts_of_keys.clone();
         if let Some(rule) = erasure.rules.first() {
             plan.stored = survey.stored_matches(rule)?;
+            if plan.stored.current_row.is_some() && self.shard().capturing_source(rule.topic_name.clone()).is_some() {
+                // The log can have a deletion of that row which the table has not applied yet.
+                self.advance_tables(&survey, rule.topic);
+                plan.stored = survey.stored_matches(rule)?;
+            }
             plan.refusals.extend(survey.separated_removals(rule, self.shard())?);
             parts_of_keys.extend(plan.stored.part_of_key.map(|(index, offset)| (rule.topic, index, offset)));
         }
@@ -174,7 +179,8 @@ impl Views {
         let readers = readers.iter().filter_map(|(location, read)| ErasureLocation::of_reader(location, read, &topics));
         let moved = survey.catalog.topics_with_moved_rows(&erased);
         let notes = moved.iter().map(|topic| ErasureLocation::of_moved_rows(topic));
-        let locations = topics.iter().map(ErasureLocation::of_topic).chain(readers).chain(notes);
+        let files = survey.catalog.exported_files(&erased).into_iter().map(ErasureLocation::of_file);
+        let locations = topics.iter().map(ErasureLocation::of_topic).chain(readers).chain(files).chain(notes);
         locations.map(|found| (found.place, found.reason)).collect()
     }
 

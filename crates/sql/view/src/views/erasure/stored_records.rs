@@ -11,11 +11,12 @@ use daybook_record::Record;
 use daybook_record::erasure_rule::{ErasureRule, NotJson, Selector, with_null_fields};
 use daybook_table::LastRecords;
 use daybook_text::sqlstate;
-use daybook_types::{Offset, PartitionIndex};
+use daybook_types::{Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::affected::Survey;
+use crate::Views;
 use crate::shared::SharedView;
 
 /// How long a plan waits for a table that is opening or is being written again.
@@ -34,6 +35,22 @@ pub struct StoredMatches {
     pub not_json: Option<(PartitionIndex, Offset)>,
     /// A record with a key that is removed, but not by that key.
     pub part_of_key: Option<(PartitionIndex, Offset)>,
+    /// A record whose present row is removed or changed.
+    pub current_row: Option<(PartitionIndex, Offset)>,
+}
+
+impl Views {
+    /// Waits until the tables over `topic` have all that is applied. Ignores those that cannot. Blocks.
+    pub(super) fn advance_tables(&self, survey: &Survey, topic: TopicId) {
+        let lsn = self.shard().applied();
+        let tables = survey.tables.values().filter(|table| table.topics.contains(&topic));
+        for table in
+            tables.filter(|table| !table.shared.is_elsewhere()).filter_map(|table| self.table(&table.definition))
+        {
+            let reached = async { tokio::time::timeout(OPENING_MAX, table.reach(lsn)).await };
+            let _ = tokio::runtime::Handle::current().block_on(reached);
+        }
+    }
 }
 
 impl Survey {
@@ -62,10 +79,11 @@ impl Survey {
             loop {
                 let part = stored.lock().next_records(&mut keys);
                 let Some(part) = part.map_err(|error| unreadable(table, error))? else { break };
-                for (index, record) in part {
+                for (index, record, is_current) in part {
                     let start = usize::try_from(index.0).ok().and_then(|index| starts.get(index));
-                    if start.is_some_and(|start| record.offset < *start) {
-                        count += u64::from(matches.examine(rule, index, &record));
+                    if start.is_some_and(|start| record.offset < *start) && matches.examine(rule, index, &record) {
+                        count += 1;
+                        matches.current_row = matches.current_row.or(is_current.then_some((index, record.offset)));
                     }
                 }
             }

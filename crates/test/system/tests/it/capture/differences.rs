@@ -86,6 +86,9 @@ async fn other_tables_continue_unless_a_view_combines_them_and_a_restart_shows_n
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erased_row_stays_erased_and_a_trimmed_topic_is_replaced_at_once() {
     let pair = Pair::start(SETUP, ", tables = 'sales'").await;
+    expect_records(&pair, "sales", 9).await;
+    pair.change("DELETE FROM sales WHERE id = 1 AND day = 3").await;
+    expect_records(&pair, "sales", 11).await;
     command(&pair.server, r#"erase --topic shop.public.sales --key {"id":1,"day":3} --wait"#);
     record_totals(&pair, "sum(n) AS total FROM sales").await;
     pair.expect("SELECT total FROM totals", &["8"]).await;

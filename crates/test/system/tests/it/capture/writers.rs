@@ -64,8 +64,10 @@ async fn a_key_can_be_erased_from_a_compacted_captured_topic() {
     rows(&pair.here, "ALTER SOURCE shop CREATE TABLES").await;
     pair.expect("SELECT count(*) FROM t", &["2"]).await;
 
-    command(&pair.server, r#"erase --topic shop.public.t --key {"id":1}"#);
+    pair.change("DELETE FROM t WHERE id = 1").await;
     pair.expect("SELECT id FROM t", &["2"]).await;
+    command(&pair.server, r#"erase --topic shop.public.t --key {"id":1}"#);
+    pair.expect("SELECT count(value) FROM records('shop.public.t')", &["1"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
