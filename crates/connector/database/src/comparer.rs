@@ -392,11 +392,10 @@ impl Comparer {
         let shard = writer.context.shard();
         let encoder = encoder(writer, topic, template.fields()).await?;
         let topic = shard.catalog().topic(topic).cloned();
-        let erasures = shard.erasures();
         let skip = writer.source.skip;
         let decoder = &mut self.decoder;
         let history = topic.as_ref().map(|topic| ShardClient::from(shard.clone()).schema_history(topic.id));
-        let mut rules = TableRules { template, topic, reason, skip, erasures, encoder, decoder };
+        let mut rules = TableRules { template, topic, reason, skip, encoder, decoder };
         let conversion = rules.conversion(history.unwrap_or_default());
         let merge = Merge {
             table: &table.name,

@@ -30,9 +30,6 @@ pub(super) trait Rules {
     /// Whether a deletion of the stored row can be written, and reveals no masked value.
     fn can_delete(&mut self, key: Option<&[u8]>, row: &[u8]) -> bool;
 
-    /// Whether the topic differs from the `copied` row only because of an erasure that must stay.
-    fn is_erased(&mut self, key: &[u8], copied: &[u8], stored: Option<&[u8]>) -> bool;
-
     /// Whether the topic keeps the rows that the database has deleted.
     fn keeps_deleted_rows(&self) -> bool;
 
@@ -130,7 +127,7 @@ impl Merged {
     fn compare(
         &mut self,
         identity: &[u8],
-        (stored, mut copied): (Row, Row),
+        (stored, copied): (Row, Row),
         rules: &mut impl Rules,
         output: Output,
     ) -> Option<(u8, Row)> {
@@ -141,14 +138,8 @@ impl Merged {
             self.replaces |= !rules.keeps_deleted_rows();
         }
 
-        let mut is_different =
+        let is_different =
             key.is_some() && stored.count > 0 && copied.count > 0 && !are_equal(&stored.json, &copied.json);
-        if let Some(key) = key.filter(|_| is_different || copied.count > stored.count)
-            && rules.is_erased(key, &copied.json, (stored.count > 0).then_some(&stored.json[..]))
-        {
-            copied = stored.clone();
-            is_different = false;
-        }
 
         // Without a key, only a truncation lets the topic lose the older record.
         let is_rewritten = stored.count > 0 && stored.is_outdated && rules.rewrites_outdated_rows();

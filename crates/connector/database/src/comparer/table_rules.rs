@@ -5,10 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_catalog::Topic;
 use daybook_connector_statements::source::{ComparisonReason, SkippedOperations};
-use daybook_handle::Erasures;
-use daybook_record::{partition_of_key, schema_version_header};
+use daybook_record::partition_of_key;
 use daybook_table::RecordEncoder;
-use daybook_types::{Offset, PartitionId, PartitionIndex, SchemaHistory, TimestampMs};
+use daybook_types::{PartitionId, PartitionIndex, SchemaHistory};
 
 use super::difference::Rules;
 use super::rows::{Event, are_equal, fields};
@@ -22,7 +21,6 @@ pub(super) struct TableRules<'a> {
     pub topic: Option<Arc<Topic>>,
     pub reason: ComparisonReason,
     pub skip: SkippedOperations,
-    pub erasures: Arc<Erasures>,
     pub encoder: RecordEncoder,
     pub decoder: &'a mut ValueDecoder,
 }
@@ -79,24 +77,6 @@ impl Rules for TableRules<'_> {
                 self.template.is_row(row)
                     && self.encoded(Operation::Read, None, row).is_some_and(|value| self.has_row(&value, row))
             }
-        }
-    }
-
-    /// Partitions change every night, and that does not affect the rows of the other partitions.
-    fn is_erased(&mut self, key: &[u8], copied: &[u8], stored: Option<&[u8]>) -> bool {
-        let partition = self.partition_of(Some(key)).filter(|_| self.reason == ComparisonReason::Partitions);
-        let Some(partition) = partition.filter(|id| self.erasures.end_of(*id) > Offset(0)) else { return false };
-
-        let value = self.encoded(Operation::Read, Some(key), copied);
-        let key = Some(Bytes::copy_from_slice(key));
-        let offset = Offset(0);
-        let timestamp = TimestampMs::NONE;
-        let headers = Vec::from_iter(schema_version_header(self.template.version));
-        let left = self.erasures.apply(partition, daybook_record::Record { offset, timestamp, key, value, headers });
-        match (left, stored) {
-            (None, None) => true,
-            (Some(left), Some(stored)) => left.value.is_some_and(|value| self.has_row(&value, stored)),
-            _ => false,
         }
     }
 

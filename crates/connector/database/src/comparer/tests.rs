@@ -28,10 +28,6 @@ impl Rules for PlainRules {
         !String::from_utf8_lossy(row).contains("secret")
     }
 
-    fn is_erased(&mut self, key: &[u8], _: &[u8], _: Option<&[u8]>) -> bool {
-        key == b"erased"
-    }
-
     fn keeps_deleted_rows(&self) -> bool {
         self.keeps_deleted_rows
     }
@@ -139,13 +135,12 @@ async fn only_the_rows_that_differ_are_written() {
         ("same", "r", after(json!({"n": 2, "large": "text", "added": null}))),
         ("changed", "r", after(json!({"n": 3}))),
         ("changed", "u", after(json!({"n": 5}))),
-        ("erased", "r", after(json!({"n": 6}))),
         ("deleted", "r", after(json!({"n": 7}))),
     ]);
 
     let (Merged { difference, replaces, .. }, output) = compare(stored, copied, PlainRules::default()).await;
     assert_eq!(output, [r#"-{"n":4}"#, r#"{"n":5}"#, r#"{"n":7}"#]);
-    assert_eq!((difference.rows, difference.missing, difference.extra, difference.different), (4, 1, 1, 1));
+    assert_eq!((difference.rows, difference.missing, difference.extra, difference.different), (3, 1, 1, 1));
     assert!(!replaces && difference.examples.contains(&(RowDifference::Extra, "gone".to_owned())));
 }
 
