@@ -19,18 +19,19 @@ MARKERS = make_markers([*ERASED, "kept"])
 PARTITIONS = 2
 SOURCE_TOPIC = "crm.public.people"
 
-# `matches` says independently of the server which records `flags` select.
-Erasure = collections.namedtuple("Erasure", "topic flags matches")
+# `matches` says independently of the server which records the `flags` of the command, or else the `statement`, select.
+Erasure = collections.namedtuple("Erasure", "topic flags matches statement", defaults=[None])
 Record = collections.namedtuple("Record", "key value headers timestamp")
 ERASURES = [
-    Erasure("visits", ["--key=7", "--rebuild=visitors"], lambda record: record.key == b"7"),
+    Erasure("visits", ["--key-base64=Nw==", "--rebuild=visitors"], lambda record: record.key == b"7"),
     Erasure("archive", ["--offset=0:1"], lambda record: record.key == b"7"),
     Erasure("patient", ["--key=patient-7"], lambda record: record.key == b"patient-7"),
     Erasure("booking", ["--tag=guest:7", "--fields=$.name"], lambda record: b"guest:7" in dict(record.headers).values()),
-    Erasure("clicks", ["--key=7", "--key-base64=OA=="], lambda record: record.key in (b"7", b"8")),
+    Erasure("clicks", [], lambda record: record.key in (b"7", b"8"), "ERASE FROM clicks WHERE id IN (7, 8)"),
     Erasure("payments", ["--header=payer=7", "--fields=$.name"], lambda record: ("payer", b"7") in record.headers),
-    Erasure("customers", ["--key=7", "--key=8"], lambda record: record.key in (b"7", b"8")),
-    Erasure(SOURCE_TOPIC, ['--key={"id":7}'], lambda record: record.key == b'{"id":7}'),
+    # These conditions have markers, which must be stored nowhere. Each also matches a row that the table no longer has.
+    Erasure("customers", [], lambda record: record.key in (b"7", b"8"), "ERASE FROM customers WHERE name IN ('{renamed}', '{parked}')".format_map(MARKERS)),
+    Erasure(SOURCE_TOPIC, [], lambda record: record.key == b'{"id":7}', "ERASE FROM people WHERE name = '{captured}'".format_map(MARKERS)),
 ]
 
 TABLES = {

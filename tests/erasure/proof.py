@@ -64,10 +64,10 @@ class Proof:
     def check_the_dry_run(self):
         assert "--rebuild" in self.run("erase", "--topic=visits", "--key=7", status=1).stderr
         for erasure in ERASURES:
-            answer = self.daybook("erase", "--topic", erasure.topic, *erasure.flags, "--dry-run")
+            count = self.request(erasure, is_dry_run=True)
             values = [self.application.before[place].value for place in self.application.matching(erasure)]
             expected = sum(value is not None and "aborted" not in erased_in(value) for value in values)
-            assert expected and answer["found"][0]["records"] == expected, f"{erasure.topic} has {expected} such records: {answer}"
+            assert expected and count == expected, f"{erasure.topic} has {expected} such records, not {count}"
         assert self.daybook("erasure", "list") == []
 
     def erase(self):
@@ -80,11 +80,19 @@ class Proof:
             leader = self.leader()
             sign = self.sign_of_step(erasure.topic, leader) if self.options.long else None
             before = sign and sign()
-            self.daybook("erase", "--topic", erasure.topic, *erasure.flags)
+            self.request(erasure)
             if sign:
                 self.kill_when(leader, lambda: sign() - before, f"the step for {erasure.topic}")
             self.check_reads(erasure.topic)
         self.application.write("clicks", (7, "later"))
+
+    def request(self, erasure, is_dry_run=False):
+        """Returns the number of selected records."""
+        if not erasure.statement:
+            return self.daybook("erase", "--topic", erasure.topic, *erasure.flags, *["--dry-run"] * is_dry_run)["found"][0]["records"]
+        rows = sql(self.member, f"{erasure.statement} WITH (dry_run = {is_dry_run})")
+        [count] = [records for _, place, records, _ in rows if place == f"topic {erasure.topic}" and records is not None]
+        return count
 
     def sign_of_step(self, topic, leader):
         """Each erasure is interrupted in another step. Returns a function whose set gets a new item when that step begins."""

@@ -43,7 +43,6 @@ class Table:
     dropped_columns: int = 0
     # "rename" or "replacement", if the source may still have to read one; see `World.separate`.
     unread_change: str | None = None
-    has_erasure: bool = False
 
     @property
     def is_captured(self):

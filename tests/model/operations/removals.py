@@ -5,6 +5,7 @@ import random
 import statements
 import topics
 from harness import wait_until
+from harness.files import files_with
 from schema import KEYED, KEYS
 from steps import SEEDS, Failure, operation, require
 
@@ -54,21 +55,40 @@ def compact(world, table, key, seed):
 
 @operation(table=KEYED, key=KEYS)
 def erase(world, table, key):
-    """Follows the guide: a captured row is deleted in its database first. In other tables, the erasure removes the row."""
-    world.in_database(table, f"DELETE FROM {table.name} WHERE {table.key} = {key}")
+    """Follows the guide: a captured row is deleted in its database first. In other tables, the erasure removes the row.
+
+    The row gets a label that no other row has had. For every second key, only an earlier version has that label.
+    """
+    person = f"Zq7person{world.reached['erase']}x"
+    label = table.columns["label"].name
+    rename = f"UPDATE {{{table.id}}} SET {label} = '%s' WHERE {table.key} = {key}"
+    world.write(table, [statements.insert(random.Random(key), table, [key]), rename % person])
     world.node.start_all()
     world.catch_up()
-    flags = []
+    for member in world.node.members:
+        wait_until(f"the label in the files of member {member.node}", lambda: files_with(person, member.data))
+
+    if key % 2:
+        world.write(table, [rename % "new"])
+    world.in_database(table, f"DELETE FROM {table.name} WHERE {table.key} = {key}")
+    world.catch_up()
+    options = ""
     if table.id == "customers" and world.has_expired_clicks():
-        flags = ["--rebuild", "visits"]
+        options = "WITH (rebuild = 'visits')"
         world.in_model("DELETE FROM expired_clicks")
 
+    (erasure, *_), *_ = result = world.node.sql(f"ERASE FROM {table.name} WHERE {label} = '{person}' {options}")
+    if erasure is None:
+        raise Failure(f"ERASE does not find a row of {table.id}", result)
+    world.node.command("erasure", "describe", erasure, "--wait")
+
     topic = world.node.topic(table)
-    erased_key = record_key(world, table, topic, key)
-    world.node.command("erase", "--topic", topic, "--key", erased_key, "--wait", *flags)
-    if remaining := offsets(world, topic, erased_key):
+    if remaining := offsets(world, topic, record_key(world, table, topic, key)):
         raise Failure(f"erased records of {table.id} remain", f"offsets {remaining} of {topic}")
-    table.has_erasure = True
+    for member in world.node.members:
+        if files := files_with(person, member.data) + [member.log] * (person in member.log.read_text()):
+            raise Failure(f"erased bytes of {table.id} remain", f"{person} is in {files} of member {member.node}")
+
     # The table keeps the history of its other rows, but its views are built again.
     position = table.column_names.index(table.key)
     kept = [(lsn, [row for row in rows if row[position] != key]) for lsn, rows in world.snapshots[table.id]]
