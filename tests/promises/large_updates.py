@@ -10,12 +10,10 @@ from deployment import Deployment
 from harness import long_tier, wait_until
 from row_locks import connect, three_members
 
-ROWS = 10_000
 
-
-def backfill_beside_writers(session, writers, rows):
+def backfill_beside_writers(session, writers, rows, mail_bytes):
     session.execute("CREATE TABLE users (id int PRIMARY KEY, logins int, mail text, email text)")
-    session.execute(f"INSERT INTO users SELECT n, 0, 'm' || n FROM generate_series(1, {rows}) n")
+    session.execute(f"INSERT INTO users SELECT n, 0, repeat('m', {mail_bytes}) || n FROM generate_series(1, {rows}) n")
     is_done = threading.Event()
     logins = []
 
@@ -53,11 +51,12 @@ def backfill_beside_writers(session, writers, rows):
 
 def test_a_backfill_commits_beside_small_updates():
     with Deployment() as app, app.connect() as session, app.connect() as first, app.connect() as second:
-        backfill_beside_writers(session, [first, second], ROWS)
+        backfill_beside_writers(session, [first, second], rows=10_000, mail_bytes=1)
 
 
 @long_tier
 def test_a_staged_backfill_commits_on_a_follower():
     with three_members() as cluster:
         _, follower, _ = cluster.settle()
-        backfill_beside_writers(connect(follower), [connect(member) for member in cluster.members], 15 * ROWS)
+        # The new records exceed 8 MiB, so they are written in a Kafka transaction.
+        backfill_beside_writers(connect(follower), [connect(member) for member in cluster.members], rows=2500, mail_bytes=2000)
