@@ -174,13 +174,17 @@ async fn wait_for_records(
 }
 
 /// A partition that doesn't exist doesn't end the wait, or its consumer would ask without a pause.
+///
+/// Whole batches usually add up to less than the limit of a partition. If that limit equals `bytes_min`, a consumer with
+/// a backlog never gets `bytes_min` bytes. So a partition whose records did not all fit also ends the wait.
 fn is_enough(targets: &[Target], gathered: &[PartitionReadResult], bytes_min: usize) -> bool {
     let is_urgent = |(target, gathered): (&Target, &PartitionReadResult)| match target.partition {
         Ok(_) => gathered.found().is_error,
         Err(error) => error_code::asks_for_leader(error),
     };
-    targets.iter().zip(gathered).any(is_urgent)
-        || gathered.iter().map(|gathered| gathered.bytes).sum::<usize>() >= bytes_min
+    let bytes: usize = gathered.iter().map(|gathered| gathered.bytes).sum();
+    let has_backlog = bytes > 0 && gathered.iter().any(|gathered| gathered.has_more);
+    targets.iter().zip(gathered).any(is_urgent) || bytes >= bytes_min || has_backlog
 }
 
 pub(super) const LAYOUT: Layout = {

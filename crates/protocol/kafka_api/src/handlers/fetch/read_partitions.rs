@@ -38,6 +38,8 @@ pub(super) struct PartitionReadResult {
     pub pieces: Vec<AnswerPiece>,
     /// The offset after the last of these records.
     next_offset: Offset,
+    /// Whether the consumer can read further records now, which did not fit into the response.
+    pub has_more: bool,
     /// Aborted transactions among these records, for consumers that read only committed records.
     pub aborted: Option<Vec<AbortedTransaction>>,
     /// The broker from which the client should fetch instead (KIP-392).
@@ -58,6 +60,7 @@ impl PartitionReadResult {
             bytes: 0,
             pieces: Vec::new(),
             next_offset: Offset(0),
+            has_more: false,
             aborted: None,
             preferred_replica: None,
         }
@@ -90,6 +93,13 @@ impl PartitionReadResult {
                 log_start_offset: ends.log_start_offset,
                 ..self
             },
+        }
+    }
+
+    fn readable_end(&self, isolation: Isolation) -> i64 {
+        match isolation {
+            Isolation::Uncommitted => self.high_watermark,
+            Isolation::Committed => self.last_stable_offset,
         }
     }
 
@@ -216,6 +226,7 @@ fn read(
                 gathered.last_stable_offset = fetched.stable_offset.0;
                 gathered.log_start_offset = fetched.start_offset.0;
                 gathered.next_offset = fetched.next_offset;
+                gathered.has_more = fetched.next_offset.0 < gathered.readable_end(isolation);
                 gathered.bytes += fetched.bytes;
                 gathered.pieces.extend(fetched.pieces.into_iter().map(AnswerPiece::from));
                 if fetched.bytes == 0 || fetched.next_offset >= fetched.end_offset || gathered.bytes >= bytes_max {

@@ -56,6 +56,8 @@ struct ReadBatches {
     bytes: usize,
     /// Records of aborted transactions, where only committed ones are wanted.
     aborted: Vec<RangeInclusive<u64>>,
+    /// Whether a limit has ended the read, so that it is useless to wait for more bytes.
+    is_limited: bool,
 }
 
 impl ShareDelivery {
@@ -145,7 +147,8 @@ impl Inner {
         }
         let bytes: usize = looked.iter().map(|(_, one)| one.as_ref().map_or(0, |looked| looked.bytes)).sum();
         let has_error = looked.iter().any(|(_, one)| one.is_err());
-        if bytes < ask.bytes_min && !is_last && !has_error {
+        let is_limited = looked.iter().any(|(_, one)| one.as_ref().is_ok_and(|looked| looked.is_limited));
+        if bytes < ask.bytes_min && !is_limited && !is_last && !has_error {
             return (Vec::new(), false);
         }
         let mut has_archived = false;
@@ -188,7 +191,7 @@ impl Inner {
         at_least_one: bool,
     ) -> Result<ReadBatches, ShareError> {
         if bytes_max == 0 && !at_least_one {
-            return Ok(ReadBatches::default());
+            return Ok(ReadBatches { is_limited: true, ..ReadBatches::default() });
         }
 
         let partition = target.partition;
@@ -299,13 +302,13 @@ fn read_spans(
         while at < end && span.last.is_none_or(|last| at <= last) {
             let is_first = looked.bytes == 0;
             if records >= records_max || (looked.bytes >= bytes_max && !(is_first && at_least_one)) {
-                return Ok(looked);
+                return Ok(ReadBatches { is_limited: true, ..looked });
             }
             let fetched = shard.read(partition, Offset(i64::try_from(at).unwrap_or(i64::MAX)), 1, true)?;
             let next = number(fetched.next_offset);
             let is_too_much = looked.bytes + fetched.bytes > bytes_max && !(is_first && at_least_one);
             if fetched.bytes == 0 || next <= at || is_too_much {
-                return Ok(looked);
+                return Ok(ReadBatches { is_limited: is_too_much, ..looked });
             }
             if let Some(aborted) = skipped(committed_in, &fetched.pieces)? {
                 looked.aborted.push(at..=aborted);
@@ -321,7 +324,10 @@ fn read_spans(
             read_to = next;
         }
     }
-    Ok(looked)
+
+    // Without an open span, the window has no room for new records.
+    let takes_new_records = records < records_max && spans.iter().any(|span| span.last.is_none());
+    Ok(ReadBatches { is_limited: !takes_new_records, ..looked })
 }
 
 /// The last offset of a batch of an aborted transaction, or of a filler, whose offsets a consumer would acknowledge
