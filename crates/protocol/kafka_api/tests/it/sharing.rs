@@ -194,8 +194,12 @@ async fn a_record_is_delivered_as_often_as_the_limit_says() {
     assert_eq!(set(&mut admin, "g", "share.delivery.count.limit", "2").await, 0);
     let mut member = Member::new(&node, "g", "m", topic).await;
     assert_eq!(member.fetch(&[]).await.0, [(0, 5, 1)]);
-    assert_eq!(member.fetch(&[(0, 5, RELEASE)]).await.0, [(0, 5, 2)]);
-    assert_eq!(member.fetch(&[(0, 5, RELEASE)]).await.0, []);
+    // The last delivery of a record has no other record.
+    assert_eq!(member.fetch(&[(0, 5, RELEASE)]).await.0, [(0, 0, 2)]);
+    for offset in 1..=5 {
+        assert_eq!(member.fetch(&[(offset - 1, offset - 1, RELEASE)]).await.0, [(offset, offset, 2)]);
+    }
+    assert_eq!(member.fetch(&[(5, 5, RELEASE)]).await.0, []);
     assert_eq!(start_offset(&mut admin, "g").await, Ok(6));
     node.stop().await;
 }

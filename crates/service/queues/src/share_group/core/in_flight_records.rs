@@ -12,6 +12,7 @@ use daybook_command::{SharePartitionState, ShareRun};
 use daybook_types::Offset;
 use thiserror::Error;
 
+use super::DeliverySize;
 use crate::delivery::{DeliveryState, DeliveryStatus, MonotonicMs};
 use crate::share_group::ident::MemberId;
 
@@ -206,19 +207,20 @@ impl Window {
     }
 
     /// Acquires the available records of batches that were read, given in ascending order as first offset read and end
-    /// offset.
+    /// offset. `size` has what the response contains so far, also from other partitions.
     pub fn acquire(
         &mut self,
         by: &MemberId,
         batches: &[(u64, u64)],
         ask: AcquireRequest,
+        size: &mut DeliverySize,
         rules: &Rules,
         now: MonotonicMs,
     ) -> Vec<Acquired> {
         let mut acquired: Vec<Acquired> = Vec::new();
         let mut left = ask.records_max;
         let until = Some(now.plus(rules.lock_ms));
-        for (first, end) in batches.iter().copied().filter(|(first, end)| first < end) {
+        'batches: for (first, end) in batches.iter().copied().filter(|(first, end)| first < end) {
             if left == 0 {
                 break;
             }
@@ -229,12 +231,17 @@ impl Window {
             }
             let is_ready =
                 |(_, run): &(RangeInclusive<u64>, &crate::delivery::Run<MemberId>)| run.status == DeliveryStatus::Ready;
-            let parts: Vec<_> =
-                self.delivery_state.within(first..=end - 1).filter(is_ready).map(|(part, _)| part).collect();
-            for part in parts {
-                let take = if ask.exact { length(&part).min(left) } else { length(&part) };
+            let parts: Vec<_> = self
+                .delivery_state
+                .within(first..=end - 1)
+                .filter(is_ready)
+                .map(|(part, run)| (part, run.deliveries))
+                .collect();
+            for (part, deliveries) in parts {
+                let wanted = if ask.exact { length(&part).min(left) } else { length(&part) };
+                let take = size.add(wanted, deliveries, rules.delivery_count_limit);
                 if take == 0 {
-                    break;
+                    break 'batches;
                 }
                 left = left.saturating_sub(take);
                 let taken = *part.start()..=part.start() + (take - 1);

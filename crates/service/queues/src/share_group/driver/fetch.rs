@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use super::partition::SharePartition;
 use super::{Inner, ShareDelivery};
 use crate::share_group::config::GroupSettings;
-use crate::share_group::core::{AcquireRequest, Acquired, SessionAsk, SessionKey, Span};
+use crate::share_group::core::{AcquireRequest, Acquired, DeliverySize, SessionAsk, SessionKey, Span};
 use crate::share_group::error::ShareError;
 use crate::share_group::ident::MemberId;
 
@@ -153,14 +153,14 @@ impl Inner {
         }
         let mut has_archived = false;
         let mut records_left = ask.records_max;
+        let mut size = DeliverySize::default();
         let mut reported = Vec::new();
         for (target, one) in looked {
             let fetched = match one {
-                Ok(looked) if !looked.aborted.is_empty() && self.archive(target, &looked.aborted) => {
-                    has_archived = true;
-                    self.acquire(target, looked, ask, &settings, &mut records_left)
+                Ok(looked) => {
+                    has_archived |= !looked.aborted.is_empty() && self.archive(target, &looked.aborted);
+                    self.acquire(target, looked, ask, &settings, &mut records_left, &mut size)
                 }
-                Ok(looked) => self.acquire(target, looked, ask, &settings, &mut records_left),
                 Err(error) => Some(Fetched::failed(target.partition, error)),
             };
             reported.extend(fetched);
@@ -239,6 +239,7 @@ impl Inner {
         ask: &FetchAsk,
         settings: &GroupSettings,
         records_left: &mut u64,
+        size: &mut DeliverySize,
     ) -> Option<Fetched> {
         if looked.batches.is_empty() || *records_left == 0 {
             return None;
@@ -246,7 +247,7 @@ impl Inner {
         let now = self.timer.now();
         let requested = AcquireRequest { records_max: *records_left, exact: ask.exact };
         let acquired =
-            target.with(|window| window.acquire(&ask.member, &looked.batches, requested, &settings.rules, now));
+            target.with(|window| window.acquire(&ask.member, &looked.batches, requested, size, &settings.rules, now));
         let acquired = match acquired {
             Ok(acquired) => acquired,
             Err(error) => return Some(Fetched::failed(target.partition, error)),

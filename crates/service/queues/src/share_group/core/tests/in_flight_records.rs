@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use crate::delivery::MonotonicMs;
 use crate::share_group::core::{
-    AckError, AcknowledgeType, Acknowledgement, AcquireRequest, Acquired, Rules, Span, Window,
+    AckError, AcknowledgeType, Acknowledgement, AcquireRequest, Acquired, DeliverySize, Rules, Span, Window,
 };
 use crate::share_group::ident::MemberId;
 
@@ -161,9 +161,11 @@ fn play(plain: &mut Plain, window: &mut Window, step: Step) -> Result<(), TestCa
         Step::Append(records) => plain.ends.push(plain.end() + records),
         Step::Acquire { by, records_max, exact } => {
             let batches = plain.batches(&window.spans(records_max, &RULES));
-            let acquired = window.acquire(&member(by), &batches, AcquireRequest { records_max, exact }, &RULES, now);
+            let ask = AcquireRequest { records_max, exact };
+            let acquired = window.acquire(&member(by), &batches, ask, &mut DeliverySize::default(), &RULES, now);
             let count: u64 = acquired.iter().map(|run| run.last - run.first + 1).sum();
             prop_assert!(!exact || count <= records_max);
+            prop_assert!(count == 1 || acquired.iter().all(|run| run.deliveries < RULES.delivery_count_limit));
             prop_assert!(acquired.windows(2).all(|pair| pair[0].last < pair[1].first));
             plain.acquired(by, &acquired)?;
         }
@@ -243,7 +245,8 @@ proptest! {
         let rounds = plain.end() + 1;
         for _ in 0..rounds {
             let batches = plain.batches(&window.spans(5, &RULES));
-            let acquired = window.acquire(&member(9), &batches, some(5), &RULES, MonotonicMs(now));
+            let size = &mut DeliverySize::default();
+            let acquired = window.acquire(&member(9), &batches, some(5), size, &RULES, MonotonicMs(now));
             plain.acquired(9, &acquired)?;
             for run in acquired {
                 let all = said(run.first, run.last, &[AcknowledgeType::Accept]);
@@ -256,7 +259,8 @@ proptest! {
 }
 
 fn acquire(window: &mut Window, by: u8, batches: &[(u64, u64)], records_max: u64) -> Vec<(u64, u64, u32)> {
-    let acquired = window.acquire(&member(by), batches, some(records_max), &RULES, MonotonicMs(0));
+    let acquired =
+        window.acquire(&member(by), batches, some(records_max), &mut DeliverySize::default(), &RULES, MonotonicMs(0));
     acquired.iter().map(|run| (run.first, run.last, run.deliveries)).collect()
 }
 
@@ -265,7 +269,7 @@ fn a_batch_is_acquired_whole_unless_the_limit_is_exact() {
     let mut window = window();
     assert_eq!(acquire(&mut window, 1, &[(0, 10), (10, 20)], 3), [(0, 9, 1)]);
     let exact = AcquireRequest { records_max: 3, exact: true };
-    let acquired = window.acquire(&member(1), &[(10, 20)], exact, &RULES, MonotonicMs(0));
+    let acquired = window.acquire(&member(1), &[(10, 20)], exact, &mut DeliverySize::default(), &RULES, MonotonicMs(0));
     assert_eq!(acquired, [Acquired { first: 10, last: 12, deliveries: 1 }]);
     assert_eq!(window.spans(5, &RULES), [Span { first: 13, last: None }]);
 }
