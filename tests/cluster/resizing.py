@@ -72,8 +72,6 @@ class ResizingCluster(BalancedCluster):
     def why_undisturbed(self, client, name):
         if name.endswith("restart") or (client, name) in (("java", "share_continues"), ("streams", "join")):
             return "its restart would wait for the end of a change, and its transactions would time out"
-        if (client, name) == ("kafkajs", "many_topics"):
-            return "KafkaJS loses records if a leader changes during a send to several brokers; see docs/reference/kafka.md"
         if name in NEEDING_FIXED_MEMBERS.get(client, ()):
             return "it compares replicas or brokers"
         return super().why_undisturbed(client, name)

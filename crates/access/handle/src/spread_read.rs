@@ -80,7 +80,7 @@ impl ShardHandle {
     }
 
     /// The first batches that have records in `offsets`, at least one.
-    pub(crate) fn read_batches(
+    pub fn read_batches(
         &self,
         id: PartitionId,
         offsets: Range<Offset>,

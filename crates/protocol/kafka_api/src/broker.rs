@@ -81,6 +81,8 @@ pub(crate) struct Caller {
     pub connection: u64,
     /// The name and version of the client's software, as reported when it connected.
     pub software: Arc<OnceLock<(String, String)>>,
+    /// The version of the first ApiVersions request that was answered on the connection.
+    pub api_versions_version: Arc<OnceLock<i16>>,
     pub delayed: Arc<DelayedRequests>,
 }
 

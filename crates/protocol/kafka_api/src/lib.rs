@@ -14,7 +14,7 @@
 //! - The table of APIs, with their versions and access rules: `handlers.rs`, `supported_apis.rs`.
 //! - The request layout and the response of an API: its file in `handlers/`.
 //! - Which addresses a client is given, and the leaders of partitions: `advertised_addresses.rs`, `brokers_and_leaders.rs`.
-//! - Produce and Fetch with data shards: `handlers/produce/spread.rs`, `handlers/fetch/route.rs`.
+//! - Produce and Fetch with data shards: `handlers/produce/spread.rs`, `handlers/fetch/route.rs`; for KafkaJS, `single_leader.rs`.
 //! - Validating schema ids: `handlers/produce/schema_ids.rs`.
 //! - Limits and quotas: `options.rs`, `quota/`, `session/sign_in.rs`.
 //! - Which thread serves a producer: `session/thread_choice.rs`.
@@ -48,6 +48,7 @@ mod request_error;
 pub mod sasl;
 mod session;
 mod shard_thread_permits;
+mod single_leader;
 mod supported_apis;
 mod telemetry;
 mod topic_ref;

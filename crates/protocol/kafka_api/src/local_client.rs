@@ -67,6 +67,8 @@ impl LocalClient {
             version: head.version,
             connection: u64::MAX,
             software: Arc::default(),
+            // Callers get the real leaders in every version.
+            api_versions_version: Arc::new(0.into()),
             delayed: Arc::default(),
         };
         if head.row.api != ApiKey::Produce {

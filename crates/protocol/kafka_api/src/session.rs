@@ -73,6 +73,7 @@ pub(crate) struct Session {
     /// Until then nothing more is read: the peer is beyond its quota.
     muted_until: Option<tokio::time::Instant>,
     software: Arc<OnceLock<(String, String)>>,
+    api_versions_version: Arc<OnceLock<i16>>,
     delayed: Arc<DelayedRequests>,
 }
 
@@ -112,6 +113,7 @@ impl Session {
             active: Instant::now(),
             muted_until: None,
             software: Arc::default(),
+            api_versions_version: Arc::default(),
         }
     }
 
@@ -373,6 +375,7 @@ impl Session {
             version: head.version,
             connection: self.number,
             software,
+            api_versions_version: Arc::clone(&self.api_versions_version),
             delayed: Arc::clone(&self.delayed),
         }
     }

@@ -22,6 +22,8 @@ const LEVEL_0_FROM: i16 = 4;
 const FEATURES_EPOCH: i64 = 0;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    caller.api_versions_version.get_or_init(|| caller.version);
+
     let name = &request.client_software_name;
     let version = &request.client_software_version;
     if caller.version >= SOFTWARE_FROM {

@@ -11,13 +11,14 @@ use crate::broker::{Broker, Caller};
 use crate::brokers_and_leaders::Cluster;
 use crate::error_code::{self, ErrorCode};
 use crate::handlers::topic_change;
+use crate::single_leader::sees_single_leader;
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
 use crate::wire::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use crate::wire::messages::{MetadataRequest, MetadataResponse, TopicName};
-use crate::wire::{self, StrBytes, text};
+use crate::wire::{self, ApiKey, StrBytes, text};
 
 /// Before this version a client couldn't forbid that topics are made.
 const CREATION_FLAG_FROM: i16 = 4;
@@ -59,7 +60,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: MetadataRe
 fn all(broker: &Broker, caller: &Caller, with_operations: bool) -> Vec<MetadataResponseTopic> {
     let catalog = broker.shards.catalog();
     let visible = catalog.topics().filter(|topic| caller.may_describe(Resource::topic(topic.name.as_str())));
-    visible.map(|topic| describe(broker, caller, topic, with_operations)).collect()
+    let cluster = Cluster::of(broker);
+    visible.map(|topic| describe(broker, &cluster, caller, topic, with_operations)).collect()
 }
 
 async fn some(
@@ -96,8 +98,9 @@ async fn some(
         true => Ok(()),
     };
     let catalog = broker.shards.catalog();
+    let cluster = Cluster::of(broker);
     let topic = |name: StrBytes| match catalog.topic(&name) {
-        Some(topic) => describe(broker, caller, topic, with_operations),
+        Some(topic) => describe(broker, &cluster, caller, topic, with_operations),
         None => {
             let error = match (LegalName::new(&name), &created) {
                 (Err(_), _) => ErrorCode::InvalidTopicException,
@@ -119,8 +122,9 @@ fn by_id(
 ) -> Vec<MetadataResponseTopic> {
     let catalog = broker.shards.catalog();
     let ids: BTreeSet<_> = asked.iter().map(|topic| topic.topic_id).filter(|id| !id.is_nil()).collect();
+    let cluster = Cluster::of(broker);
     let topic = |id| match TopicRef::Id(id).authorized(&catalog, caller, Operation::Describe) {
-        Ok(topic) => describe(broker, caller, topic, with_operations),
+        Ok(topic) => describe(broker, &cluster, caller, topic, with_operations),
         Err(error) => unknown(error, None).with_topic_id(id),
     };
     ids.into_iter().map(topic).collect()
@@ -133,10 +137,20 @@ fn unknown(error: ErrorCode, name: Option<TopicName>) -> MetadataResponseTopic {
         .with_topic_authorized_operations(OPERATIONS_NOT_ASKED)
 }
 
-fn describe(broker: &Broker, caller: &Caller, topic: &Topic, with_operations: bool) -> MetadataResponseTopic {
-    let cluster = Cluster::of(broker);
+/// All topics of a response use the same `cluster`, so that they name the same leader of the main shard.
+fn describe(
+    broker: &Broker,
+    cluster: &Cluster,
+    caller: &Caller,
+    topic: &Topic,
+    with_operations: bool,
+) -> MetadataResponseTopic {
+    let has_single_leader = sees_single_leader(broker.shards.of_whole_request(), caller, ApiKey::Metadata);
     let partition = |id: PartitionId| {
-        let brokers = cluster.partition_with_standbys(id);
+        let mut brokers = cluster.partition_with_standbys(id);
+        if has_single_leader {
+            brokers.leader = cluster.leader.node;
+        }
         MetadataResponsePartition::default()
             .with_partition_index(id.index.0)
             .with_error_code(error_code::code(brokers.error()))

@@ -36,12 +36,13 @@ use crate::handlers::produce::spread::SpreadWrites;
 use crate::handlers::transactional;
 use crate::request_error::RequestError;
 use crate::session::End;
+use crate::single_leader::is_single_leader;
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
 };
 use crate::wire::messages::{ProduceRequest, ProduceResponse, TopicName};
-use crate::wire::{self, text};
+use crate::wire::{self, ApiKey, text};
 
 /// From this version on topics are named by id (KIP-516).
 const BY_ID_FROM: i16 = 13;
@@ -127,10 +128,11 @@ pub(crate) async fn begin(
     request: ProduceRequest,
 ) -> Result<Waiting, ProposeError> {
     let main = broker.shards.of_whole_request();
-    let mut waiting = check_request(checker, broker, caller, &request, Transport::Staged).await;
+    let transport = if is_single_leader(main, caller, ApiKey::Produce) { Transport::Inline } else { Transport::Staged };
+    let mut waiting = check_request(checker, broker, caller, &request, transport).await;
     if waiting.has_refusal() && can_lead_behind(main) {
         main.catch_up().await?;
-        waiting = check_request(checker, broker, caller, &request, Transport::Staged).await;
+        waiting = check_request(checker, broker, caller, &request, transport).await;
     }
 
     waiting.spread.bind_to_transactions(main).await?;

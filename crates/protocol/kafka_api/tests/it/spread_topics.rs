@@ -103,6 +103,34 @@ async fn each_partition_of_pipelined_requests_has_the_answer_of_its_own_shard() 
 }
 
 #[tokio::test]
+async fn the_main_leader_serves_all_partitions_only_for_the_versions_of_kafkajs() {
+    let node = Node::start(options()).await;
+    let replica = node.log.add_data_shard(ShardId(1)).await;
+    let mut client = node.connect().await;
+    client.create_topic("t", 1, &[]).await;
+    client.produce("t", 0, batch(&[b"a"])).await;
+    assert_eq!(read(&mut client, "t", 0, 0..1).await, b"a");
+    replica.log.step_down().await;
+
+    let fetch = fetch_request("t", &[(0, 0)]);
+    let produce = produce_request("t", 0, batch(&[b"b"]));
+    for (handshake, expected) in [(Some(0), NOT_LEADER_OR_FOLLOWER), (Some(2), 0), (None, 0)] {
+        let mut client = node.connect().await;
+        if let Some(version) = handshake {
+            client.call(version, &ApiVersionsRequest::default()).await;
+        }
+
+        let fetched = client.call(11, &fetch).await.responses.remove(0).partitions.remove(0);
+        assert_eq!(fetched.error_code, expected);
+        assert_eq!(values(fetched.records), Vec::from_iter((expected == 0).then(|| (0, b"a".to_vec()))));
+    }
+
+    for (version, expected) in [(8, NOT_LEADER_OR_FOLLOWER), (7, 0)] {
+        assert_eq!(client.call(version, &produce).await.responses[0].partition_responses[0].error_code, expected);
+    }
+}
+
+#[tokio::test]
 async fn a_topic_that_is_spread_later_keeps_its_records_and_gets_a_higher_epoch() {
     let node = Node::start(options()).await;
     let mut client = node.connect().await;

@@ -127,9 +127,9 @@ fn partition(
     match &gathered.aborted {
         Some(aborted) => {
             out.length(aborted.len());
-            for transaction in aborted {
-                out.i64(transaction.producer.0);
-                out.i64(transaction.first_offset.0);
+            for (producer, first_offset) in aborted {
+                out.i64(producer.0);
+                out.i64(first_offset.0);
                 out.no_tags();
             }
         }

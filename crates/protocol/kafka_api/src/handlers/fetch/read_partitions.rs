@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use daybook_auth::Operation;
 use daybook_catalog::Catalog;
-use daybook_handle::{AbortedTransaction, FileSlice, Isolation, Piece, ReadError, ShardHandle};
-use daybook_types::{Offset, PartitionId};
+use daybook_handle::{FileSlice, Isolation, Piece, ReadError, ShardHandle};
+use daybook_types::{Offset, PartitionId, ProducerId};
 use daybook_world::{read_ahead, scan_step};
 use tokio::sync::oneshot;
 use tracing::error;
@@ -40,8 +40,8 @@ pub(super) struct PartitionReadResult {
     next_offset: Offset,
     /// Whether the consumer can read further records now, which did not fit into the response.
     pub has_more: bool,
-    /// Aborted transactions among these records, for consumers that read only committed records.
-    pub aborted: Option<Vec<AbortedTransaction>>,
+    /// For consumers that read only committed records: each producer whose records are aborted from an offset on.
+    pub aborted: Option<Vec<(ProducerId, Offset)>>,
     /// The broker from which the client should fetch instead (KIP-392).
     pub preferred_replica: Option<BrokerId>,
 }
@@ -144,12 +144,13 @@ pub(super) async fn gather(
     limits: Limits,
 ) -> (Vec<Target>, Vec<PartitionReadResult>) {
     let hot = |target: &Target| match target.partition {
+        Ok(id) if target.is_relayed => shard.partition(id).is_none_or(|ends| target.from >= ends.end_offset),
         Ok(id) if target.is_spread => shard.holder(id, target.from).is_none_or(|holder| holder.is_hot(id, target.from)),
         Ok(id) => shard.is_hot(id, target.from),
         Err(_) => true,
     };
     if targets.iter().all(hot) {
-        let gathered = read_all(shard, &targets, limits);
+        let gathered = read_all(shard, &targets, limits, false);
         return (targets, gathered);
     }
     let shard = shard.clone();
@@ -157,7 +158,7 @@ pub(super) async fn gather(
     let wanted = Arc::clone(&targets);
     let (sender, result) = oneshot::channel();
     tokio::task::spawn_blocking(move || {
-        let gathered = scan_step(|| read_all(&shard, &wanted, limits));
+        let gathered = scan_step(|| read_all(&shard, &wanted, limits, true));
         let slices: Vec<_> = gathered.iter().filter_map(PartitionReadResult::last_slice).collect();
         drop((shard, wanted));
 
@@ -173,7 +174,7 @@ pub(super) async fn gather(
     (Arc::unwrap_or_clone(targets), gathered)
 }
 
-fn read_all(shard: &ShardHandle, targets: &[Target], limits: Limits) -> Vec<PartitionReadResult> {
+fn read_all(shard: &ShardHandle, targets: &[Target], limits: Limits, may_block: bool) -> Vec<PartitionReadResult> {
     let mut bytes_left = limits.bytes_max;
     // The first batch of a response is sent regardless of its size; otherwise an oversized batch would block its
     // consumer permanently.
@@ -186,13 +187,20 @@ fn read_all(shard: &ShardHandle, targets: &[Target], limits: Limits) -> Vec<Part
             if limits.isolation == Isolation::Committed && gathered.error.is_none() {
                 let offsets = target.from..gathered.next_offset;
                 let has_records = gathered.bytes > 0;
-                gathered.aborted = Some(if has_records { holder.aborted(partition, offsets) } else { Vec::new() });
+                let aborted = if has_records { holder.aborted(partition, offsets) } else { Vec::new() };
+                gathered.aborted = Some(aborted.iter().map(|each| (each.producer, each.first_offset)).collect());
             }
             gathered
         };
 
         let gathered = match target.partition {
             Ok(_) if target.nearer.is_some() => PartitionReadResult::without_records(shard, target),
+            // Records that have arrived since `gather` chose this thread are read in the next pass.
+            Ok(_) if target.is_relayed && !may_block => PartitionReadResult::without_records(shard, target),
+            Ok(partition) if target.is_relayed => {
+                read_relayed(shard, partition, target, limits.isolation, bytes_max, is_empty)
+                    .unwrap_or_else(|fault| failed(shard, partition, target.from, &fault))
+            }
             Ok(partition) if target.is_spread => match shard.holder(partition, target.from) {
                 Some(holder) => read_from(&holder, partition).with_ends_of_main(shard, target),
                 None => PartitionReadResult::nothing(ErrorCode::NotLeaderOrFollower),
@@ -236,24 +244,65 @@ fn read(
             }
             // Return the records read so far; the consumer gets the error with its next fetch.
             Err(_) if gathered.bytes > 0 => return gathered,
-            Err(fault) => {
-                if !matches!(
-                    fault,
-                    ReadError::UnknownPartition { .. }
-                        | ReadError::OffsetOutOfRange { .. }
-                        | ReadError::Unavailable { .. }
-                ) && daybook_handle::is_new_error(&fault)
-                {
-                    error!(%partition, offset = from.0, %fault, "cannot read records for a fetch");
-                }
-                return PartitionReadResult::nothing(match error_code::of_read(&fault) {
-                    // The consumer retries, until this member has handed over or repaired the file.
-                    ErrorCode::CorruptMessage if shard.is_replicated() => ErrorCode::KafkaStorageError,
-                    code => code,
-                });
-            }
+            Err(fault) => return failed(shard, partition, from, &fault),
         }
     }
+}
+
+/// Reads a spread partition from any of its replicas. Can block for seconds.
+fn read_relayed(
+    main: &ShardHandle,
+    partition: PartitionId,
+    target: &Target,
+    isolation: Isolation,
+    bytes_max: usize,
+    at_least_one: bool,
+) -> Result<PartitionReadResult, ReadError> {
+    let ends = PartitionReadResult::without_records(main, target);
+    let end = Offset(ends.readable_end(isolation));
+    if ends.error.is_some() || target.from >= end {
+        return Ok(ends);
+    }
+
+    let range = main.read_batches(partition, target.from..end, bytes_max)?;
+    let bytes = range.batches.len();
+    if bytes > bytes_max && !at_least_one {
+        return Ok(PartitionReadResult { has_more: true, ..ends });
+    }
+
+    // A replica reports aborted batches, not transactions. The consumer skips the producer until its next marker.
+    let mut aborted = Vec::new();
+    for batch in daybook_record::batches(range.batches.clone()) {
+        let (header, _) = batch?;
+        if !header.is_control() && range.aborted.binary_search(&header.base_offset).is_ok() {
+            aborted.push((header.producer_id, header.base_offset));
+        }
+    }
+
+    Ok(PartitionReadResult {
+        bytes,
+        pieces: vec![AnswerPiece::Memory(range.batches)],
+        next_offset: range.next_offset,
+        has_more: range.next_offset < end,
+        aborted: (isolation == Isolation::Committed).then_some(aborted),
+        ..ends
+    })
+}
+
+fn failed(shard: &ShardHandle, partition: PartitionId, from: Offset, fault: &ReadError) -> PartitionReadResult {
+    let is_expected = matches!(
+        fault,
+        ReadError::UnknownPartition { .. } | ReadError::OffsetOutOfRange { .. } | ReadError::Unavailable { .. }
+    );
+    if !is_expected && daybook_handle::is_new_error(fault) {
+        error!(%partition, offset = from.0, %fault, "cannot read records for a fetch");
+    }
+
+    PartitionReadResult::nothing(match error_code::of_read(fault) {
+        // The consumer retries, until this member has handed over or repaired the file.
+        ErrorCode::CorruptMessage if shard.is_replicated() => ErrorCode::KafkaStorageError,
+        code => code,
+    })
 }
 
 impl From<Piece> for AnswerPiece {

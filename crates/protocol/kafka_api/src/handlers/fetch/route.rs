@@ -8,7 +8,9 @@ use crate::broker::{Broker, Caller};
 use crate::brokers_and_leaders::{Cluster, can_lead_behind};
 use crate::error_code::{self, ErrorCode};
 use crate::fetch_session::PartitionFetch;
+use crate::single_leader::is_single_leader;
 use crate::topic_ref::PartitionRef;
+use crate::wire::ApiKey;
 use crate::wire::messages::BrokerId;
 
 /// A partition to read.
@@ -18,6 +20,8 @@ pub(super) struct Target {
     pub from: Offset,
     pub bytes_max: usize,
     pub is_spread: bool,
+    /// Whether this member is not the leader, and reads from any replica for a client that sees one leader.
+    pub is_relayed: bool,
     /// The follower in the client's rack (KIP-392).
     pub nearer: Option<BrokerId>,
 }
@@ -51,7 +55,7 @@ pub(super) async fn targets(
     if !rack.is_empty() {
         let cluster = Cluster::of(broker);
         for target in &mut targets {
-            let led = target.partition.ok().filter(|id| main.leads_partition(*id).is_ok());
+            let led = target.partition.ok().filter(|id| target.is_relayed || main.leads_partition(*id).is_ok());
             target.nearer = led.and_then(|id| cluster.replica_in(id, rack));
         }
     }
@@ -64,6 +68,7 @@ fn find(main: &ShardHandle, caller: &Caller, rack: &str, partitions: &[(Partitio
     let has_data_shards = main.has_data_shards();
     let serves_main =
         !main.follows() || main.serves_without_leader() || (!rack.is_empty() && main.established_leader().is_some());
+    let relays = is_single_leader(main, caller, ApiKey::Fetch);
 
     let mut targets = Vec::with_capacity(partitions.len());
     for of_topic in partitions.chunk_by(|(one, _), (next, _)| one.topic == next.topic) {
@@ -75,8 +80,9 @@ fn find(main: &ShardHandle, caller: &Caller, rack: &str, partitions: &[(Partitio
         targets.extend(of_topic.iter().map(|(at, wanted)| {
             let id = topic.and_then(|topic| topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition));
             let spread_epoch = id.ok().filter(|_| has_data_shards).and_then(|id| Some(main.spread_leader(id)?.epoch));
+            let is_relayed = relays && spread_epoch.is_some() && id.is_ok_and(|id| !serves_spread(main, id, rack));
             let partition = id.and_then(|id| {
-                let serves = if spread_epoch.is_some() { serves_spread(main, id, rack) } else { serves_main };
+                let serves = if spread_epoch.is_some() { relays || serves_spread(main, id, rack) } else { serves_main };
                 if !serves {
                     return Err(ErrorCode::NotLeaderOrFollower);
                 }
@@ -86,7 +92,7 @@ fn find(main: &ShardHandle, caller: &Caller, rack: &str, partitions: &[(Partitio
 
             let from = Offset(wanted.fetch_offset);
             let bytes_max = usize::try_from(wanted.bytes_max).unwrap_or(0);
-            Target { partition, from, bytes_max, is_spread: spread_epoch.is_some(), nearer: None }
+            Target { partition, from, bytes_max, is_spread: spread_epoch.is_some(), is_relayed, nearer: None }
         }));
     }
     targets

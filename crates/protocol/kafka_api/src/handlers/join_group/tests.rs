@@ -20,6 +20,7 @@ fn caller(shard: &TestShard, version: i16) -> Caller {
         version,
         connection: 1,
         software: Default::default(),
+        api_versions_version: Default::default(),
         delayed: Default::default(),
     }
 }
