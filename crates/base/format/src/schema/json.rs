@@ -3,6 +3,7 @@
 mod compare;
 mod parse;
 mod references;
+mod structure;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,6 +34,9 @@ const LIMITS: [(&str, &str, bool); 12] = [
     ("minProperties", "object", false),
 ];
 
+/// The keywords that say how a string or a number is written. Some validators check them, and deserializers depend on them.
+const FORMATS: [&str; 3] = ["format", "contentEncoding", "contentMediaType"];
+
 pub(crate) struct Graph {
     nodes: Vec<Node>,
     root: NodeId,
@@ -50,14 +54,28 @@ enum Node {
     /// `enum` or `const`, as JSON texts.
     Values(BTreeSet<String>),
     Typed(Box<Typed>),
+    Opaque(Box<Opaque>),
+}
+
+/// A keyword whose effect is not computed, such as `if`. It accepts only the data of a schema that has the same keyword.
+struct Opaque {
+    keyword: &'static str,
+    /// The value, unless it is a schema.
+    text: String,
+    /// The subschemas that must not change.
+    fixed: Vec<NodeId>,
+    /// The subschemas that may accept more.
+    widening: Vec<NodeId>,
 }
 
 /// The constraints for the values of one type.
-#[derive(Default)]
+#[derive(Clone, Default, PartialEq)]
 struct Typed {
     name: &'static str,
     limits: BTreeMap<&'static str, f64>,
     pattern: Option<String>,
+    /// Those of [`FORMATS`] that are present, with their values as JSON texts.
+    formats: BTreeMap<&'static str, String>,
     multiple_of: Option<f64>,
     has_unique_items: bool,
     /// Kafka Connect has described decimals with different types, which all have this mark.
@@ -69,9 +87,13 @@ struct Typed {
     required: BTreeMap<String, bool>,
     /// What an object must also satisfy if it has a property.
     dependencies: BTreeMap<String, NodeId>,
+    property_names: NodeId,
     first_items: Vec<NodeId>,
+    contains: Option<NodeId>,
     /// For all other properties or items.
     others: NodeId,
+    /// If so, `unevaluatedProperties` or `unevaluatedItems` of an enclosing schema does not apply to them.
+    declares_others: bool,
 }
 
 /// `text` must be valid JSON.

@@ -74,6 +74,67 @@ fn json_compatibility() {
 }
 
 #[test]
+fn json_formats_names_and_contained_items() {
+    let table = "
+        'type':'string' | 'type':'string','format':'date' | CONSTRAINT_NARROWED p
+        'type':'string','format':'date' | 'type':['string','null'],'format':'date' | ok
+        'type':'string','format':'date' | 'type':'string' | ok
+        'type':'integer','format':'int64' | 'type':'integer','format':'int32' | CONSTRAINT_NARROWED p
+        'type':'string' | 'type':'string','contentEncoding':'base64' | CONSTRAINT_NARROWED p
+        'format':'date' | 'format':'time' | NOT_COMPARED p
+        'type':'object' | 'propertyNames':{'maxLength':3} | CONSTRAINT_NARROWED p
+        'propertyNames':{'maxLength':2} | 'propertyNames':{'maxLength':3} | ok
+        'type':'array' | 'contains':{'type':'null'} | CONSTRAINT_NARROWED p
+        'contains':{'type':'integer'} | 'contains':{'type':'number'} | ok
+        'contains':{'type':'number'} | 'contains':{'type':'integer'} | CONSTRAINT_NARROWED p
+        'contains':true,'minContains':0 | 'contains':true | CONSTRAINT_NARROWED p
+        'contains':{'type':'integer'},'maxContains':1 | 'contains':{'type':'number'},'maxContains':1 | CONSTRAINT_NARROWED p
+        'type':'array','additionalItems':false | 'items':{'type':'null'} | TYPE_CHANGED p[]
+        'const':1 | 'const':1,'enum':[2] | ENUM_ARRAY_NARROWED p";
+    check(Json, "{'properties':{'p':{…}}}", table);
+}
+
+#[test]
+fn json_pattern_properties() {
+    let open = "
+        | '^a':{'type':'null'} | PATTERN_PROPERTIES_ADDED ^a
+        '^a':{'type':'null'} | | ok";
+    check(Json, "{'patternProperties':{…}}", open);
+
+    let closed = "
+        | '^a':{'type':'null'} | ok
+        '^a':{'type':'null'} | | PATTERN_PROPERTIES_REMOVED ^a
+        | '^i':{'type':'null'} | TYPE_CHANGED ^i
+        '^a':{'type':'string'} | '^a':{'type':'string'},'^b':{'type':'null'} | ok
+        '^a':{'type':'string'} | '^a':{'type':'string'},'^b?a':{'type':'null'} | NOT_COMPARED ^b?a
+        '^a':{'type':'string'} | '^a':{'type':'string'},'^ab':{'type':'null'} | NOT_COMPARED ^ab";
+    check(Json, "{'properties':{'id':{'type':'string'}},'additionalProperties':false,'patternProperties':{…}}", closed);
+}
+
+#[test]
+fn a_json_keyword_whose_effect_is_unknown_must_not_change() {
+    let conditions = "
+        'title':'' | 'if':{'required':['a']},'then':false | NOT_COMPARED
+        'if':{'required':['a']},'then':false | 'title':'' | ok
+        'if':{'required':['a']},'then':false | 'if':{'required':['a'],'title':''},'then':false | ok
+        'if':{'required':['a']},'then':false | 'if':{'required':['b']},'then':false | NOT_COMPARED
+        'if':true,'then':{'required':['a','b']} | 'if':true,'then':{'required':['a']} | ok
+        'if':false,'else':{'required':['a']} | 'if':false,'else':{'required':['b']} | REQUIRED_ATTRIBUTE_ADDED b";
+    check(Json, "{'type':'object',…}", conditions);
+
+    let widened = "'integer' | 'number' | NOT_COMPARED";
+    check(Json, "{'if':{'$ref':'#/d'},'then':false,'d':{'type':…}}", widened);
+
+    let closed = "{'allOf':[{'properties':{…}}],'unevaluatedProperties':false}";
+    check(Json, closed, "'a':true | | NOT_COMPARED\n'a':{'type':'null'} | 'a':{'type':['null','string']} | NOT_COMPARED");
+
+    let one_anchor = "{'$dynamicRef':'#n','d':{'$dynamicAnchor':'n','type':…}}";
+    check(Json, one_anchor, "'integer' | 'number' | ok\n'number' | 'integer' | TYPE_CHANGED");
+    let two_anchors = "{'$dynamicRef':'#n','d':{'$dynamicAnchor':'n'},'e':{'$dynamicAnchor':'n','type':…}}";
+    check(Json, two_anchors, widened);
+}
+
+#[test]
 fn protobuf_compatibility() {
     let table = "
         int32 a = 1; string b = 2; | uint64 renamed = 1; M c = 3; | ok

@@ -1,16 +1,18 @@
 //! Whether one JSON Schema accepts every value that another accepts.
 //!
-//! As in Confluent's registry, a required property with a default may be absent, and the branches of a `oneOf` are assumed not
-//! to overlap. Keywords that the graph does not contain, such as `if` and `format`, are not compared.
+//! As in Confluent's registry, a required property with a default may be absent, the branches of a `oneOf` are assumed not
+//! to overlap, and a keyword such as `properties` implies its type. Apart from that, a change is refused unless a rule
+//! shows that it is compatible.
 
 use std::collections::{BTreeSet, HashMap};
 
 use regex::{Regex, RegexBuilder};
 
-use super::{ANYTHING, Graph, LIMITS, NOTHING, Node, NodeId, Typed};
+use super::{ANYTHING, Graph, LIMITS, NOTHING, Node, NodeId, Opaque, Typed, structure};
 use crate::schema::incompatibility::{Incompatibility, Search, Verdict};
 
 const TYPE_CHANGED: &str = "TYPE_CHANGED";
+const NOT_COMPARED: &str = "NOT_COMPARED";
 const REGEX_BYTES_MAX: usize = 256 * 1024;
 /// The cost of compiling a pattern. It also limits the memory of all patterns.
 const REGEX_STEPS: usize = 10_000;
@@ -32,11 +34,31 @@ struct Comparison<'g> {
 impl<'g> Comparison<'g> {
     fn accepts(&mut self, reader: NodeId, writer: NodeId) -> Verdict {
         // Addresses identify the nodes, because `not` swaps the graphs.
-        let address = |node: &Node| std::ptr::from_ref(node).addr();
         if !self.search.begin((address(&self.reader.nodes[reader]), address(&self.writer.nodes[writer])))? {
             return Ok(());
         }
-        let verdict = self.nodes(reader, writer);
+        let verdict = match (self.nodes(reader, writer), &self.reader.nodes[reader]) {
+            (Err(problem), Node::Opaque(read)) if problem.rule == TYPE_CHANGED && problem.field.is_empty() => {
+                Err(not_compared(read.keyword))
+            }
+            (verdict, _) => verdict,
+        };
+        self.search.end(verdict)
+    }
+
+    /// Succeeds if two subschemas have the same keywords and values, apart from annotations.
+    fn equals(&mut self, reader: NodeId, writer: NodeId) -> Verdict {
+        let read = &self.reader.nodes[reader];
+        let written = &self.writer.nodes[writer];
+        // No node has an odd address, so this differs from the pairs of `accepts`.
+        if !self.search.begin((address(read) + 1, address(written)))? {
+            return Ok(());
+        }
+
+        let verdict = self.search.spend(structure::size(read) + structure::size(written)).and_then(|()| {
+            let children = structure::children_to_compare(read, written).ok_or_else(allows_less)?;
+            children.into_iter().try_for_each(|(reader, writer)| self.equals(reader, writer))
+        });
         self.search.end(verdict)
     }
 
@@ -66,8 +88,21 @@ impl<'g> Comparison<'g> {
                 fail("ENUM_ARRAY_NARROWED", format!("the reader does not allow the value {missing:.200}"))
             }
             (Node::Typed(read), Node::Typed(written)) => self.typed(read, written),
+            (Node::Opaque(read), Node::Opaque(written)) if read.keyword == written.keyword => {
+                self.opaque(read, written)
+            }
             _ => Err(allows_less()),
         }
+    }
+
+    fn opaque(&mut self, read: &Opaque, written: &Opaque) -> Verdict {
+        let is_equal = read.text == written.text
+            && read.fixed.len() == written.fixed.len()
+            && read.fixed.iter().zip(&written.fixed).all(|(reader, writer)| self.equals(*reader, *writer).is_ok());
+        if !is_equal {
+            return Err(not_compared(read.keyword));
+        }
+        read.widening.iter().zip(&written.widening).try_for_each(|(reader, writer)| self.accepts(*reader, *writer))
     }
 
     /// If no pair is compatible, reports one whose types match.
@@ -92,7 +127,7 @@ impl<'g> Comparison<'g> {
             return fail(TYPE_CHANGED, format!("{} cannot be read as {}", written.name, read.name));
         }
         if let Some(keyword) = stricter_keyword(read, written) {
-            return fail("CONSTRAINT_NARROWED", format!("the data may violate the reader's {keyword}"));
+            return narrowed(keyword);
         }
 
         match read.name {
@@ -103,6 +138,14 @@ impl<'g> Comparison<'g> {
     }
 
     fn arrays(&mut self, read: &Typed, written: &Typed) -> Verdict {
+        if let Some(reader) = read.contains {
+            // If more items match, there can be more than the maximum.
+            let compare = if read.limits.contains_key("maxContains") { Self::equals } else { Self::accepts };
+            if written.contains.is_none_or(|writer| compare(self, reader, writer).is_err()) {
+                return narrowed("contains");
+            }
+        }
+
         for index in 0..read.first_items.len().max(written.first_items.len()) {
             let item = |of: &Typed| of.first_items.get(index).copied().unwrap_or(of.others);
             self.accepts(item(read), item(written)).map_err(|problem| problem.within(&format!("[{index}]")))?;
@@ -130,9 +173,27 @@ impl<'g> Comparison<'g> {
             }
         }
 
-        for (pattern, schema) in &read.pattern_properties {
-            let verdict = self.accepts(*schema, written.pattern_properties.get(pattern).copied().unwrap_or(NOTHING));
+        if self.accepts(read.property_names, written.property_names).is_err() {
+            return narrowed("propertyNames");
+        }
+
+        for (pattern, reader) in &read.pattern_properties {
+            let verdict = match written.pattern_properties.get(pattern) {
+                Some(writer) => self.accepts(*reader, *writer),
+                None => self.added_pattern(pattern, *reader, written),
+            };
             verdict.map_err(|problem| problem.within(pattern))?;
+        }
+
+        // The properties of a removed pattern become additional properties.
+        let may_remove = self.is_lenient && read.others == NOTHING;
+        for (pattern, writer) in &written.pattern_properties {
+            if !may_remove && !read.pattern_properties.contains_key(pattern) {
+                let reason = "the reader lacks this pattern, and does not accept its properties as additional ones";
+                let verdict =
+                    self.accepts(read.others, *writer).or_else(|_| fail("PATTERN_PROPERTIES_REMOVED", reason));
+                verdict.map_err(|problem| problem.within(pattern))?;
+            }
         }
 
         match self.accepts(read.others, written.others) {
@@ -142,6 +203,28 @@ impl<'g> Comparison<'g> {
             }
             _ => Ok(()),
         }
+    }
+
+    /// The schema of a new pattern must accept each property of the writer whose name can match it.
+    fn added_pattern(&mut self, pattern: &'g str, reader: NodeId, written: &'g Typed) -> Verdict {
+        for (name, writer) in &written.properties {
+            if self.is_match(pattern, name)? {
+                self.accepts(reader, *writer)?;
+            }
+        }
+
+        for (other, writer) in &written.pattern_properties {
+            self.search.spend(pattern.len() + other.len())?;
+            if !are_disjoint(pattern, other) && self.accepts(reader, *writer).is_err() {
+                return fail(NOT_COMPARED, format!("a name may match both this new pattern and {other:.200}"));
+            }
+        }
+
+        if self.is_lenient && written.others == ANYTHING {
+            return Ok(());
+        }
+        let reason = "the data may have additional properties that match this new pattern, but not its schema";
+        self.accepts(reader, written.others).or_else(|_| fail("PATTERN_PROPERTIES_ADDED", reason))
     }
 
     fn property(&mut self, name: &str, read: &'g Typed, written: &'g Typed) -> Verdict {
@@ -169,23 +252,42 @@ impl<'g> Comparison<'g> {
         }
 
         for (pattern, schema) in &object.pattern_properties {
-            let compiling = if self.patterns.contains_key(pattern.as_str()) { 0 } else { REGEX_STEPS };
-            self.search.spend(1 + compiling + pattern.len() + property.len())?;
-
-            let compile =
-                || RegexBuilder::new(pattern).size_limit(REGEX_BYTES_MAX).dfa_size_limit(REGEX_BYTES_MAX).build().ok();
-            let Some(regex) = self.patterns.entry(pattern).or_insert_with(compile) else {
-                return Err(Incompatibility::new(
-                    "NOT_COMPARED",
-                    format!("the pattern {pattern:.200} is not supported"),
-                ));
-            };
-            if regex.is_match(property) {
+            if self.is_match(pattern, property)? {
                 return Ok(*schema);
             }
         }
         Ok(object.others)
     }
+
+    fn is_match(&mut self, pattern: &'g str, property: &str) -> Result<bool, Incompatibility> {
+        let compiling = if self.patterns.contains_key(pattern) { 0 } else { REGEX_STEPS };
+        self.search.spend(1 + compiling + pattern.len() + property.len())?;
+
+        let compile =
+            || RegexBuilder::new(pattern).size_limit(REGEX_BYTES_MAX).dfa_size_limit(REGEX_BYTES_MAX).build().ok();
+        match self.patterns.entry(pattern).or_insert_with(compile) {
+            Some(regex) => Ok(regex.is_match(property)),
+            None => Err(Incompatibility::new(NOT_COMPARED, format!("the pattern {pattern:.200} is not supported"))),
+        }
+    }
+}
+
+/// True for patterns that demand different beginnings, such as `^int_` and `^text_`. False if that is not known.
+fn are_disjoint(one: &str, other: &str) -> bool {
+    beginning(one).bytes().zip(beginning(other).bytes()).any(|(one, other)| one != other)
+}
+
+/// A text with which every match of the pattern begins. It can be empty.
+fn beginning(pattern: &str) -> &str {
+    let rest = pattern.strip_prefix('^').filter(|rest| !rest.contains('|')).unwrap_or_default();
+    let is_literal = |character: char| character.is_ascii_alphanumeric() || matches!(character, '_' | '-');
+    let length = rest.len() - rest.trim_start_matches(is_literal).len();
+    let is_last_optional = rest[length..].starts_with(['?', '*', '{']);
+    &rest[..length.saturating_sub(usize::from(is_last_optional))]
+}
+
+fn address(node: &Node) -> usize {
+    std::ptr::from_ref(node).addr()
 }
 
 fn stricter_keyword(read: &Typed, written: &Typed) -> Option<&'static str> {
@@ -202,7 +304,20 @@ fn stricter_keyword(read: &Typed, written: &Typed) -> Option<&'static str> {
         ("pattern", read.pattern.is_some() && read.pattern != written.pattern),
         ("uniqueItems", read.has_unique_items && !written.has_unique_items),
     ];
-    limits.into_iter().chain(others).find_map(|(keyword, is_stricter)| is_stricter.then_some(keyword))
+    let formats = read.formats.iter().map(|(keyword, value)| (*keyword, written.formats.get(keyword) != Some(value)));
+    limits.into_iter().chain(others).chain(formats).find_map(|(keyword, is_stricter)| is_stricter.then_some(keyword))
+}
+
+fn narrowed(keyword: &str) -> Verdict {
+    fail("CONSTRAINT_NARROWED", format!("the data may violate the reader's {keyword}"))
+}
+
+fn not_compared(keyword: &str) -> Incompatibility {
+    let reason = format!(
+        "the reader's {keyword:?} is new, or a schema that it depends on has changed, and the registry cannot \
+         determine the effect; if the data fits, register this version with the compatibility level NONE"
+    );
+    Incompatibility::new(NOT_COMPARED, reason)
 }
 
 fn allows_less() -> Incompatibility {

@@ -6,7 +6,7 @@ use daybook_types::SchemaSource;
 use serde_json::Value;
 
 use super::references::{Documents, Subschema};
-use super::{ANYTHING, Graph, LIMITS, NOTHING, Node, NodeId, Typed, text_of};
+use super::{ANYTHING, FORMATS, Graph, LIMITS, NOTHING, Node, NodeId, Opaque, Typed, text_of};
 
 /// Each type, and the keywords besides limits that imply it if `type` is missing.
 const TYPES: [(&str, &[&str]); 7] = [
@@ -21,14 +21,29 @@ const TYPES: [(&str, &[&str]); 7] = [
             "dependencies",
             "dependentRequired",
             "dependentSchemas",
+            "propertyNames",
         ],
     ),
-    ("array", &["items", "prefixItems", "additionalItems", "unevaluatedItems", "uniqueItems"]),
+    ("array", &["items", "prefixItems", "additionalItems", "unevaluatedItems", "uniqueItems", "contains"]),
     ("string", &["pattern"]),
     ("number", &["multipleOf"]),
     ("integer", &[]),
     ("boolean", &[]),
     ("null", &[]),
+];
+
+/// The keywords that apply further subschemas to the same value. They decide which of its parts are "unevaluated".
+const APPLICATORS: [&str; 10] = [
+    "allOf",
+    "anyOf",
+    "oneOf",
+    "$ref",
+    "$dynamicRef",
+    "$recursiveRef",
+    "if",
+    "dependencies",
+    "dependentSchemas",
+    "contains",
 ];
 
 /// Also returns the text with sorted keys.
@@ -58,6 +73,8 @@ struct Builder<'j> {
     ids: HashMap<*const Value, NodeId>,
     /// Nodes that have an id, but no content yet.
     pending: Vec<(NodeId, Subschema<'j>)>,
+    /// The node that lists all dynamic anchors.
+    dynamic_anchors: Option<NodeId>,
 }
 
 impl<'j> Builder<'j> {
@@ -85,8 +102,20 @@ impl<'j> Builder<'j> {
             );
         }
 
+        for key in ["$dynamicRef", "$recursiveRef"] {
+            if let Some(reference) = keyword(json, key, Value::as_str)? {
+                parts.push(self.dynamic_reference(key, reference, subschema)?);
+            }
+        }
+
+        let types = types_of(json)?;
+        // A format does not imply a type, because both strings and numbers have formats.
+        for (key, text) in formats(json).filter(|_| types.is_empty()) {
+            parts.push(self.opaque(key, text, Vec::new(), Vec::new()));
+        }
+
         let mut branches = Vec::new();
-        for name in types_of(json)? {
+        for name in types {
             let typed = self.typed(subschema, name)?;
             branches.push(self.push(Node::Typed(Box::new(typed))));
         }
@@ -100,14 +129,47 @@ impl<'j> Builder<'j> {
         }
 
         let listed = keyword(json, "enum", Value::as_array)?.map(Vec::as_slice);
-        if let Some(values) = json.get("const").map(std::slice::from_ref).or(listed) {
+        for values in json.get("const").map(std::slice::from_ref).into_iter().chain(listed) {
             parts.push(self.push(Node::Values(values.iter().map(Value::to_string).collect())));
         }
         if let Some(excluded) = json.get("not") {
             let excluded = self.node(subschema.at(excluded))?;
             parts.push(self.push(Node::Not(excluded)));
         }
+        if json.get("if").is_some() {
+            let condition = self.child(subschema, "if")?;
+            let outcomes = vec![self.child(subschema, "then")?, self.child(subschema, "else")?];
+            parts.push(self.opaque("if", String::new(), vec![condition], outcomes));
+        }
+
+        for key in ["unevaluatedProperties", "unevaluatedItems"] {
+            if json.get(key).is_some() && has_applicators(json) {
+                let others = self.child(subschema, key)?;
+                parts.push(self.opaque(key, String::new(), parts.clone(), vec![others]));
+            }
+        }
         Ok(parts)
+    }
+
+    /// With several dynamic anchors, the target depends on the path by which a validator reaches the reference.
+    fn dynamic_reference(
+        &mut self,
+        key: &'static str,
+        reference: &'j str,
+        from: Subschema<'j>,
+    ) -> Result<NodeId, String> {
+        let target = self.documents.find(reference, from).map(|target| self.node(target)).transpose()?;
+        if let Some(target) = target.filter(|_| self.documents.dynamic_anchors.len() <= 1) {
+            return Ok(target);
+        }
+
+        if self.dynamic_anchors.is_none() {
+            let (names, anchors): (Vec<_>, Vec<_>) = self.documents.dynamic_anchors.iter().copied().unzip();
+            let anchors = anchors.into_iter().map(|anchor| self.node(anchor)).collect::<Result<_, _>>()?;
+            self.dynamic_anchors = Some(self.opaque("$dynamicAnchor", names.join(" "), anchors, Vec::new()));
+        }
+        let fixed = target.into_iter().chain(self.dynamic_anchors).collect();
+        Ok(self.opaque(key, reference.to_owned(), fixed, Vec::new()))
     }
 
     fn typed(&mut self, subschema: Subschema<'j>, name: &'static str) -> Result<Typed, String> {
@@ -115,6 +177,9 @@ impl<'j> Builder<'j> {
         let family = if name == "integer" { "number" } else { name };
         let is_connect_bytes = text_of(json, "connect.type") == Some("bytes");
         let mut typed = Typed { name, is_connect_bytes, limits: limits(json, family)?, ..Typed::default() };
+        if matches!(family, "string" | "number") {
+            typed.formats = formats(json).collect();
+        }
 
         match family {
             "string" => typed.pattern = keyword(json, "pattern", Value::as_str)?.map(str::to_owned),
@@ -123,13 +188,18 @@ impl<'j> Builder<'j> {
                 let (first, others) =
                     if json["items"].is_array() { ("items", "additionalItems") } else { ("prefixItems", "items") };
                 typed.first_items = self.list(subschema, first)?;
-                typed.others = self.first_of(subschema, &[others, "additionalItems", "unevaluatedItems"])?;
+                self.add_others(&mut typed, subschema, others, "unevaluatedItems")?;
+                if json.get("contains").is_some() {
+                    typed.contains = Some(self.child(subschema, "contains")?);
+                    typed.limits.entry("minContains").or_insert(1.0);
+                }
                 typed.has_unique_items = keyword(json, "uniqueItems", Value::as_bool)?.unwrap_or(false);
             }
             "object" => {
                 typed.properties = self.map(subschema, "properties")?;
                 typed.pattern_properties = self.map(subschema, "patternProperties")?;
-                typed.others = self.first_of(subschema, &["additionalProperties", "unevaluatedProperties"])?;
+                typed.property_names = self.child(subschema, "propertyNames")?;
+                self.add_others(&mut typed, subschema, "additionalProperties", "unevaluatedProperties")?;
                 typed.required =
                     keyword(json, "required", |names| required(names, &json["properties"]))?.unwrap_or_default();
                 typed.dependencies = self.dependencies(subschema)?;
@@ -154,8 +224,28 @@ impl<'j> Builder<'j> {
         Ok(all.into_iter().map(|(name, parts)| (name, self.push(Node::AllOf(parts)))).collect())
     }
 
-    fn first_of(&mut self, subschema: Subschema<'j>, keys: &[&str]) -> Result<NodeId, String> {
-        keys.iter().find_map(|key| subschema.json.get(key)).map_or(Ok(ANYTHING), |json| self.node(subschema.at(json)))
+    /// Without applicators, the keyword `unevaluated` has the same meaning as `additional`.
+    fn add_others(
+        &mut self,
+        typed: &mut Typed,
+        subschema: Subschema<'j>,
+        additional: &str,
+        unevaluated: &str,
+    ) -> Result<(), String> {
+        let json = subschema.json;
+        let key = if json.get(additional).is_some() || has_applicators(json) { additional } else { unevaluated };
+        typed.others = self.child(subschema, key)?;
+        typed.declares_others = json.get(key).is_some();
+        Ok(())
+    }
+
+    /// Accepts everything if the keyword is missing.
+    fn child(&mut self, subschema: Subschema<'j>, key: &str) -> Result<NodeId, String> {
+        subschema.json.get(key).map_or(Ok(ANYTHING), |json| self.node(subschema.at(json)))
+    }
+
+    fn opaque(&mut self, keyword: &'static str, text: String, fixed: Vec<NodeId>, widening: Vec<NodeId>) -> NodeId {
+        self.push(Node::Opaque(Box::new(Opaque { keyword, text, fixed, widening })))
     }
 
     fn list(&mut self, subschema: Subschema<'j>, key: &str) -> Result<Vec<NodeId>, String> {
@@ -175,6 +265,14 @@ impl<'j> Builder<'j> {
         self.nodes.push(node);
         self.nodes.len() - 1
     }
+}
+
+fn has_applicators(json: &Value) -> bool {
+    APPLICATORS.iter().any(|key| json.get(key).is_some())
+}
+
+fn formats(json: &Value) -> impl Iterator<Item = (&'static str, String)> {
+    FORMATS.into_iter().filter_map(move |key| Some((key, json.get(key)?.to_string())))
 }
 
 fn types_of(json: &Value) -> Result<BTreeSet<&'static str>, String> {

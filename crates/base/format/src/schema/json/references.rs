@@ -20,6 +20,8 @@ pub(super) struct Documents<'j> {
     /// By the last segment of the URI, for relative references. `None` if that is ambiguous.
     by_file: HashMap<&'j str, Option<&'j Value>>,
     anchors: HashMap<(*const Value, &'j str), &'j Value>,
+    /// The subschemas that a `$dynamicRef` or a `$recursiveRef` can mean, with the names of their anchors.
+    pub dynamic_anchors: Vec<(&'j str, Subschema<'j>)>,
 }
 
 impl<'j> Documents<'j> {
@@ -34,6 +36,9 @@ impl<'j> Documents<'j> {
             let anchors =
                 [id.and_then(|id| id.strip_prefix('#')), text_of(json, "$anchor"), text_of(json, "$dynamicAnchor")];
             self.anchors.extend(anchors.into_iter().flatten().map(|name| ((std::ptr::from_ref(document), name), json)));
+
+            let dynamic = text_of(json, "$dynamicAnchor").or((json["$recursiveAnchor"] == true).then_some(""));
+            self.dynamic_anchors.extend(dynamic.map(|name| (name, Subschema { json, document })));
 
             pending.extend(json.as_array().into_iter().flatten());
             pending.extend(json.as_object().into_iter().flat_map(|object| object.values()));
