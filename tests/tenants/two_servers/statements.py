@@ -205,6 +205,7 @@ SCRIPTS = {
     "Acl": ["!CREATE ACL ALLOW READ ON TOPIC 'orders' TO PUBLIC"],
     "Erase": ["!ERASE FROM orders WHERE id = 1; !ERASE FROM orders WHERE id = 1 WITH (dry_run)"],
     "CreateTopic": ["!CREATE TOPIC out"],
+    "AlterTopic": ["!ALTER TOPIC OF TABLE {t} SET (retention.ms = 1)"],
     "Role": ["!CREATE ROLE ann; !ALTER USER eve SUPERUSER; !DROP ROLE customers"],
     "Nothing": ["ANALYZE orders; VACUUM orders"],
 }

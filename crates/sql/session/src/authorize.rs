@@ -96,6 +96,10 @@ pub(crate) fn authorize_statement(
         Kind::Erase(_) => {
             privileges.identity.authorize_administrator("ERASE").map_err(|denied| permission_denied(&denied))
         }
+        Kind::AlterTopic(_) => privileges
+            .identity
+            .authorize_administrator("ALTER TOPIC")
+            .map_err(|denied| permission_denied(&denied).with_hint("use daybook topic alter")),
         Kind::Connection(_) => privileges
             .identity
             .authorize_administrator("changing connections")

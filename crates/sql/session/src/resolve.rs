@@ -10,8 +10,8 @@ use daybook_connector_statements::sink::{SinkAction, SinkDefinition, SinkInput, 
 use daybook_query::{CreateFunction, CreateView, SchemaSearch, SqlError, StoredQuery};
 use daybook_sql_catalog::scope_of_defaults;
 use daybook_statement::{
-    Alter, AlterAction, Comment, CommentTarget, Drop, DropKind, Grant, GrantTarget, Kind, NewTable, ObjectClass,
-    Objects, Rename, Statement, TableOfSource,
+    Alter, AlterAction, AlterTopic, Comment, CommentTarget, Drop, DropKind, Grant, GrantTarget, Kind, NewTable,
+    ObjectClass, Objects, Rename, Statement, TableOfSource, TopicTarget,
 };
 use daybook_table::CreateTable;
 use daybook_text::{PUBLIC, QualifiedName, SYSTEM_SCHEMAS, TEMPORARY, is_temporary, sqlstate, stored_name};
@@ -90,6 +90,10 @@ fn resolved_kind(resolver: &Resolver<'_>, kind: &Kind, text: &str) -> Result<Opt
             Kind::Rename(path().function_rename(rename, text)?)
         }
         Kind::Alter(alter) => Kind::Alter(path().alter(alter, text)?),
+        Kind::AlterTopic(AlterTopic { target: TopicTarget::OfTable(name), options }) => {
+            let target = TopicTarget::OfTable(QualifiedName::exact(path().existing(name, false)));
+            Kind::AlterTopic(AlterTopic { target, options: options.clone() })
+        }
         Kind::PlaceIndex { if_exists, name, label } => Kind::PlaceIndex {
             if_exists: *if_exists,
             name: QualifiedName::exact(path().index(name)),

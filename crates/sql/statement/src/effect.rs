@@ -81,9 +81,8 @@ impl Statement {
             | Kind::PlaceIndex { .. }
             | Kind::DropIndex { .. } => Effect::Changes,
 
-            Kind::Source(_) | Kind::TableOfSource(_) | Kind::Connection(_) | Kind::CreateTopic(_) => {
-                Effect::ChangesConnector
-            }
+            Kind::Source(_) | Kind::TableOfSource(_) | Kind::Connection(_) => Effect::ChangesConnector,
+            Kind::CreateTopic(_) | Kind::AlterTopic(_) => Effect::ChangesConnector,
             Kind::Rename(rename) => match rename.kind {
                 DefinitionKind::Sink | DefinitionKind::Source => Effect::ChangesConnector,
                 _ => Effect::Changes,

@@ -58,7 +58,7 @@ pub use show::{Show, Shown};
 pub use source::TableOfSource;
 pub use subscribe::Subscribe;
 pub use table::{Like, NewTable, TableElement, TableForm, TableLike, TableOfQuery};
-pub use topic::NewTopic;
+pub use topic::{AlterTopic, NewTopic, TopicTarget};
 pub use transaction::{Modes, TransactionStatement};
 use write::{Truncate, Write};
 
@@ -128,6 +128,7 @@ pub enum Kind {
     Grant(Grant),
     Acl(AclStatement),
     CreateTopic(NewTopic),
+    AlterTopic(AlterTopic),
     Policy(Box<PolicyStatement>),
     Role(RoleStatement),
     /// SET SESSION AUTHORIZATION.
@@ -252,6 +253,7 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
         }
         "DROP" if words.sees(&["DROP", "INDEX"]) => index::drop_index(words),
         "DROP" => Ok(Kind::Drop(Drop::parse(words)?)),
+        "ALTER" if words.sees(&["ALTER", "TOPIC"]) => AlterTopic::parse(words).map(Kind::AlterTopic),
         "ALTER" if words.sees(&["ALTER", "INDEX"]) => index::alter_index(words),
         "ALTER" => Alter::parse(words).map(Kind::Alter),
         "COMMENT" => Comment::parse(words).map(Kind::Comment),

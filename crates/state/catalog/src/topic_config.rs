@@ -8,6 +8,13 @@ use thiserror::Error;
 /// The name and the value of a config for each topic that Daybook creates for a table, a changelog or a sink.
 pub const EARLY_COMPACTION: (&str, &str) = ("daybook.compaction.delay.ms", "60000");
 
+/// The configs with which the topic of a table is created. Such a topic never deletes the record of a current row.
+pub fn of_table(has_key: bool) -> BTreeMap<String, String> {
+    let policy = if has_key { "compact" } else { "delete" };
+    let configs = [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1"), EARLY_COMPACTION];
+    configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+}
+
 /// Kafka's types of a config value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigKind {

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_account::TemporaryFiles;
-use daybook_catalog::Topic;
-use daybook_catalog::topic_config::EARLY_COMPACTION;
+use daybook_catalog::{Topic, topic_config};
 use daybook_command::{AdvanceSource, CreateTopic, RegisterColumns};
 use daybook_connector_statements::options::tls_remedy;
 use daybook_connector_statements::source::{
@@ -201,8 +200,6 @@ pub async fn register_tables(
 
 fn creation(source: &DatabaseSource, name: TopicName, has_key: bool) -> CreateTopic {
     let partitions = if name.as_str() == source.description_topic() { 1 } else { source.partitions as i32 };
-    let policy = if has_key { "compact" } else { "delete" };
-    let configs = [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1"), EARLY_COMPACTION];
-    let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let configs = Vec::from_iter(topic_config::of_table(has_key));
     CreateTopic { id: TopicId(Uuid::new_v4()), name, partitions, configs }
 }

@@ -11,7 +11,7 @@ pub(crate) mod commit;
 pub(crate) mod commit_rows;
 pub(crate) mod constraints;
 pub(crate) mod copy_in;
-mod create_table;
+pub(crate) mod create_table;
 pub(crate) mod describe;
 mod drop_column;
 mod existing_rows;

@@ -137,6 +137,7 @@ impl Session {
             Kind::Grant(grant) => Box::pin(grant::execute_grant(state, grant)).await,
             Kind::Acl(acl) => Box::pin(grant::change_acl(state, acl)).await,
             Kind::CreateTopic(topic) => Box::pin(topic::create_topic(state, topic)).await,
+            Kind::AlterTopic(alter) => Box::pin(topic::alter_topic(state, alter)).await,
             Kind::Role(role) => Box::pin(role::execute_role(state, role)).await,
             Kind::SetSessionUser(user) => role::set_session_authorization(state, user),
             Kind::Setting(setting) => setting::execute_setting(state, &mut self.prepared, setting),

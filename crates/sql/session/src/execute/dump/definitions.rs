@@ -1,7 +1,8 @@
-//! The statements of a dump that create definitions, and the topics that these read.
+//! The statements of a dump that create definitions, and the topics that these use.
 
 use std::collections::BTreeSet;
 
+use daybook_catalog::topic_config;
 use daybook_connector_statements::sink::{
     ConnectionDefinition, SinkDefinition, SinkInput, secret_names, secrets_in_files,
 };
@@ -14,6 +15,7 @@ use daybook_sql_catalog::{
 use daybook_text::{PUBLIC, quote_identifier, written_name};
 
 use super::{Dump, literal};
+use crate::execute::write::create_table::first_configs;
 
 impl Dump<'_> {
     /// Returns false if the definition is omitted.
@@ -53,7 +55,47 @@ impl Dump<'_> {
             _ => self.definitions.shown(item, kinds),
         };
         self.statement(&text);
+        if item.kind == DefinitionKind::Table {
+            self.topic_changes(item)?;
+        }
         Ok(true)
+    }
+
+    /// If the statement of a table creates its topic, adds what has changed in that topic since.
+    fn topic_changes(&mut self, item: &CatalogItem) -> Result<(), SqlError> {
+        let table = item.table()?;
+        let catalog = self.session.shared.shard.catalog();
+        let Some(topic) = catalog.topic(&table.topic) else { return Ok(()) };
+        let (partitions, first) = match (item.captured(), &table.own_topic) {
+            // Only the source decides the partitions.
+            (Some(captured), _) if self.source_of(captured).is_some() => {
+                (topic.partitions, topic_config::of_table(table.is_keyed()))
+            }
+            (None, Some(own)) if self.session.shared.has_own_topic(item) => {
+                (own.partitions, first_configs(table, own)?)
+            }
+            _ => return Ok(()),
+        };
+
+        let added = (topic.partitions != partitions).then(|| format!("partitions = {}", topic.partitions));
+        let changed = topic.configs.iter().filter(|(name, value)| first.get(*name) != Some(*value));
+        let changed = changed.map(|(name, value)| format!("{} = {}", quote_identifier(name), literal(value)));
+        let removed = first.keys().filter(|name| !topic.configs.contains_key(*name));
+
+        let mut clauses = String::new();
+        for (keyword, list) in [
+            ("SET", Vec::from_iter(added.into_iter().chain(changed))),
+            ("RESET", Vec::from_iter(removed.map(|name| quote_identifier(name)))),
+        ] {
+            if !list.is_empty() {
+                clauses += &format!(" {keyword} ({})", list.join(", "));
+            }
+        }
+        // On another server, a source can choose another name for the topic.
+        if !clauses.is_empty() {
+            self.statement(&format!("ALTER TOPIC OF TABLE {}{clauses}", self.name_of(item)));
+        }
+        Ok(())
     }
 
     /// A sink with an owner starts only when it has the rights of that owner.
@@ -88,26 +130,28 @@ impl Dump<'_> {
         relation.is_some_and(|relation| self.definitions.check_columns(relation).is_err())
     }
 
-    /// The topics that definitions read, unless a table, a mirror or the server creates them.
+    /// The topics that definitions read or write, unless a table, a mirror or the server creates them.
     pub(super) fn topics(&mut self) {
         let all = self.definitions;
-        let mut read = BTreeSet::new();
+        let mut used = BTreeSet::new();
         let mut own = BTreeSet::new();
         for item in all.all() {
             own.extend(item.own_topic());
-            read.extend(item.binding().into_iter().flat_map(|binding| binding.topics.named.keys()).map(String::as_str));
+            used.extend(item.binding().into_iter().flat_map(|binding| binding.topics.named.keys()).map(String::as_str));
             own.extend(
                 item.captured().filter(|table| self.source_of(table).is_some()).map(|table| table.topic.as_str()),
             );
         }
-        read.extend(all.tables().map(|table| table.topic.as_str()));
-        read.extend(all.sinks().filter_map(|sink| match &sink.input {
+        used.extend(all.tables().map(|table| table.topic.as_str()));
+        used.extend(all.sinks().filter_map(|sink| match &sink.input {
             SinkInput::Topic(topic) => Some(topic.as_str()),
             _ => None,
         }));
+        let changelogs = Vec::from_iter(all.all().filter_map(|item| daybook_view::changelog_of(item)));
+        used.extend(all.sinks().chain(&changelogs).filter_map(SinkDefinition::written_topic));
 
         let catalog = self.session.shared.shard.catalog();
-        for topic in read.difference(&own).filter_map(|name| catalog.topic(name)) {
+        for topic in used.difference(&own).filter_map(|name| catalog.topic(name)) {
             if topic.settings.mirror_of.is_none() && !catalog.is_reserved(topic.name.as_str()) {
                 let configs = topic.configs.iter();
                 let configs = configs.map(|(name, value)| format!(", {} = {}", quote_identifier(name), literal(value)));

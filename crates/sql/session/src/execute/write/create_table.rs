@@ -124,7 +124,7 @@ async fn define_with_topic(session: &mut SessionState, statement: &CreateTable) 
     let options =
         table.own_topic.as_deref().ok_or_else(|| SqlError::syntax("FROM TOPIC cannot be combined with AS"))?;
     let topic = temporary.map_or_else(|| choose_topic(session, &table, options), Ok)?;
-    let configs = configs(&table, options)?;
+    let configs = first_configs(&table, options)?;
 
     let statement = if options.is_named { statement } else { statement.with_topic(topic.as_str())? };
     let text = stored_text(statement.text(), &table.scope);
@@ -213,16 +213,10 @@ fn unclaimed_topic(privileges: &Privileges, wanted: &str, options: &OwnTopic) ->
 }
 
 /// The defaults of the brokers must not remove rows, so these are set on the topic.
-fn configs(table: &TableDefinition, options: &OwnTopic) -> Result<BTreeMap<String, String>, SqlError> {
-    let defaults = [
-        ("cleanup.policy", if table.replaces_by_key() { "compact" } else { "delete" }),
-        ("retention.ms", "-1"),
-        ("retention.bytes", "-1"),
-        topic_config::EARLY_COMPACTION,
-        ("max.message.bytes", &ROW_BYTES_MAX.to_string()),
-    ];
-    let defaults = defaults.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let configs: BTreeMap<_, _> = defaults.chain(options.configs.clone()).collect();
+pub(crate) fn first_configs(table: &TableDefinition, options: &OwnTopic) -> Result<BTreeMap<String, String>, SqlError> {
+    let mut configs = topic_config::of_table(table.replaces_by_key());
+    configs.insert("max.message.bytes".to_owned(), ROW_BYTES_MAX.to_string());
+    configs.extend(options.configs.clone());
 
     let checked = configs.iter().try_for_each(|(name, value)| topic_config::check(name, value));
     checked.and_then(|()| topic_config::check_together(&configs)).map_err(|error| {
