@@ -106,10 +106,10 @@ macro_rules! kafka_apis {
         $expand! {
             Produce(ProduceRequest) 3..=13 => produce, session, InHandler;
             Fetch(FetchRequest) 4..=18 => fetch, custom, InHandler;
-            ListOffsets(ListOffsetsRequest) 1..=10 => list_offsets, standard, InHandler;
+            ListOffsets(ListOffsetsRequest) 1..=11 => list_offsets, standard, InHandler;
             Metadata(MetadataRequest) 0..=13 => metadata, standard, InHandler;
-            OffsetCommit(OffsetCommitRequest) 2..=9 => offset_commit, standard, InHandler;
-            OffsetFetch(OffsetFetchRequest) 1..=9 => offset_fetch, standard, InHandler;
+            OffsetCommit(OffsetCommitRequest) 2..=10 => offset_commit, standard, InHandler;
+            OffsetFetch(OffsetFetchRequest) 1..=10 => offset_fetch, standard, InHandler;
             FindCoordinator(FindCoordinatorRequest) 0..=6 => find_coordinator, standard, InHandler;
             JoinGroup(JoinGroupRequest) 0..=9 => join_group, standard, Group(Read);
             Heartbeat(HeartbeatRequest) 0..=4 => heartbeat, standard, Group(Read);
@@ -118,7 +118,7 @@ macro_rules! kafka_apis {
             DescribeGroups(DescribeGroupsRequest) 0..=6 => describe_groups, standard, InHandler;
             ListGroups(ListGroupsRequest) 0..=5 => list_groups, standard, InHandler;
             SaslHandshake(SaslHandshakeRequest) 0..=1 => sasl_handshake, session, Public;
-            ApiVersions(ApiVersionsRequest) 0..=4 => api_versions, standard, Public;
+            ApiVersions(ApiVersionsRequest) 0..=5 => api_versions, standard, Public;
             CreateTopics(CreateTopicsRequest) 2..=7 => create_topics, standard, InHandler;
             DeleteTopics(DeleteTopicsRequest) 1..=6 => delete_topics, standard, InHandler;
             DeleteRecords(DeleteRecordsRequest) 0..=2 => delete_records, standard, InHandler;
@@ -127,18 +127,18 @@ macro_rules! kafka_apis {
             AddPartitionsToTxn(AddPartitionsToTxnRequest) 0..=5 => add_partitions_to_txn, standard, InHandler;
             AddOffsetsToTxn(AddOffsetsToTxnRequest) 0..=4 => add_offsets_to_txn, standard, TransactionalId(Write);
             EndTxn(EndTxnRequest) 0..=5 => end_txn, standard, TransactionalId(Write);
-            WriteTxnMarkers(WriteTxnMarkersRequest) 1..=1 => write_txn_markers, unthrottled, InHandler;
-            TxnOffsetCommit(TxnOffsetCommitRequest) 0..=5 => txn_offset_commit, standard, InHandler;
+            WriteTxnMarkers(WriteTxnMarkersRequest) 1..=2 => write_txn_markers, unthrottled, InHandler;
+            TxnOffsetCommit(TxnOffsetCommitRequest) 0..=6 => txn_offset_commit, standard, InHandler;
             DescribeAcls(DescribeAclsRequest) 1..=3 => describe_acls, standard, Cluster(Describe, error_message);
             CreateAcls(CreateAclsRequest) 1..=3 => create_acls, standard, InHandler;
             DeleteAcls(DeleteAclsRequest) 1..=3 => delete_acls, standard, InHandler;
             DescribeConfigs(DescribeConfigsRequest) 1..=4 => describe_configs, standard, InHandler;
             AlterConfigs(AlterConfigsRequest) 0..=2 => alter_configs, standard, InHandler;
             AlterReplicaLogDirs(AlterReplicaLogDirsRequest) 1..=2 => alter_replica_log_dirs, standard, InHandler;
-            DescribeLogDirs(DescribeLogDirsRequest) 1..=4 => describe_log_dirs, standard, Cluster(Describe);
+            DescribeLogDirs(DescribeLogDirsRequest) 1..=5 => describe_log_dirs, standard, Cluster(Describe);
             SaslAuthenticate(SaslAuthenticateRequest) 0..=2 => sasl_authenticate, session, Public;
             CreatePartitions(CreatePartitionsRequest) 0..=3 => create_partitions, standard, InHandler;
-            DeleteGroups(DeleteGroupsRequest) 0..=2 => delete_groups, standard, InHandler;
+            DeleteGroups(DeleteGroupsRequest) 0..=3 => delete_groups, standard, InHandler;
             ElectLeaders(ElectLeadersRequest) 0..=2 => elect_leaders, standard, InHandler;
             IncrementalAlterConfigs(IncrementalAlterConfigsRequest) 0..=1
                 => incremental_alter_configs, standard, InHandler;
@@ -178,8 +178,8 @@ macro_rules! kafka_apis {
             ShareGroupDescribe(ShareGroupDescribeRequest) 1..=1 => share_group_describe, standard, InHandler;
             ShareFetch(ShareFetchRequest) 1..=2 => share_fetch, custom, InHandler;
             ShareAcknowledge(ShareAcknowledgeRequest) 1..=2 => share_acknowledge, standard, InHandler;
-            StreamsGroupHeartbeat(StreamsGroupHeartbeatRequest) 0..=0 => streams_group_heartbeat, standard, InHandler;
-            StreamsGroupDescribe(StreamsGroupDescribeRequest) 0..=0 => streams_group_describe, standard, InHandler;
+            StreamsGroupHeartbeat(StreamsGroupHeartbeatRequest) 0..=1 => streams_group_heartbeat, standard, InHandler;
+            StreamsGroupDescribe(StreamsGroupDescribeRequest) 0..=1 => streams_group_describe, standard, InHandler;
             DescribeShareGroupOffsets(DescribeShareGroupOffsetsRequest) 0..=1
                 => describe_share_group_offsets, unthrottled, InHandler;
             AlterShareGroupOffsets(AlterShareGroupOffsetsRequest) 0..=0

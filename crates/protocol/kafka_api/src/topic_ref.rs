@@ -10,6 +10,7 @@ use uuid::Uuid;
 use crate::broker::Caller;
 use crate::error_code::ErrorCode;
 use crate::wire::StrBytes;
+use crate::wire::messages::TopicName;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum TopicRef {
@@ -25,6 +26,19 @@ pub(crate) struct PartitionRef {
 }
 
 impl TopicRef {
+    /// The field that the version of a request has.
+    pub fn of(by_id: bool, name: &TopicName, id: Uuid) -> Self {
+        if by_id { Self::Id(id) } else { Self::Name(name.0.clone()) }
+    }
+
+    /// The fields of a response. The one that the request did not have is empty.
+    pub fn into_fields(self) -> (TopicName, Uuid) {
+        match self {
+            Self::Name(name) => (TopicName(name), Uuid::nil()),
+            Self::Id(id) => (TopicName::default(), id),
+        }
+    }
+
     /// The topic, if the caller may use it for `operation`. A denied name gives the same error whether it exists or not.
     pub fn authorized<'a>(
         &self,

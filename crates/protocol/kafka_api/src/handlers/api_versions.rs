@@ -18,6 +18,8 @@ pub(super) const FEATURES: &[(&str, i16)] =
 const SOFTWARE_FROM: i16 = 3;
 /// From this version on clients accept a feature whose minimum level is 0 (KIP-1022).
 const LEVEL_0_FROM: i16 = 4;
+/// The node id of a client that does not know which broker it has connected to.
+const NODE_UNKNOWN: i32 = -1;
 /// Features of one node never change while it runs.
 const FEATURES_EPOCH: i64 = 0;
 
@@ -35,6 +37,10 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: ApiVersion
         }
         debug!(peer = %caller.peer, client_id = %caller.client_id, software = %name, software_version = %version, "client");
     }
+    if let Err(error) = check_destination(broker, &request) {
+        return refusal(error);
+    }
+
     let features = FEATURES.iter();
     // Older clients treat a feature whose minimum level is 0 as malformed.
     let supported_here = features.clone().filter(|_| caller.version >= LEVEL_0_FROM);
@@ -47,6 +53,17 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: ApiVersion
         .with_supported_features(supported_here.map(|(name, level)| supported(name, *level)).collect())
         .with_finalized_features(features.map(|(name, level)| finalized(name, *level)).collect())
         .with_finalized_features_epoch(FEATURES_EPOCH)
+}
+
+/// From version 5 on, a client can name the broker that it expects at this address (KIP-1242). If another one answers, the
+/// metadata of the client is outdated.
+fn check_destination(broker: &Broker, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
+    match (request.cluster_id.as_deref(), request.node_id) {
+        (None, NODE_UNKNOWN) => Ok(()),
+        (None, _) | (_, NODE_UNKNOWN) => Err(ErrorCode::InvalidRequest),
+        (Some(cluster), node) if cluster == broker.options.cluster_id && node == broker.options.node_id => Ok(()),
+        _ => Err(ErrorCode::RebootstrapRequired),
+    }
 }
 
 /// The software name and version to store for the connection, unless they are too long.
@@ -88,7 +105,12 @@ fn is_software_text(text: &str) -> bool {
 
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
-    &[since(3, "client_software_name", Text), since(3, "client_software_version", Text)]
+    &[
+        since(3, "client_software_name", Text),
+        since(3, "client_software_version", Text),
+        since(5, "cluster_id", Text),
+        since(5, "node_id", Fixed(4)),
+    ]
 };
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: (i64, i16) = (-3, 7);
 const EARLIEST_LOCAL: (i64, i16) = (-4, 8);
 const LATEST_TIERED: (i64, i16) = (-5, 9);
+const EARLIEST_PENDING_UPLOAD: (i64, i16) = (-6, 11);
 
 /// From this version on the answer names the leader epoch in which the offset was written (KIP-320).
 const LEADER_EPOCH_FROM: i16 = 4;
@@ -35,6 +36,8 @@ enum Asked {
     EarliestLocal,
     /// The last offset of the closed segments in the bucket.
     LatestTiered,
+    /// The first offset that is not yet in the bucket (KIP-1023).
+    EarliestPendingUpload,
 }
 
 /// -1 where there is none.
@@ -135,6 +138,10 @@ async fn answer(
             let uploaded_to = tiered().map(|each| each.uploaded_to).max().filter(|to| *to > ends.start_offset);
             Ok(uploaded_to.map_or(NOTHING, |to| at_end(Offset(to.0 - 1))))
         }
+        Asked::EarliestPendingUpload if !broker.options.has_bucket => Ok(NOTHING),
+        Asked::EarliestPendingUpload => {
+            Ok(at_end(tiered().map(|each| each.uploaded_to).fold(ends.start_offset, Offset::max)))
+        }
         // Lookups by time may need disk access.
         Asked::AtOrAfter(timestamp) => {
             let look = move |shard: &ShardHandle| shard.offset_for_timestamp(partition, timestamp);
@@ -179,6 +186,7 @@ fn what(timestamp: i64, version: i16) -> Result<Asked, ErrorCode> {
         _ if since(MAX_TIMESTAMP) => Ok(Asked::MaxTimestamp),
         _ if since(EARLIEST_LOCAL) => Ok(Asked::EarliestLocal),
         _ if since(LATEST_TIERED) => Ok(Asked::LatestTiered),
+        _ if since(EARLIEST_PENDING_UPLOAD) => Ok(Asked::EarliestPendingUpload),
         _ => Err(ErrorCode::UnsupportedVersion),
     }
 }

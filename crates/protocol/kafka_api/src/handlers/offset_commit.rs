@@ -7,12 +7,15 @@ use daybook_types::GroupId;
 use crate::broker::{Broker, Caller};
 use crate::error_code;
 use crate::handlers::offset_commit_checks::{AskedOffset, TopicOutcomes, sort};
+use crate::topic_ref::TopicRef;
 use crate::wire::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::wire::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use crate::wire::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
 /// From here on members of consumer groups may commit (KIP-848).
 const EPOCHS_FROM: i16 = 9;
+/// From this version on topics are named by id.
+const BY_ID_FROM: i16 = 10;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let group = GroupId::new(&request.group_id.0);
@@ -22,14 +25,14 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetComm
         generation: Generation(request.generation_id_or_member_epoch),
     };
 
-    let topics = request.topics.into_iter().map(|OffsetCommitRequestTopic { name, partitions, .. }| {
+    let topics = request.topics.into_iter().map(|OffsetCommitRequestTopic { name, topic_id, partitions, .. }| {
         let asked = |partition: OffsetCommitRequestPartition| AskedOffset {
             index: partition.partition_index,
             offset: partition.committed_offset,
             leader_epoch: partition.committed_leader_epoch,
             metadata: partition.committed_metadata,
         };
-        (name, partitions.into_iter().map(asked))
+        (TopicRef::of(caller.version >= BY_ID_FROM, &name, topic_id), partitions.into_iter().map(asked))
     });
     let (outcomes, offsets) = sort(broker, caller, &group, None, topics);
     let committed = if offsets.is_empty() {
@@ -42,12 +45,14 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetComm
     OffsetCommitResponse::default().with_topics(outcomes.after(committed).map(response).collect())
 }
 
-fn response((name, partitions): TopicOutcomes) -> OffsetCommitResponseTopic {
+fn response((topic, partitions): TopicOutcomes) -> OffsetCommitResponseTopic {
+    let (name, id) = topic.into_fields();
     let partition = |(index, error)| {
         OffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(error_code::code(error))
     };
     OffsetCommitResponseTopic::default()
         .with_name(name)
+        .with_topic_id(id)
         .with_partitions(partitions.into_iter().map(partition).collect())
 }
 
@@ -62,7 +67,8 @@ pub(super) const LAYOUT: crate::layout::Layout = {
         always(
             "topics",
             List(&Struct(&[
-                always("name", Text),
+                between(0, 9, "name", Text),
+                since(10, "topic_id", Fixed(16)),
                 always(
                     "partitions",
                     List(&Struct(&[

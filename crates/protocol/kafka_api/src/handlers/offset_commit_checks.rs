@@ -8,7 +8,6 @@ use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
 use crate::topic_ref::TopicRef;
 use crate::wire::StrBytes;
-use crate::wire::messages::TopicName;
 
 /// An offset of one partition, as a request has it.
 pub(super) struct AskedOffset {
@@ -21,7 +20,7 @@ pub(super) struct AskedOffset {
 /// The result for each partition of a request, by topic.
 pub(super) struct Outcomes(Vec<TopicOutcomes>);
 
-pub(super) type TopicOutcomes = (TopicName, Vec<(i32, Option<ErrorCode>)>);
+pub(super) type TopicOutcomes = (TopicRef, Vec<(i32, Option<ErrorCode>)>);
 
 /// Separates the offsets that can be committed from the errors. Checks all access rules of both requests.
 pub(super) fn sort<T: IntoIterator<Item = AskedOffset>>(
@@ -29,7 +28,7 @@ pub(super) fn sort<T: IntoIterator<Item = AskedOffset>>(
     caller: &Caller,
     group: &GroupId,
     transactional_id: Option<&str>,
-    topics: impl IntoIterator<Item = (TopicName, T)>,
+    topics: impl IntoIterator<Item = (TopicRef, T)>,
 ) -> (Outcomes, Vec<OffsetToCommit>) {
     let allowed = transactional_id
         .map_or(Ok(()), |id| caller.check(Operation::Write, Resource::transactional_id(id)))
@@ -38,8 +37,8 @@ pub(super) fn sort<T: IntoIterator<Item = AskedOffset>>(
     let catalog = broker.shards.catalog();
     let mut offsets = Vec::new();
     let mut outcomes = Vec::new();
-    for (name, asked) in topics {
-        let topic = allowed.and_then(|()| TopicRef::Name(name.0.clone()).authorized(&catalog, caller, Operation::Read));
+    for (named, asked) in topics {
+        let topic = allowed.and_then(|()| named.authorized(&catalog, caller, Operation::Read));
         let mut partitions = Vec::new();
         for asked in asked {
             let index = asked.index;
@@ -51,7 +50,7 @@ pub(super) fn sort<T: IntoIterator<Item = AskedOffset>>(
             partitions.push((index, sorted.as_ref().err().copied()));
             offsets.extend(sorted.ok());
         }
-        outcomes.push((name, partitions));
+        outcomes.push((named, partitions));
     }
     (Outcomes(outcomes), offsets)
 }
@@ -70,11 +69,11 @@ impl Outcomes {
     /// The final results by topic, given the result of the commit.
     pub fn after(self, committed: Result<(), ErrorCode>) -> impl Iterator<Item = TopicOutcomes> {
         let error = committed.err();
-        self.0.into_iter().map(move |(name, mut partitions)| {
+        self.0.into_iter().map(move |(topic, mut partitions)| {
             for (_, outcome) in &mut partitions {
                 *outcome = outcome.or(error);
             }
-            (name, partitions)
+            (topic, partitions)
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use daybook_auth::{Operation, Resource};
-use daybook_catalog::Catalog;
+use daybook_catalog::{Catalog, Topic};
 use daybook_command::CommittedOffset;
 use daybook_groups::Generation;
 use daybook_handle::GroupOffsets;
@@ -21,10 +21,12 @@ use crate::wire::messages::offset_fetch_response::{
     OffsetFetchResponseTopics,
 };
 use crate::wire::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
-use crate::wire::{StrBytes, text};
+use crate::wire::{self, StrBytes, text};
 
 /// From this version on several groups are asked at once (KIP-709).
 const BATCHED_FROM: i16 = 8;
+/// From this version on topics are named by id.
+const BY_ID_FROM: i16 = 10;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let require_stable = request.require_stable;
@@ -96,13 +98,18 @@ fn topics(
     let committed = ReportedOffsets { offsets, unstable };
     let catalog = broker.shards.catalog();
     match asked {
-        Some(asked) => asked
-            .into_iter()
-            .map(|topic| match caller.check(Operation::Describe, Resource::topic(&topic.name)) {
-                Ok(()) => some(&catalog, &committed, topic),
-                Err(denied) => failed(topic, denied),
-            })
-            .collect(),
+        Some(asked) => {
+            let of_topic = |asked: OffsetFetchRequestTopics| {
+                let named = TopicRef::of(caller.version >= BY_ID_FROM, &asked.name, asked.topic_id);
+                match named.authorized(&catalog, caller, Operation::Describe) {
+                    Ok(topic) => some(Some(topic), &committed, asked),
+                    // An unknown name has no offsets, but an unknown id is an error.
+                    Err(ErrorCode::UnknownTopicOrPartition) => some(None, &committed, asked),
+                    Err(error) => failed(asked, error),
+                }
+            };
+            asked.into_iter().map(of_topic).collect()
+        }
         None => all(&catalog, &committed)
             .into_iter()
             .filter(|topic| caller.may_describe(Resource::topic(&topic.name)))
@@ -128,31 +135,43 @@ impl ReportedOffsets {
     }
 }
 
-fn some(catalog: &Catalog, committed: &ReportedOffsets, asked: OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
-    let topic = TopicRef::Name(asked.name.0.clone()).find(catalog).ok();
+fn some(
+    topic: Option<&Topic>,
+    committed: &ReportedOffsets,
+    asked: OffsetFetchRequestTopics,
+) -> OffsetFetchResponseTopics {
     let of = |index: &i32| {
         let id = topic.and_then(|topic| topic.partition(*index));
         committed.partition(*index, id)
     };
     let partitions = asked.partition_indexes.iter().map(of).collect();
-    OffsetFetchResponseTopics::default().with_name(asked.name).with_partitions(partitions)
+    OffsetFetchResponseTopics::default().with_name(asked.name).with_topic_id(asked.topic_id).with_partitions(partitions)
 }
 
 fn failed(asked: OffsetFetchRequestTopics, error: ErrorCode) -> OffsetFetchResponseTopics {
     let partitions = asked.partition_indexes.iter().map(|index| partition(*index, None).with_error_code(error.code()));
-    OffsetFetchResponseTopics::default().with_name(asked.name).with_partitions(partitions.collect())
+    OffsetFetchResponseTopics::default()
+        .with_name(asked.name)
+        .with_topic_id(asked.topic_id)
+        .with_partitions(partitions.collect())
 }
 
 fn all(catalog: &Catalog, committed: &ReportedOffsets) -> Vec<OffsetFetchResponseTopics> {
-    let mut by_topic: BTreeMap<&str, Vec<OffsetFetchResponsePartitions>> = BTreeMap::new();
+    let mut by_topic: BTreeMap<_, Vec<OffsetFetchResponsePartitions>> = BTreeMap::new();
     for id in committed.offsets.offsets.keys() {
         // Offsets of a deleted topic are omitted.
         if let Some(topic) = catalog.topic_by_id(id.topic) {
-            by_topic.entry(topic.name.as_str()).or_default().push(committed.partition(id.index.0, Some(*id)));
+            by_topic
+                .entry((topic.name.as_str(), wire::uuid(topic.id)))
+                .or_default()
+                .push(committed.partition(id.index.0, Some(*id)));
         }
     }
-    let topic = |(name, partitions)| {
-        OffsetFetchResponseTopics::default().with_name(TopicName(text(name))).with_partitions(partitions)
+    let topic = |((name, id), partitions)| {
+        OffsetFetchResponseTopics::default()
+            .with_name(TopicName(text(name)))
+            .with_topic_id(id)
+            .with_partitions(partitions)
     };
     by_topic.into_iter().map(topic).collect()
 }
@@ -204,7 +223,11 @@ pub(super) const LAYOUT: crate::layout::Layout = {
                 since(
                     8,
                     "topics",
-                    List(&Struct(&[since(8, "name", Text), since(8, "partition_indexes", List(&Fixed(4)))])),
+                    List(&Struct(&[
+                        between(8, 9, "name", Text),
+                        since(10, "topic_id", Fixed(16)),
+                        since(8, "partition_indexes", List(&Fixed(4))),
+                    ])),
                 ),
             ])),
         ),

@@ -16,6 +16,11 @@ use crate::wire::text;
 
 /// The only topology epoch that members may use.
 const TOPOLOGY_EPOCH: i32 = 0;
+/// Kafka's name for the assignor that keeps tasks with their members.
+const ASSIGNOR: &str = "sticky";
+/// The states of a topology description (KIP-1331). Like Kafka without a plugin, the server stores none.
+const DESCRIPTION_NOT_REQUESTED: i8 = 0;
+const DESCRIPTION_NOT_STORED: i8 = 1;
 
 pub(super) async fn handle(
     broker: &Broker,
@@ -25,11 +30,11 @@ pub(super) async fn handle(
     // Each group is reported once, so that repeating a name cannot inflate the response.
     let mut seen = HashSet::new();
     let ids = request.group_ids.iter().filter(|&id| seen.insert(id.as_str()));
-    let groups = ids.map(|id| describe(broker, caller, id, request.include_authorized_operations)).collect();
+    let groups = ids.map(|id| describe(broker, caller, id, &request)).collect();
     StreamsGroupDescribeResponse::default().with_groups(groups)
 }
 
-fn describe(broker: &Broker, caller: &Caller, id: &GroupId, with_operations: bool) -> DescribedGroup {
+fn describe(broker: &Broker, caller: &Caller, id: &GroupId, request: &StreamsGroupDescribeRequest) -> DescribedGroup {
     let found = caller.authorize(Operation::Describe, Resource::group(id)).and_then(|()| {
         let group = broker.coordinator()?.describe_streams(&group_id(id))?;
         caller.authorize_group_topics(group.topology.topic_names())?;
@@ -39,13 +44,19 @@ fn describe(broker: &Broker, caller: &Caller, id: &GroupId, with_operations: boo
     let described =
         DescribedGroup::default().with_group_id(id.clone()).with_error_code(code).with_error_message(message);
     let Ok(group) = found else { return described };
+    let description =
+        if request.include_topology_description { DESCRIPTION_NOT_STORED } else { DESCRIPTION_NOT_REQUESTED };
     described
+        .with_assignor_name(Some(text(ASSIGNOR)))
+        .with_topology_description_status(description)
         .with_group_state(text(group.state))
         .with_group_epoch(group.epoch.0)
         .with_assignment_epoch(group.target_epoch.0)
         .with_topology(Some(topology(&group.topology)))
         .with_members(group.members.iter().map(member).collect())
-        .with_authorized_operations(caller.authorized_operations(with_operations, Resource::group(id)))
+        .with_authorized_operations(
+            caller.authorized_operations(request.include_authorized_operations, Resource::group(id)),
+        )
 }
 
 fn topology(topology: &Topology) -> response::Topology {
@@ -118,5 +129,9 @@ fn topic_name(name: &Arc<str>) -> TopicName {
 
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
-    &[always("group_ids", List(&LIMITED_TEXT)), always("include_authorized_operations", Fixed(1))]
+    &[
+        always("group_ids", List(&LIMITED_TEXT)),
+        always("include_authorized_operations", Fixed(1)),
+        since(1, "include_topology_description", Fixed(1)),
+    ]
 };

@@ -76,7 +76,11 @@ pub(super) async fn handle(
     if let Some(member) = &answer.shutdown_by {
         statuses.push((SHUTDOWN_APPLICATION, format!("Member {member} requested the shutdown of the application.")));
     }
-    respond(&heartbeat, &answer, statuses).with_error_code(code).with_error_message(message)
+    let response = respond(&heartbeat, &answer, statuses).with_error_code(code).with_error_message(message);
+    match caller.version {
+        0 => response.with_acceptable_recovery_lag_legacy(ACCEPTABLE_RECOVERY_LAG),
+        _ => response.with_acceptable_recovery_lag(ACCEPTABLE_RECOVERY_LAG.into()),
+    }
 }
 
 fn configs(broker: &Broker, group: &GroupId) -> StreamsConfigs {
@@ -128,7 +132,6 @@ fn respond(
         .with_member_id(member_text(&request.member))
         .with_member_epoch(answer.epoch.0)
         .with_heartbeat_interval_ms(i32::try_from(answer.interval_ms).unwrap_or(i32::MAX))
-        .with_acceptable_recovery_lag_legacy(ACCEPTABLE_RECOVERY_LAG)
         .with_task_offset_interval_ms(TASK_OFFSET_INTERVAL_MS)
         .with_status(Some(statuses.collect()))
         .with_active_tasks(tasks.map(|tasks| task_ids(tasks, Role::Active)))

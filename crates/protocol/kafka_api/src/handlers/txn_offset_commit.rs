@@ -1,13 +1,14 @@
 //! TxnOffsetCommit: offsets of a group that take effect when the transaction commits (KIP-98, KIP-447).
 
 use daybook_command::{CommitOffsets, CommitOffsetsInTransaction};
-use daybook_groups::{Generation, InstanceId, MemberClaim, MemberId};
+use daybook_groups::{Generation, GroupError, InstanceId, MemberClaim, MemberId};
 use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
 use crate::handlers::offset_commit_checks::{AskedOffset, TopicOutcomes, sort};
 use crate::handlers::transactional;
+use crate::topic_ref::TopicRef;
 use crate::wire::messages::txn_offset_commit_request::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
 use crate::wire::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
@@ -18,6 +19,10 @@ use crate::wire::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 const JOINS_FROM: i16 = 5;
 /// From this version on TRANSACTION_ABORTABLE is known.
 const ABORTABLE_FROM: i16 = 4;
+/// From this version on topics are named by id.
+const BY_ID_FROM: i16 = 6;
+/// From this version on STALE_MEMBER_EPOCH is known.
+const STALE_EPOCH_FROM: i16 = 6;
 
 pub(super) async fn handle(
     broker: &Broker,
@@ -31,15 +36,16 @@ pub(super) async fn handle(
         generation: Generation(request.generation_id_or_member_epoch),
     };
 
-    let topics = request.topics.into_iter().map(|TxnOffsetCommitRequestTopic { name, partitions, .. }| {
-        let asked = |partition: TxnOffsetCommitRequestPartition| AskedOffset {
-            index: partition.partition_index,
-            offset: partition.committed_offset,
-            leader_epoch: partition.committed_leader_epoch,
-            metadata: partition.committed_metadata,
-        };
-        (name, partitions.into_iter().map(asked))
-    });
+    let topics =
+        request.topics.into_iter().map(|TxnOffsetCommitRequestTopic { name, topic_id, partitions, .. }| {
+            let asked = |partition: TxnOffsetCommitRequestPartition| AskedOffset {
+                index: partition.partition_index,
+                offset: partition.committed_offset,
+                leader_epoch: partition.committed_leader_epoch,
+                metadata: partition.committed_metadata,
+            };
+            (TopicRef::of(caller.version >= BY_ID_FROM, &name, topic_id), partitions.into_iter().map(asked))
+        });
     let (outcomes, offsets) = sort(broker, caller, &group, Some(request.transactional_id.as_str()), topics);
     let committed = if offsets.is_empty() {
         Ok(())
@@ -63,7 +69,10 @@ async fn commit(
 ) -> Result<(), ErrorCode> {
     let coordinator = broker.coordinator().map_err(error_code::of_group)?;
     let shard = broker.shards.of_transaction(&command.producer.transactional_id);
-    let result = coordinator.commit_in_transaction(claim, command).await.map_err(error_code::of_group)?;
+    let result = coordinator.commit_in_transaction(claim, command).await.map_err(|error| match error {
+        GroupError::StaleMemberEpoch if caller.version < STALE_EPOCH_FROM => ErrorCode::IllegalGeneration,
+        error => error_code::of_group(error),
+    })?;
 
     caller.delayed.note_answer(shard);
     result.map_err(|refusal| match error_code::of_transaction(&refusal) {
@@ -74,12 +83,14 @@ async fn commit(
     })
 }
 
-fn response((name, partitions): TopicOutcomes) -> TxnOffsetCommitResponseTopic {
+fn response((topic, partitions): TopicOutcomes) -> TxnOffsetCommitResponseTopic {
+    let (name, id) = topic.into_fields();
     let partition = |(index, error)| {
         TxnOffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(error_code::code(error))
     };
     TxnOffsetCommitResponseTopic::default()
         .with_name(name)
+        .with_topic_id(id)
         .with_partitions(partitions.into_iter().map(partition).collect())
 }
 
@@ -96,7 +107,8 @@ pub(super) const LAYOUT: crate::layout::Layout = {
         always(
             "topics",
             List(&Struct(&[
-                always("name", Text),
+                between(0, 5, "name", Text),
+                since(6, "topic_id", Fixed(16)),
                 always(
                     "partitions",
                     List(&Struct(&[

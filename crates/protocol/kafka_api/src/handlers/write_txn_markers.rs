@@ -16,6 +16,9 @@ use crate::wire::messages::write_txn_markers_response::{
 };
 use crate::wire::messages::{TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
+/// In this version of the transaction protocol, a marker has the epoch after that of its transaction (KIP-1228).
+const NEXT_EPOCH_FROM: i8 = 2;
+
 pub(super) async fn handle(
     broker: &Broker,
     caller: &Caller,
@@ -58,7 +61,8 @@ async fn abort(
         topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?
     };
     let producer = ProducerId(marker.producer_id.0);
-    let epoch = ProducerEpoch(marker.producer_epoch);
+    let epoch =
+        ProducerEpoch(marker.producer_epoch.saturating_sub(i16::from(marker.transaction_version >= NEXT_EPOCH_FROM)));
     let command = SweepTransaction::Hanging { partition, producer, epoch };
     // Clients send this to the partition's leader, so it may have to be forwarded.
     let aborted = match broker.shards.of_topic(partition.topic).propose(command).await {
@@ -82,6 +86,7 @@ pub(super) const LAYOUT: crate::layout::Layout = {
             always("transaction_result", Fixed(1)),
             always("topics", TOPIC_PARTITIONS),
             always("coordinator_epoch", Fixed(4)),
+            since(2, "transaction_version", Fixed(1)),
         ])),
     )]
 };

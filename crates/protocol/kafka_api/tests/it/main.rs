@@ -11,6 +11,7 @@ mod group_kinds;
 mod harness;
 mod large_requests;
 mod misbehaving_clients;
+mod newest_versions;
 mod producing;
 mod requests;
 mod sharing;

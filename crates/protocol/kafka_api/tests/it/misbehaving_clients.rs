@@ -23,7 +23,7 @@ async fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
     let answer = ApiVersionsResponse::decode(&mut answer, 0).expect("a body of version 0");
     assert_eq!(answer.error_code, 35);
     let keys: Vec<_> = answer.api_keys.iter().map(|row| (row.api_key, row.min_version, row.max_version)).collect();
-    assert_eq!(keys, [(18, 0, 4)]);
+    assert_eq!(keys, [(18, 0, 5)]);
     // The connection is still usable.
     let request =
         ApiVersionsRequest::default().with_client_software_name(text("test")).with_client_software_version(text("1.0"));

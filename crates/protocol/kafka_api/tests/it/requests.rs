@@ -265,8 +265,10 @@ fn offset_commit(version: i16) -> OffsetCommitRequest {
             .with_committed_offset(5)
             .with_committed_metadata(Some(text("so far")))
     };
-    let topic =
-        OffsetCommitRequestTopic::default().with_name(topic_name()).with_partitions(vec![partition(0), partition(9)]);
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(topic_name())
+        .with_topic_id(TOPIC_ID)
+        .with_partitions(vec![partition(0), partition(9)]);
     OffsetCommitRequest::default()
         .with_group_id(group())
         .with_generation_id_or_member_epoch(-1)
@@ -277,7 +279,10 @@ fn offset_commit(version: i16) -> OffsetCommitRequest {
 fn offset_fetch(version: i16) -> OffsetFetchRequest {
     use offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics};
     if version >= 8 {
-        let topic = OffsetFetchRequestTopics::default().with_name(topic_name()).with_partition_indexes(vec![0, 9]);
+        let topic = OffsetFetchRequestTopics::default()
+            .with_name(topic_name())
+            .with_topic_id(TOPIC_ID)
+            .with_partition_indexes(vec![0, 9]);
         let some = OffsetFetchRequestGroup::default().with_group_id(group()).with_topics(Some(vec![topic]));
         let all = OffsetFetchRequestGroup::default().with_group_id(group()).with_topics(None);
         return OffsetFetchRequest::default().with_groups(vec![some, all]);
@@ -456,6 +461,7 @@ fn txn_offset_commit(version: i16) -> TxnOffsetCommitRequest {
     };
     let topic = TxnOffsetCommitRequestTopic::default()
         .with_name(topic_name())
+        .with_topic_id(TOPIC_ID)
         .with_partitions(vec![partition(0), partition(9)]);
     let request = TxnOffsetCommitRequest::default()
         .with_transactional_id(transactional_id())

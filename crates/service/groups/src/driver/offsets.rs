@@ -40,12 +40,8 @@ impl Coordinator {
     ) -> Result<Result<(), TransactionRefusal>, GroupError> {
         let group = command.commit.group.clone();
         let answer = self.with_shard(&group, |shard, now| {
-            match admit(shard, claim, &mut command.commit, now, |group| group.check_transactional_commit(claim, now)) {
-                Ok(()) => Ok(self.inner.queue.propose(command)),
-                // Transactional responses have no error code for a stale epoch.
-                Err(GroupError::StaleMemberEpoch) => Err(GroupError::IllegalGeneration),
-                Err(error) => Err(error),
-            }
+            admit(shard, claim, &mut command.commit, now, |group| group.check_transactional_commit(claim, now))?;
+            Ok(self.inner.queue.propose(command))
         })?;
         answer.await
     }
