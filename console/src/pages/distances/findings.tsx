@@ -80,6 +80,7 @@ export function explanation(reader: Reader): string | undefined {
   switch (reader.status) {
     case "lost":
       if (isHold) return `It has lost the changes that it held, and loads its input again.${remedy}`;
+      if (!reader.lost_records) return `Records were removed before it had read them.${rates}${remedy}`;
       return `It has lost ${plural(reader.lost_records, "unread record")}.${rates}${remedy}`;
     case "at_risk":
       return `It loses data ${reader.until_loss_seconds ? `in ${duration(reader.until_loss_seconds)}` : "at any moment"}.${rates}${remedy}`;

@@ -83,6 +83,8 @@ pub enum LossCause {
     Size,
     #[serde(rename = "delete.retention.ms")]
     Tombstones,
+    #[serde(rename = "daybook.sink.hold.ms")]
+    CompactionHold,
     #[serde(rename = "sql.held_changes_bytes_max")]
     HeldChanges,
 }
@@ -213,6 +215,7 @@ impl LossCause {
             Self::Age => "retention.ms",
             Self::Size => "retention.bytes",
             Self::Tombstones => "delete.retention.ms",
+            Self::CompactionHold => "daybook.sink.hold.ms",
             Self::HeldChanges => "sql.held_changes_bytes_max",
         }
     }

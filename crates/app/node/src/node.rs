@@ -141,14 +141,14 @@ impl Node {
         }
 
         let follower = Follower::start(settings, &member, &sql_process, &mut services).await?;
-        let holds = ClusterHolds {
+        let holds: Arc<dyn daybook_upkeep::Holds> = Arc::new(ClusterHolds {
             shard: shards.of_metadata().clone(),
             definitions: CatalogReader::new(shards.of_metadata().clone().into()),
-            known: Arc::clone(&sql_process.holds),
+            sql: sql_process.clone(),
             has_bucket: settings.tier.url.is_some(),
-        };
-        kafka.guard_removals(holds.clone());
-        store.guard_scavenges(holds.clone());
+        });
+        kafka.guard_removals(Arc::clone(&holds));
+        store.guard_scavenges(Arc::clone(&holds));
         let cleaning = cleaner_options(settings, holds);
         let parts = SamplerParts {
             shards: shards.clone(),
@@ -405,7 +405,7 @@ fn stored_tables(shard: &ShardHandle) -> StoredTables {
     })
 }
 
-fn cleaner_options(settings: &Settings, holds: ClusterHolds) -> daybook_upkeep::Options {
+fn cleaner_options(settings: &Settings, holds: Arc<dyn daybook_upkeep::Holds>) -> daybook_upkeep::Options {
     let cleaner = &settings.cleaner;
     daybook_upkeep::Options {
         retention_interval: Duration::from_millis(cleaner.retention_interval_ms),
@@ -414,7 +414,7 @@ fn cleaner_options(settings: &Settings, holds: ClusterHolds) -> daybook_upkeep::
         key_map_bytes_max: cleaner.key_map_bytes_max.0,
         has_keyed_table: daybook_session::has_keyed_table,
         row_identities,
-        holds: Arc::new(holds),
+        holds,
         next_retention_ms: Arc::default(),
     }
 }

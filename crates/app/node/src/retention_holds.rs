@@ -1,29 +1,66 @@
-//! Tells retention, compaction and the requests that remove records what the tables and views of all members have
-//! stored (decision 185).
+//! Tells everything that removes records which tables, views and sinks read them, and what the members have stored
+//! (decisions 185 and 264).
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
+use daybook_catalog::Topic;
 use daybook_command::Role;
+use daybook_connector_statements::sink::{SinkDefinition, SinkInput};
 use daybook_handle::{DefinitionKind, ShardHandle};
-use daybook_sql_catalog::CatalogReader;
+use daybook_sql_catalog::{Binding, CatalogReader};
 use daybook_types::TopicId;
-use daybook_upkeep::{HeldRecords, Holds, Removal, VoterCopies};
-use daybook_view::{Copies, RetentionHolds, StoredOffsets};
+use daybook_upkeep::{HeldRecords, Holds, Removal};
+use daybook_view::{Copies, StoredOffsets};
 
-#[derive(Clone, Debug)]
+use crate::sql_process::SqlProcess;
+
+#[derive(Debug)]
 pub(crate) struct ClusterHolds {
     /// Shard 0. Its members store the tables, also those over the partitions of data shards.
     pub shard: ShardHandle,
     pub definitions: CatalogReader,
-    pub known: Arc<RetentionHolds>,
+    pub sql: SqlProcess,
     pub has_bucket: bool,
 }
 
 impl Holds for ClusterHolds {
     fn held(&self) -> Option<HeldRecords> {
-        let held = self.known.held(&self.copies(), &self.shard.definitions())?;
+        let held = self.sql.holds.held(&self.copies(), &self.shard.definitions())?;
         Some(HeldRecords { for_tables: held.for_tables, for_views: held.for_all })
+    }
+
+    /// A member that maintains no views takes the reports of the others.
+    fn held_here(&self) -> Option<HeldRecords> {
+        let mut copies = Copies { has_bucket: false, ..self.copies() };
+        if self.sql.holds.own()?.is_kept() {
+            copies.members.retain(|(node, _)| *node == self.shard.node());
+        }
+        // This includes the tables, but not the placed relations that only other members keep.
+        let for_views = self.sql.holds.held(&copies, &self.shard.definitions())?.for_all;
+        Some(HeldRecords { for_views, ..HeldRecords::default() })
+    }
+
+    fn has_relation(&self, topic: &Topic) -> bool {
+        let definitions = self.definitions.current();
+        let name = topic.name.as_str();
+        let reads_topic = |binding: &Binding| {
+            binding.topics.named.contains_key(name)
+                || binding.topics.needs_every_record(topic)
+                || binding.moved_topics(&definitions).values().any(|moved| moved == name)
+        };
+
+        definitions.tables().any(|table| table.topic == name && table.is_keyed())
+            || definitions.of_kind(DefinitionKind::MaterializedView).filter_map(|view| view.binding()).any(reads_topic)
+    }
+
+    /// A sink that names its topic also reads a later topic with that name.
+    fn has_new_sink(&self, topic: &Topic) -> bool {
+        let is_new = |sink: &SinkDefinition| match self.shard.sink(&sink.name).needed {
+            Some(needed) => needed.topic != topic.id && matches!(sink.input, SinkInput::Topic(_)),
+            None => true,
+        };
+        let definitions = self.definitions.current();
+        definitions.sinks().filter(|sink| sink.reads_records_of(topic.id, topic.name.as_str())).any(is_new)
     }
 
     /// A table without a key reads them in each query, and a view with `FOR SYSTEM_TIME AS OF` whenever it is built again.
@@ -33,16 +70,20 @@ impl Holds for ClusterHolds {
         definitions.tables().any(|table| table.topic == topic && !table.is_keyed())
             || bindings.any(|binding| binding.topics.named.get(topic) == Some(&true))
     }
-}
 
-impl VoterCopies for ClusterHolds {
     fn lacking(&self, removal: Removal, topics: &[TopicId]) -> BTreeSet<TopicId> {
         let lacks = match removal {
             Removal::Trim => StoredOffsets::lacks_reader,
             Removal::Scavenge => StoredOffsets::lacks_reader_of_every_record,
             Removal::Deletion => StoredOffsets::lacks_view,
         };
-        self.known.lacking(&self.copies(), &self.shard.definitions(), topics, lacks)
+        self.sql.holds.lacking(&self.copies(), &self.shard.definitions(), topics, lacks)
+    }
+
+    fn request_checkpoints(&self, topics: Vec<TopicId>) {
+        let sql = self.sql.clone();
+        let lsn = self.shard.applied();
+        tokio::spawn(async move { sql.store_views(lsn, Some(topics)).await });
     }
 }
 

@@ -139,9 +139,9 @@ impl SqlProcess {
     }
 
     /// Lets all tables and views that are not stalled store their input up to `lsn`. Returns false if that takes longer
-    /// than a few seconds.
-    pub async fn store_views(&self, lsn: Lsn) -> bool {
-        self.call(ToChild::store_views(lsn)).await.unwrap_or(false)
+    /// than a few seconds. With `topics`, only the readers of these do.
+    pub async fn store_views(&self, lsn: Lsn, topics: Option<Vec<daybook_types::TopicId>>) -> bool {
+        self.call(ToChild::store_views(lsn, topics)).await.unwrap_or(false)
     }
 
     /// Waits until the child has notified its clients, stored its views and ended. Call after signalling shutdown.

@@ -13,6 +13,7 @@ use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 use daybook_view::{RecordQuery, RecordRows};
 
 use crate::fault::Fault;
+use crate::lost_records::{Start, held_since, loss_in};
 use crate::parking::{Parked, RowId, WHOLE_RECORD};
 use crate::records::{self, Chunk, stable_end};
 use crate::writer::{Connection, TargetWriter};
@@ -30,6 +31,8 @@ struct Appends {
     query: Option<Box<RecordQuery>>,
     /// The partitions take turns.
     next_partition: usize,
+    /// The compactions whose losses this connection has parked.
+    reported_compactions: BTreeMap<PartitionId, Offset>,
 }
 
 pub(crate) async fn run(
@@ -39,7 +42,7 @@ pub(crate) async fn run(
 ) -> Result<Infallible, Fault> {
     let shard = connection.log.shard.clone();
     let writer = TargetWriter::resume_appends(connection, topic).await?;
-    let mut sink = Appends { writer, shard, topic, query, next_partition: 0 };
+    let mut sink = Appends { writer, shard, topic, query, next_partition: 0, reported_compactions: BTreeMap::new() };
 
     // A sink that never reaches the end of the topic still reaches this earlier cut.
     let mut goal = sink.shard.cut_of(&[topic]);
@@ -107,10 +110,14 @@ impl Appends {
                 Some((query, cut)) => query.cached_rows((partition, cut), next, rows_max)?,
                 None => None,
             };
+            // The column cache does not show which records compaction has removed.
+            let cached =
+                cached.filter(|_| self.shard.compaction(partition).to <= next.max(self.known_compaction(partition)));
             let (found, next, read_bytes) = match cached {
                 Some((found, next)) => (found, next, 0),
                 None => {
                     let chunk = records::read(&self.shard, partition, next..end, rows_max)?;
+                    self.park_loss(&chunk, partition, next, cut.lsn)?;
                     (self.rows_of(&chunk, partition, next, false)?, chunk.next, chunk.records.expanded_bytes)
                 }
             };
@@ -140,7 +147,7 @@ impl Appends {
         let Some(due) = self.writer.take_follow_ups() else { return Ok(()) };
         self.writer.commit().await?;
 
-        let earlier = self.writer.parking.rows().filter(|parked| parked.lsn < due.lsn);
+        let earlier = self.writer.parking.rows().filter(|parked| parked.lsn < due.lsn && !parked.is_loss());
         for parked in Vec::from_iter(earlier.cloned()) {
             let Some(origin) = parked.origin() else { continue };
             let shown = position_text(PartitionId { topic: self.topic, index: origin.partition }, origin.offset);
@@ -163,11 +170,31 @@ impl Appends {
             .into());
         }
 
-        let offsets = &mut self.writer.position.offsets;
-        let new = ends.iter().skip(offsets.len());
-        offsets
-            .extend(new.map(|(partition, _)| self.shard.partition(*partition).map_or(0, |ends| ends.start_offset.0)));
+        let TargetWriter { connection, progress, position, .. } = &mut self.writer;
+        let held_since = held_since(connection.log.created, connection.reloads, progress, &position.offsets);
+        for (partition, _) in ends.iter().skip(position.offsets.len()) {
+            let start = Start::of(&self.shard, *partition, held_since);
+            position.offsets.push(start.next.0);
+            progress.compacted.insert(partition.index.0, start.compacted);
+        }
+        progress.compacted.retain(|_, compacted| *compacted > Offset(0));
         Ok(ends)
+    }
+
+    /// Parks an entry for the records that were removed before `chunk` was read from offset `from`.
+    fn park_loss(&mut self, chunk: &Chunk, partition: PartitionId, from: Offset, lsn: Lsn) -> Result<(), Fault> {
+        let Some((origin, reason)) = loss_in(chunk, partition, from, self.known_compaction(partition)) else {
+            return Ok(());
+        };
+        tracing::error!(sink = self.writer.connection.log.name, %partition, reason, "sink has missed records");
+        self.reported_compactions.insert(partition, chunk.compacted_to);
+        self.park(origin, lsn, position_text(partition, from), reason)
+    }
+
+    /// The offset up to which missing records are not a new loss.
+    fn known_compaction(&self, partition: PartitionId) -> Offset {
+        let reported = self.reported_compactions.get(&partition).copied().unwrap_or_default();
+        reported.max(self.writer.progress.compacted_before_start(partition))
     }
 
     fn has_reached(&self, cut: &Cut) -> bool {
@@ -181,6 +208,16 @@ impl Appends {
             due.filter_map(|row| if let RowId::Append(origin) = row { Some(origin) } else { None }),
         );
         let Some(&first) = due.first() else { return Ok(false) };
+
+        // Lost records cannot be sent, so their entries stay as they are.
+        let is_due_loss = |parked: &&Parked| parked.is_loss() && parked.origin().is_some_and(|at| due.contains(&at));
+        let losses = Vec::from_iter(self.writer.parking.rows().filter(is_due_loss).cloned());
+        if !losses.is_empty() {
+            for loss in losses {
+                self.writer.parking.park(loss, &mut self.writer.progress.last_parked_id)?;
+            }
+            return Ok(true);
+        }
 
         let partition = PartitionId { topic: self.topic, index: first.partition };
         due.retain(|origin| origin.partition == first.partition);
@@ -207,7 +244,7 @@ impl Appends {
         self.writer.append(&rows, &origins, lsn, true).await.map(|()| true)
     }
 
-    /// Records that were removed before they were read count as a failure, so that they are not lost silently.
+    /// An invalid batch counts as a failure, so that its records are not lost silently.
     fn rows_of(
         &mut self,
         chunk: &Chunk,
@@ -227,15 +264,6 @@ impl Appends {
         if let Some(invalid) = &chunk.records.invalid {
             let offset = invalid.offsets.start.max(from);
             found.failures.insert(offset, (position_text(partition, offset), invalid.reason.clone()));
-        }
-        if chunk.is_trimmed && !is_repeated {
-            let reason = format!(
-                "the records from offset {from} to {} were deleted, or exceeded retention.bytes or daybook.sink.hold.ms, \
-                 before the sink read them",
-                chunk.next.0 - 1
-            );
-            tracing::error!(sink = self.writer.connection.log.name, %partition, reason, "sink has missed records");
-            found.failures.insert(from, (position_text(partition, from), reason));
         }
         Ok(found)
     }

@@ -22,6 +22,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::fault::Fault;
+use crate::lost_records::{HAS_LOST_RECORDS, is_passed};
 use crate::parking::Parked;
 use crate::progress::{Progress, Report, SinkLog, from_json};
 use crate::runner::{Environment, connect};
@@ -115,6 +116,15 @@ impl Sinks {
             None if is_placed => (SinkState::Retrying, Some(NO_HOLDER.to_owned())),
             _ => (report.state, report.error),
         };
+        let own_view = definition
+            .uses
+            .contains(&sink.view_name())
+            .then(|| self.0.environment.views.view(&sink.view_name()))
+            .flatten();
+        let has_lost_records = progress.has_lost_records && stored.parked_count > 0
+            || state != SinkState::Running && is_passed(self.shard(), definition, &stored, &progress)
+            || own_view.is_some_and(|view| view.has_lost_records());
+        let last_error = last_error.or_else(|| has_lost_records.then(|| HAS_LOST_RECORDS.to_owned()));
         Ok(SinkStatus {
             name: sink.name.clone(),
             state,
@@ -123,6 +133,7 @@ impl Sinks {
             rows_written: progress.rows_written,
             parked_rows: stored.parked_count,
             last_error,
+            has_lost_records,
             member,
         })
     }

@@ -16,7 +16,7 @@
 //! - What a sink reads: `upserts`, `append_records`, `append_growing_result`, `records`; incomplete tables in `incomplete_tables`
 //! - The common LSN of several tables: `upserts/changes`; loads and their cursors in `upserts/load`
 //! - When a sink commits, and where it continues: `writer`, `writer/resume`, `progress`, `table_progress`
-//! - Refused rows: `parking`
+//! - Refused rows: `parking`; records that were removed before they were read: `lost_records`
 //! - `VERIFY`: `upserts/verify`, `target_rows`
 //! - Topics of this cluster as targets: `topic_target`, `view_changelog`
 
@@ -25,6 +25,7 @@ mod append_records;
 mod control;
 mod fault;
 mod incomplete_tables;
+mod lost_records;
 mod parking;
 mod progress;
 mod records;

@@ -34,6 +34,8 @@ const RETRY_DOUBLINGS_MAX: u32 = 8;
 const LOST_REASON: &str = "it was parked in entries that a restore has lost; retry it to see its data and the reason";
 /// The ordinal of a parked record whose rows are unknown.
 pub(crate) const WHOLE_RECORD: u32 = u32::MAX;
+/// The ordinal of an entry that stands for lost records. It holds no record, and can only be skipped.
+pub(crate) const LOST_RECORDS: u32 = u32::MAX - 1;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum RowId {
@@ -124,6 +126,11 @@ impl Parked {
         if let RowId::Append(origin) | RowId::Computed(origin, _) = self.row { Some(origin) } else { None }
     }
 
+    /// Whether it stands for records that were removed before the sink read them.
+    pub fn is_loss(&self) -> bool {
+        self.origin().is_some_and(|origin| origin.ordinal == LOST_RECORDS)
+    }
+
     fn bytes(&self) -> usize {
         let id_bytes = match &self.row {
             RowId::Upsert(values) | RowId::TableUpsert(_, values) | RowId::Computed(_, values) => values.len(),
@@ -154,7 +161,8 @@ impl Parking {
 
     /// Returns where each parked append is in its topic. Includes the rows whose delivery is not committed yet.
     pub fn origins(&self) -> impl Iterator<Item = Origin> {
-        self.ids.keys().filter_map(|row| if let RowId::Append(origin) = row { Some(*origin) } else { None })
+        let origins = self.ids.keys().filter_map(|row| if let RowId::Append(at) = row { Some(*at) } else { None });
+        origins.filter(|origin| origin.ordinal != LOST_RECORDS)
     }
 
     pub fn rows(&self) -> impl Iterator<Item = &Parked> {
@@ -260,7 +268,7 @@ impl Parking {
         self.ticks += 1;
 
         // A record that is gone, or over which the query fails, would give the same result again.
-        let is_refused = |parked: &Parked| parked.origin().is_none_or(|origin| origin.ordinal != WHOLE_RECORD);
+        let is_refused = |parked: &Parked| parked.origin().is_none_or(|origin| origin.ordinal < LOST_RECORDS);
         for (id, _) in self.rows.iter().filter(|(_, parked)| is_refused(parked)) {
             let attempts = self.attempts.entry(*id).or_default();
             if self.ticks.is_multiple_of(1 << *attempts) {

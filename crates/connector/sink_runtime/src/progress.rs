@@ -42,6 +42,12 @@ pub(crate) struct Progress {
     pub basis: Option<Basis>,
     /// The offsets at which this generation began.
     pub start: Vec<i64>,
+    /// For appends, how far each partition was compacted when the sink began to read it, by the number of the partition.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub compacted: BTreeMap<i32, Offset>,
+    /// Whether a parked row stands for records that were removed before the sink read them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_lost_records: bool,
     /// The last commit that is known to have succeeded, advanced over input that needed no write. `None` during a load.
     pub committed: Option<SinkPosition>,
     /// Takes the place of `committed` while a table lacks a part of its load.

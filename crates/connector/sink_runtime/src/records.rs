@@ -26,6 +26,10 @@ pub(crate) struct Chunk {
     pub next: Offset,
     /// Whether everything before `next` was removed from the partition.
     pub is_trimmed: bool,
+    /// Whether an offset before `next` has neither a record nor a marker.
+    pub has_gaps: bool,
+    /// How far the partition is to be compacted, as of a time after the read.
+    pub compacted_to: Offset,
 }
 
 /// A record that is not in a partition yet.
@@ -53,7 +57,13 @@ pub(crate) fn read(
     offsets: Range<Offset>,
     records_max: usize,
 ) -> Result<Chunk, QueryError> {
-    let mut chunk = Chunk { records: DecodedRecords::default(), next: offsets.end, is_trimmed: false };
+    let mut chunk = Chunk {
+        records: DecodedRecords::default(),
+        next: offsets.end,
+        is_trimmed: false,
+        has_gaps: false,
+        compacted_to: Offset(0),
+    };
     let fetched = match shard.batches(partition, offsets.clone()) {
         Err(QueryError::OffsetOutOfRange { start, .. }) if start > offsets.start => {
             return Ok(Chunk { next: start.min(offsets.end), is_trimmed: true, ..chunk });
@@ -65,10 +75,12 @@ pub(crate) fn read(
     if fetched.next_offset > offsets.start {
         chunk.next = fetched.next_offset.min(offsets.end);
     }
+    let mut invisible = 0;
     for batch in batches(fetched.batches) {
         let (header, bytes) = batch?;
         let is_outside = header.base_offset >= offsets.end || header.next_offset() <= offsets.start;
         if is_outside || header.is_control() || fetched.aborted.binary_search(&header.base_offset).is_ok() {
+            invisible += (header.next_offset().min(offsets.end).0 - header.base_offset.max(offsets.start).0).max(0);
             continue;
         }
 
@@ -85,6 +97,8 @@ pub(crate) fn read(
         }
     }
 
+    chunk.has_gaps = invisible + (chunk.records.records.len() as i64) < chunk.next.0 - offsets.start.0;
+    chunk.compacted_to = fetched.compaction.to;
     shard.erasures().apply_all(partition, &mut chunk.records.records);
     Ok(chunk)
 }

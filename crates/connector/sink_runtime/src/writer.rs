@@ -443,6 +443,7 @@ impl TargetWriter {
 
     pub async fn save(&mut self) -> Result<(), Fault> {
         self.progress.tables = self.tables.recent().clone();
+        self.progress.has_lost_records = self.parking.rows().any(Parked::is_loss);
         let parked = self.parking.take_changes();
         if parked.is_empty() && self.saved == self.progress {
             return Ok(());

@@ -86,9 +86,10 @@ impl Server {
         self.broker.constraints.get_or_init(|| checker);
     }
 
-    /// Makes requests fail if they would remove the input of a table or a view that the voters lack.
-    pub fn guard_removals(&self, copies: impl daybook_upkeep::VoterCopies) {
-        self.broker.removals.connect(copies);
+    /// Makes requests fail if they would remove the input of a table or a view that the voters lack, and wait for the
+    /// readers of the records that they remove.
+    pub fn guard_removals(&self, holds: Arc<dyn daybook_upkeep::Holds>) {
+        self.broker.removals.connect(holds);
     }
 
     pub fn local_client(&self) -> crate::LocalClient {

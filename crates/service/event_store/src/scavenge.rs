@@ -20,7 +20,7 @@ use daybook_kv::KvError;
 use daybook_segment::{PartitionFiles, RewriteError, Rewritten};
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 use daybook_upkeep::rewrite::{LocalStorage, Pace, Stop, Stopped, Takeover, TakeoverError, rewrite_when_idle};
-use daybook_upkeep::{NotOnVoters, Removal, RemovalGuard, VoterCopies};
+use daybook_upkeep::{Holds, NotOnVoters, Removal, RemovalGuard};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -140,9 +140,9 @@ impl EventStore {
         let _ = self.scavenger.storage.set(Box::new(storage));
     }
 
-    /// Tells [`Self::request_scavenge`] which tables and views the voters have.
-    pub fn guard_scavenges(&self, copies: impl VoterCopies) {
-        self.scavenger.guard.connect(copies);
+    /// Tells [`Self::request_scavenge`] which tables and views the voters have, and runs which events have readers.
+    pub fn guard_scavenges(&self, holds: Arc<dyn Holds>) {
+        self.scavenger.guard.connect(holds);
     }
 
     /// Starts a run for a client, unless it could remove the input of a table or a view that the voters lack.
@@ -203,7 +203,14 @@ impl EventStore {
         }
         let takeover = Takeover::new(shard, Handle::current(), self.scavenger.stop.clone());
         let request = self.shard.scavenge_requested();
-        let run = Run { store: self.clone(), is_origin, request, takeover, runtime: Handle::current() };
+        let run = Run {
+            store: self.clone(),
+            is_origin,
+            request,
+            takeover,
+            runtime: Handle::current(),
+            has_held_events: false,
+        };
         match daybook_world::spawn_detached("scavenge", move || daybook_world::paced_scan(|| run.run())) {
             Ok(()) => Ok(new),
             Err(error) => {
@@ -267,6 +274,8 @@ struct Run {
     /// The request in the log that it completes, or 0.
     request: Lsn,
     runtime: Handle,
+    /// Whether it has kept a deleted event, because a sink or a view has not read it.
+    has_held_events: bool,
 }
 
 impl Run {
@@ -338,8 +347,9 @@ impl Run {
         let has_skipped = self.store.scavenge_report().is_some_and(|report| report.segments_skipped > 0);
         let mut locations = erasure::still_stored(&self.store.shard, storage, is_indexing || has_skipped);
         locations.extend((!has_new_index).then(|| erasure::IN_INDEX_STORE.to_owned()));
+        locations.extend(self.has_held_events.then(|| erasure::HELD_FOR_READERS.to_owned()));
         self.report(|report| report.still_stored = locations);
-        if !is_indexing && !has_skipped && has_new_index {
+        if !is_indexing && !has_skipped && has_new_index && !self.has_held_events {
             scavenger.done.send_modify(|done| done.finished = self.request);
         }
         Ok(())
@@ -350,6 +360,12 @@ impl Run {
         let topics: Vec<Arc<Topic>> = catalog.topics().filter(|topic| self.is_ready(topic.id)).cloned().collect();
         let partitions: usize = topics.iter().map(|topic| topic.partition_ids().count()).sum();
         self.report(|report| report.partitions = partitions as u64);
+
+        let shard = &self.store.shard;
+        let ids = topics.iter().flat_map(|topic| topic.partition_ids());
+        let ends = Vec::from_iter(ids.filter_map(|id| Some((id, shard.partition(id)?.end_offset))));
+        self.runtime.block_on(self.store.scavenger.guard.wait_for_readers(shard, &ends));
+
         for topic in topics {
             for partition in topic.partition_ids() {
                 if self.is_ready(topic.id) {
@@ -399,7 +415,7 @@ impl Run {
 
     /// Returns `None` if the segment no longer exists or is left for the next run.
     fn segment(
-        &self,
+        &mut self,
         files: &PartitionFiles,
         base: Offset,
         index_interval_bytes: u64,
@@ -409,9 +425,14 @@ impl Run {
         let pace = Pace::new(SCAVENGE_BYTES_PER_SECOND_MAX, stop.clone());
         // While the time is in doubt, no event is too old.
         let now = TimestampMs(self.store.shard.clock().trusted_ms().unwrap_or(0));
-        let Some(mut filter) = ScavengeFilter::new(&self.store.shard, partition, now, pace) else { return Ok(None) };
+        let held = self.store.scavenger.guard.first_held(&self.store.shard, partition);
+        let Some(mut filter) = ScavengeFilter::new(&self.store.shard, partition, held, now, pace) else {
+            return Ok(None);
+        };
 
-        match rewrite_when_idle(files, base, index_interval_bytes, &mut filter, stop) {
+        let rewritten = rewrite_when_idle(files, base, index_interval_bytes, &mut filter, stop);
+        self.has_held_events |= filter.has_held_events;
+        match rewritten {
             Ok(rewritten) => Ok(rewritten),
             Err(RewriteError::RewriteFilter(error)) => Err(error),
             Err(error @ (RewriteError::Busy | RewriteError::NoRoom { .. })) => {

@@ -9,7 +9,7 @@ use daybook_types::{Offset, PartitionId, TopicId};
 
 use crate::model::{
     Activity, Capacity, Cursor, HoldTrack, Lag, Loss, Rate, Reading, Timeline, Timing, catch_up, seconds,
-    until_loss_by_size,
+    until_loss_by_age, until_loss_by_size,
 };
 use crate::observe::{Counted, Fault, Observation, Progress, ReaderPosition};
 use crate::partition::{Bounds, Partition, Schedule};
@@ -100,7 +100,10 @@ impl Measurement<'_> {
             }
         };
 
-        let distance = seen.hold.map_or(distance, |hold| track.hold.note(hold, distance, self.timing));
+        let mut distance = seen.hold.map_or(distance, |hold| track.hold.note(hold, distance, self.timing));
+        if seen.has_lost_records {
+            distance.status = ReaderStatus::Lost;
+        }
         stuck::of_reader(&seen, &blocked, self.catalog, &mut self.stuck);
         Reader { kind: seen.kind, name: seen.name, protocol: seen.protocol, subject: seen.subject, distance, topics }
     }
@@ -185,7 +188,9 @@ impl Measurement<'_> {
         track.cursor.note(Reading { activity, position: offset, reached, total: track.total, age }, timing);
 
         let mut retention = self.schedule.retention(&topic.settings);
+        let mut compaction_hold = None;
         if seen.kind.holds_retention() {
+            compaction_hold = topic.settings.compaction_hold_ms_limit(self.has_access_rules).map(seconds);
             retention.age = topic.settings.sink_retention_ms_limit(self.has_access_rules).map(seconds);
         }
         let read_rate = track.cursor.read_rate(timing);
@@ -199,7 +204,10 @@ impl Measurement<'_> {
             let rate = if continues { read_rate? } else { 0.0 };
             let offset = needed.0 as f64 + rate * (now - track.cursor.moved);
             let of_tombstones = log.tombstone_loss(&topic.settings, now, needed.max(track.needed_from), rate);
-            Loss::earliest([log.shape.loss(&retention, now, offset, rate), of_tombstones])
+            let of_compaction = compaction_hold.zip(age).and_then(|(limit, age)| {
+                Some(Loss { after: until_loss_by_age(limit, age, rate, write_rate)?, cause: LossCause::CompactionHold })
+            });
+            Loss::earliest([log.shape.loss(&retention, now, offset, rate), of_tombstones, of_compaction])
         };
 
         let catch_up = read_rate.and_then(|rate| catch_up(bounds.stable.0 as f64 - first.0 as f64, rate, write_rate));

@@ -40,6 +40,8 @@ pub struct Observation {
     pub retained_bytes: Option<u64>,
     pub fault: Option<Fault>,
     pub hold: Option<Hold>,
+    /// The reader knows that it has lost records. Unlike a loss that a sample has seen, this remains after a restart.
+    pub has_lost_records: bool,
 }
 
 /// A kind of failure that the activity does not show.
@@ -109,6 +111,7 @@ impl Observation {
             retained_bytes: None,
             fault: None,
             hold: None,
+            has_lost_records: false,
         }
     }
 }

@@ -11,7 +11,7 @@ use daybook_world::Clock;
 use tokio::runtime::Handle;
 
 use crate::error::CleanerError;
-use crate::holds::{HeldRecords, Holds};
+use crate::holds::{HeldRecords, HoldList, Holds};
 use crate::key_ranges::KeyRanges;
 use crate::needed_tombstones::IdentifyRows;
 use crate::rewrite::Stop;
@@ -119,6 +119,11 @@ impl Worker {
     pub(crate) fn leader(&self, holder: &ShardHandle) -> Option<ShardHandle> {
         let term = holder.leads()?.term;
         Some(if holder.is_data_shard() { self.shard.clone() } else { self.shard.fenced(term) })
+    }
+
+    /// The readers for which retention and compaction wait.
+    pub(crate) fn hold_list(&self) -> HoldList {
+        HoldList::of_cluster(&self.shard, &self.options.holds, self.options.has_keyed_table)
     }
 
     fn run(mut self) {

@@ -23,10 +23,11 @@ use crate::compaction_filter::{Bounds, CompactionFilter, is_aborted};
 use crate::compaction_plan::{Compactable, Dirty, Plan, groups, plan};
 use crate::early_compaction::fills_segment;
 use crate::error::CleanerError;
-use crate::holds::HeldRecords;
+use crate::holds::HoldList;
 use crate::key_map::KeyMap;
 use crate::key_ranges::KeyRanges;
 use crate::omitted_values::OmittedValues;
+use crate::retention::{Limits, start_kept};
 use crate::rewrite::{Pace, Stop, Takeover};
 
 /// Bytes per read while the key map is built.
@@ -39,6 +40,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// How long and how often a data leader checks whether its replica has placed the decision.
 const BOUNDS_WAIT_MAX: Duration = Duration::from_secs(10);
 const BOUNDS_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How often, and at which interval, a decision checks whether the views have reported after a change of the definitions.
+const REPORT_TRIES_MAX: usize = 100;
+const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The result of a compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,13 +70,13 @@ impl Worker {
     /// Compacts the partition that needs it most, if any. A failure is logged, and that partition is skipped for a
     /// while.
     pub fn compact(&mut self) -> Result<Option<Compacted>, CleanerError> {
-        let Some(due) = self.most_due() else { return Ok(None) };
+        let Some((due, holds)) = self.most_due() else { return Ok(None) };
         let topic = &due.topic;
         let partition = due.partition;
 
         metrics::gauge!("daybook_compaction_running").set(1.0);
         let began = Instant::now();
-        let result = self.compact_partition(&due);
+        let result = self.compact_partition(&due, &holds);
         metrics::gauge!("daybook_compaction_running").set(0.0);
         let done = match result {
             Ok(done) => done,
@@ -101,17 +105,18 @@ impl Worker {
         Ok(Some(done))
     }
 
-    fn most_due(&mut self) -> Option<Due> {
+    /// Also returns the readers that the plan has considered.
+    fn most_due(&mut self) -> Option<(Due, HoldList)> {
         self.failed.retain(|_, since| since.elapsed() < RETRY_INTERVAL);
         let mut most: Option<Due> = None;
         let mut count = 0;
         // The holds depend on the configs, so they must not be older than these.
         let catalog = self.shard.catalog();
-        let held = self.options.holds.held();
+        let holds = self.hold_list();
         for topic in catalog.topics().filter(|topic| topic.settings.is_compacted()) {
             for partition in topic.partition_ids().filter(|id| !self.failed.contains_key(id)) {
                 let Some(holder) = self.only_holder(partition) else { continue };
-                let Some(plan) = self.plan(&holder, topic, partition, held.as_ref()) else { continue };
+                let Some(plan) = self.plan(&holder, topic, partition, &holds) else { continue };
                 count += 1;
                 let is_more = most.as_ref().is_none_or(|due| {
                     (plan.is_resumed, plan.dirty_ratio) > (due.plan.is_resumed, due.plan.dirty_ratio)
@@ -123,7 +128,7 @@ impl Worker {
         }
         metrics::gauge!("daybook_compaction_partitions_due").set(f64::from(count));
         metrics::gauge!("daybook_compaction_partitions_failed").set(self.failed.len() as f64);
-        most
+        Some((most?, holds))
     }
 
     /// The shard on this member that has all records of the partition.
@@ -132,13 +137,7 @@ impl Worker {
         holder.placement(partition).is_none().then_some(holder)
     }
 
-    fn plan(
-        &self,
-        holder: &ShardHandle,
-        topic: &Topic,
-        partition: PartitionId,
-        held: Option<&HeldRecords>,
-    ) -> Option<Plan> {
+    fn plan(&self, holder: &ShardHandle, topic: &Topic, partition: PartitionId, holds: &HoldList) -> Option<Plan> {
         let files = holder.files().get(partition).filter(|files| !self.waits_after_start(&topic.settings, files))?;
         let log = holder.log(partition)?;
         let (start, stable, decided) = log.look(|tail| (tail.start, tail.stable, tail.compaction));
@@ -157,7 +156,7 @@ impl Worker {
             return plan_for(look);
         }
         holder.leads()?;
-        if let Ok(Some(early)) = self.plan_early(topic, &files, look, held) {
+        if let Ok(Some(early)) = self.plan_early(topic, &files, look, holds) {
             return Some(early);
         }
 
@@ -167,14 +166,56 @@ impl Worker {
             return None;
         }
 
-        // A tombstone expires only after a compaction has passed it, so a table that has not stored it stops that.
-        match self.held_for_tables(held, topic, partition) {
+        match self.first_held(holds, topic, &files) {
             Some(held) if held < due.dirty.to => plan_for(Compactable { stable: held, ..look }),
             _ => Some(due),
         }
     }
 
-    fn compact_partition(&mut self, due: &Due) -> Result<Compacted, CleanerError> {
+    /// The first offset that compaction must leave to the readers of a partition.
+    fn first_held(&self, holds: &HoldList, topic: &Topic, files: &PartitionFiles) -> Option<Offset> {
+        let mut held = holds.of(topic, files.id());
+        if let Some(from) = held.limited
+            && let Some(age_ms) = topic.settings.compaction_hold_ms_limit(self.shard.has_access_rules())
+        {
+            let limits = Limits { age_ms: Some(age_ms), bytes: None };
+            let now = self.time_for_age(age_ms);
+            held.limited = start_kept(&files.segments(), from, Offset(i64::MAX), limits, now).or(held.limited);
+        }
+        held.first()
+    }
+
+    /// Whether a reader that was created after the plan needs records before `to`. Building the key map can take minutes.
+    fn has_new_reader(
+        &self,
+        due: &Due,
+        planned: &HoldList,
+        files: &PartitionFiles,
+        to: Offset,
+    ) -> Result<bool, CleanerError> {
+        if due.plan.is_resumed {
+            return Ok(false);
+        }
+        if due.holder.is_data_shard() {
+            self.runtime.block_on(self.shard.catch_up())?;
+        }
+        if !planned.is_outdated() {
+            return Ok(false);
+        }
+
+        // Without the reports, a statement about any other table would discard the key map.
+        let mut holds = self.hold_list();
+        for _ in 0..REPORT_TRIES_MAX {
+            if holds.is_reported() {
+                break;
+            }
+            self.stop.sleep(REPORT_INTERVAL)?;
+            holds = self.hold_list();
+        }
+        Ok(self.first_held(&holds, &due.topic, files).is_some_and(|held| held < to))
+    }
+
+    fn compact_partition(&mut self, due: &Due, holds: &HoldList) -> Result<Compacted, CleanerError> {
         let Due { holder, topic, plan, .. } = due;
         let partition = due.partition;
         let gone = Compacted { partition, ..Compacted::default() };
@@ -195,6 +236,9 @@ impl Worker {
         let mut ranges = earlier_ranges.map(|(_, ranges)| ranges).unwrap_or_default();
         let (keys, to) = self.learn(&files, &log, plan.dirty, &omitted, &mut ranges, &mut pace)?;
         ranges.end_key_map();
+        if self.has_new_reader(due, holds, &files, to)? {
+            return Ok(gone);
+        }
 
         let Some(decided) = self.decide(holder, partition, to, files.compacted_to(), &stop)? else { return Ok(gone) };
         let expired = files.compacted_to().min(decided.tombstones_below);

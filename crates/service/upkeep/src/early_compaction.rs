@@ -5,19 +5,19 @@
 //! would then miss changes.
 //!
 //! So a topic with `daybook.compaction.delay.ms` is compacted early, also inside its last segment, but only as far as
-//! all known readers have come. A reader that never returns must not fill the disk. Therefore Kafka's rule still applies
-//! when the records that wait would fill a segment, by their size or by their age.
+//! all known readers have come. A consumer that never returns must not fill the disk. Therefore Kafka's rule still applies
+//! when the records that wait would fill a segment, by their size or by their age. `holds.rs` says for whom that rule waits.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use daybook_catalog::{Topic, TopicSettings};
 use daybook_segment::{PartitionFiles, ReadError};
-use daybook_types::{Offset, PartitionId, TimestampMs};
+use daybook_types::{Offset, TimestampMs};
 
 use crate::cleaner::Worker;
 use crate::compaction_plan::{Compactable, Dirty, Plan};
-use crate::holds::HeldRecords;
+use crate::holds::HoldList;
 use crate::key_map::BYTES_PER_KEY_MAX;
 
 /// A rewrite needs a checkpoint, which fewer bytes do not justify. Small tables therefore cause no work.
@@ -35,7 +35,7 @@ impl Worker {
         topic: &Topic,
         files: &PartitionFiles,
         look: Compactable<'_>,
-        held: Option<&HeldRecords>,
+        holds: &HoldList,
     ) -> Result<Option<Plan>, ReadError> {
         let settings = &topic.settings;
         let (Some(delay_ms), Some(last)) = (settings.compaction_delay_ms, look.segments.last()) else {
@@ -59,7 +59,8 @@ impl Worker {
         let age_ms = delay_ms.max(settings.min_compaction_lag_ms);
         let young_since = TimestampMs(self.time_for_age(age_ms).0.saturating_sub(age_ms).saturating_add(1));
         let first_young = files.offset_for_timestamp(young_since, from)?.map(|(offset, _)| offset);
-        let to = first_young.into_iter().chain(self.first_unread(topic, files.id(), held)).fold(end, Ord::min);
+        let first_unread = [holds.of(topic, files.id()).first(), holds.of_groups(files.id())];
+        let to = first_unread.into_iter().flatten().chain(first_young).fold(end, Ord::min);
 
         let dirty_bytes = stored_bytes(files, from..to)?;
         let clean_bytes = files.bytes().saturating_sub(stored_bytes(files, from..Offset(i64::MAX))?);
@@ -79,22 +80,6 @@ impl Worker {
     pub(crate) fn waits_after_start(&self, settings: &TopicSettings, files: &PartitionFiles) -> bool {
         let minutes = (files.bytes() / BYTES_PER_START_MINUTE).min(START_MINUTES_MAX);
         settings.compaction_delay_ms.is_some() && self.started.elapsed() < Duration::from_secs(60 * minutes)
-    }
-
-    /// The lowest position of all tables, views, sinks, consumer groups and share groups that read the partition.
-    fn first_unread(&self, topic: &Topic, id: PartitionId, held: Option<&HeldRecords>) -> Option<Offset> {
-        let shard = &self.shard;
-        let of_sql = [self.held_for_tables(held, topic, id), self.held_for_views(held, id), shard.needed_by_sinks(id)];
-        let of_consumers = shard.groups().into_iter().filter_map(|(group, _)| {
-            let offsets = shard.group_offsets(&group)?.offsets;
-            // A group that has begun with another partition will read this one too.
-            let reads_topic = offsets.keys().any(|other| other.topic == id.topic);
-            offsets.get(&id).map(|committed| committed.offset).or(reads_topic.then_some(Offset(0)))
-        });
-        let of_queues =
-            shard.share_groups().into_iter().filter_map(|group| Some(shard.share_partition(&group, id)?.start));
-
-        of_sql.into_iter().flatten().chain(of_consumers).chain(of_queues).min()
     }
 }
 

@@ -14,7 +14,7 @@
 //! - Retention: `retention.rs`, `propose_trims.rs`.
 //! - Compaction: `compaction_plan.rs`, `compaction_filter.rs`, `compact.rs`, `key_ranges.rs`, `forget_appends.rs`.
 //! - Keeping the topics of tables small: `early_compaction.rs`, `small_batches.rs`.
-//! - Records that tables and views still need: `holds.rs`, `needed_tombstones.rs`, `removal_guard.rs`.
+//! - Records that tables, views and sinks still need: `holds.rs`, `needed_tombstones.rs`, `removal_guard.rs`.
 //! - Rewriting segments, also for scavenges and erasures: `rewrite/`.
 //! - Transaction timeouts: `transaction_timeout.rs`.
 //! - Erasing records or their fields on request: `erasure/`.
@@ -47,6 +47,6 @@ pub use error::CleanerError;
 pub use holds::{HeldRecords, Holds};
 pub use key_map::{BYTES_PER_KEY_MAX, KeyMap};
 pub use needed_tombstones::IdentifyRows;
-pub use removal_guard::{NotOnVoters, Removal, RemovalGuard, VoterCopies};
+pub use removal_guard::{NotOnVoters, Removal, RemovalGuard};
 pub use retention::{Limits, start_kept};
 pub use transaction_timeout::TransactionTimeout;

@@ -6,6 +6,7 @@ use daybook_types::{Offset, PartitionId, ShardId, TimestampMs};
 
 use crate::cleaner::Worker;
 use crate::error::CleanerError;
+use crate::holds::PartitionHolds;
 use crate::retention::{Limits, start_kept};
 
 /// Partitions trimmed by one entry.
@@ -15,7 +16,7 @@ const TRIMS_MAX: usize = 500;
 #[derive(Default)]
 struct Checked {
     trimmed: usize,
-    /// Those with expired records that a table or a view has not stored.
+    /// Those with expired records that a table, a view or a sink still needs.
     held: usize,
 }
 
@@ -44,7 +45,7 @@ impl Worker {
         let has_access_rules = self.shard.has_access_rules();
         // The holds depend on the configs, so they must not be older than these.
         let catalog = self.shard.catalog();
-        let held = self.options.holds.held();
+        let holds = self.hold_list();
 
         let mut trims = Vec::new();
         for topic in catalog.topics() {
@@ -55,9 +56,8 @@ impl Worker {
             let for_sinks = Limits { age_ms: topic.settings.sink_retention_ms_limit(has_access_rules), ..limits };
             for id in topic.partition_ids().filter(|id| shards.contains(&shard_of(*id))) {
                 // Asking for the tables of a topic can be slow, so that is done only if retention would remove records.
-                let Some(expired) = self.start_kept(id, limits, for_sinks, None, None) else { continue };
-                let for_tables = self.held_for_tables(held.as_ref(), topic, id);
-                let start = self.start_kept(id, limits, for_sinks, for_tables, self.held_for_views(held.as_ref(), id));
+                let Some(expired) = self.start_kept(id, limits, for_sinks, PartitionHolds::default()) else { continue };
+                let start = self.start_kept(id, limits, for_sinks, holds.of(topic, id));
 
                 checked.held += usize::from(start < Some(expired));
                 trims.extend(start.map(|start| (id, start)));
@@ -88,21 +88,13 @@ impl Worker {
         TimestampMs(cutoff.0.saturating_add(age_ms))
     }
 
-    /// `for_sinks` are the limits of the records that a sink has not delivered, and of those from `for_views` on. The
-    /// records from `for_tables` on are always kept.
-    fn start_kept(
-        &self,
-        id: PartitionId,
-        limits: Limits,
-        for_sinks: Limits,
-        for_tables: Option<Offset>,
-        for_views: Option<Offset>,
-    ) -> Option<Offset> {
+    /// `for_sinks` are the limits of the records that have a limited hold.
+    fn start_kept(&self, id: PartitionId, limits: Limits, for_sinks: Limits, holds: PartitionHolds) -> Option<Offset> {
         let (start, stable) = self.shard.log(id)?.look(|tail| (tail.start, tail.stable));
         let segments = self.shard.layout(id)?.segments;
 
-        let stored = for_tables.map_or(stable, |held| held.min(stable));
-        let delivered = self.shard.needed_by_sinks(id).into_iter().chain(for_views).fold(stored, Ord::min);
+        let stored = holds.unlimited.map_or(stable, |held| held.min(stable));
+        let delivered = holds.limited.map_or(stored, |held| held.min(stored));
         let kept = |end, limits: Limits| {
             start_kept(&segments, start, end, limits, self.time_for_age(limits.age_ms.unwrap_or(0)))
         };

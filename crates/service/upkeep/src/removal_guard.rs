@@ -1,17 +1,21 @@
-//! Checks the requests that remove records, so that a placed table or view never loses its input before a majority of the
-//! voters has its state (decision 215). Retention and compaction wait for the same reports through [`crate::Holds`].
+//! Checks the requests that remove records against the readers in `holds.rs`.
+//!
+//! A request is refused if a placed table or view would lose its input before a majority of the voters has its state
+//! (decision 215). Otherwise it waits a short time for the readers of the records. A view stores its state only every few
+//! seconds, so without that wait, a crash directly after the request would leave it without its input.
 
 use std::collections::BTreeSet;
-use std::fmt::Debug;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use daybook_handle::ShardHandle;
-use daybook_types::{NodeRole, TopicId};
+use daybook_types::{NodeRole, Offset, PartitionId, TopicId};
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How long a request waits for reports that are older than the last statement, and for a move that has begun.
+use crate::holds::{HoldList, Holds};
+
+/// How long a request waits for reports that are older than the last statement, for a move that has begun, and for readers.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -22,12 +26,6 @@ pub enum Removal {
     Scavenge,
     /// The topic is deleted, or stops being an event topic.
     Deletion,
-}
-
-/// Knows which placed tables and views the voters have stored.
-pub trait VoterCopies: Debug + Send + Sync + 'static {
-    /// Those of `topics` from which `removal` could take the input of a relation that is not on a majority of the voters.
-    fn lacking(&self, removal: Removal, topics: &[TopicId]) -> BTreeSet<TopicId>;
 }
 
 /// Why a removal is refused. It names no relation, because the client may not be allowed to see it.
@@ -41,17 +39,17 @@ pub struct NotOnVoters;
 
 /// Decides which removals must be refused. It allows all of them until it is connected.
 #[derive(Debug, Default)]
-pub struct RemovalGuard(OnceLock<Box<dyn VoterCopies>>);
+pub struct RemovalGuard(OnceLock<Arc<dyn Holds>>);
 
 impl RemovalGuard {
     /// Sets the source of the reports. Only the first call has an effect.
-    pub fn connect(&self, copies: impl VoterCopies) {
-        self.0.get_or_init(|| Box::new(copies));
+    pub fn connect(&self, holds: Arc<dyn Holds>) {
+        self.0.get_or_init(|| holds);
     }
 
     /// Waits a short time until `removal` is safe for all `topics`, and returns those for which it is not.
     pub async fn refused(&self, main: &ShardHandle, removal: Removal, topics: &[TopicId]) -> BTreeSet<TopicId> {
-        let Some(copies) = self.0.get().filter(|_| !topics.is_empty() && has_placement(main)) else {
+        let Some(holds) = self.0.get().filter(|_| !topics.is_empty() && has_placement(main)) else {
             return BTreeSet::new();
         };
 
@@ -59,13 +57,47 @@ impl RemovalGuard {
         let deadline = Instant::now() + WAIT_MAX;
         let _ = timeout_at(deadline, main.catch_up()).await;
         loop {
-            let lacking = copies.lacking(removal, topics);
+            let lacking = holds.lacking(removal, topics);
             if lacking.is_empty() || Instant::now() >= deadline {
                 return lacking;
             }
             sleep(CHECK_INTERVAL).await;
         }
     }
+
+    /// Waits a short time until no reader needs the records of each partition before its offset in `ends`.
+    pub async fn wait_for_readers(&self, main: &ShardHandle, ends: &[(PartitionId, Offset)]) {
+        let Some(holds) = self.0.get() else { return };
+        let deadline = Instant::now() + WAIT_MAX;
+        let mut needed = needed_topics(main, holds, ends);
+        if !needed.is_empty() {
+            holds.request_checkpoints(needed.iter().copied().collect());
+        }
+
+        while !needed.is_empty() && Instant::now() < deadline {
+            sleep(CHECK_INTERVAL).await;
+            needed = needed_topics(main, holds, ends);
+        }
+    }
+
+    /// The first offset of a partition that a sink, or a table or view of this member, still needs.
+    pub fn first_held(&self, main: &ShardHandle, id: PartitionId) -> Option<Offset> {
+        let catalog = main.catalog();
+        HoldList::of_member(main, self.0.get()?).of(catalog.topic_by_id(id.topic)?, id).first()
+    }
+}
+
+/// The topics in which a reader needs a remaining record before one of `ends`.
+fn needed_topics(main: &ShardHandle, holds: &Arc<dyn Holds>, ends: &[(PartitionId, Offset)]) -> BTreeSet<TopicId> {
+    let catalog = main.catalog();
+    let list = HoldList::of_member(main, holds);
+    let needed_topic = |(id, end): &(PartitionId, Offset)| {
+        let ends = main.partition(*id)?;
+        let held = list.of(catalog.topic_by_id(id.topic)?, *id).first()?;
+        // No reader passes an open transaction.
+        (held.max(ends.start_offset) < ends.stable_offset.min(*end)).then_some(id.topic)
+    };
+    ends.iter().filter_map(needed_topic).collect()
 }
 
 /// Whether a voter can lack a relation. In other clusters, a removal does not depend on the reports of SQL processes.

@@ -255,6 +255,11 @@ fn last_change(definitions: &Definitions) -> Lsn {
 }
 
 impl StoredOffsets {
+    /// Whether the member maintains tables and views.
+    pub fn is_kept(&self) -> bool {
+        self.is_kept
+    }
+
     /// Whether the member lacks a relation that is built from the records of `topic`.
     pub fn lacks_reader(&self, topic: TopicId) -> bool {
         self.of_absent.contains_key(&topic)

@@ -6,6 +6,7 @@ use daybook_command::{Derivation, DerivedFrom};
 use daybook_handle::{NearestCut, PastPosition};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
+use crate::invalid_and_late_records::{COMPACTED_UNREAD, REMOVED_UNSTORED};
 use crate::shared::SharedView;
 use crate::{ViewHandle, ViewState};
 
@@ -39,6 +40,20 @@ impl ViewHandle {
             view.status.details().names.values().for_each(|topic| from.add(topic, derivation, read_at));
         }
         from
+    }
+
+    /// Whether it reads the records of one of `topics`, or has not opened its input yet.
+    pub fn may_read_any(&self, topics: &[TopicId]) -> bool {
+        let is_new = matches!(self.shared.status.state(), ViewState::Opening | ViewState::Backfilling { .. });
+        let about = self.shared.status.details();
+        is_new && about.topics.is_empty() || about.topics.iter().any(|topic| topics.contains(topic))
+    }
+
+    /// Whether a limit or a request has removed records that it needed, before it had read them.
+    pub fn has_lost_records(&self) -> bool {
+        let is_stalled = matches!(self.shared.status.state(), ViewState::Stalled { .. });
+        let has_ended = is_stalled && self.shared.status.details().report.has_lost_input;
+        has_ended || self.shared.status.rejected().has_any_reason(&[COMPACTED_UNREAD, REMOVED_UNSTORED])
     }
 
     /// Describes what the view reads.

@@ -6,6 +6,13 @@ use bytes::Bytes;
 use daybook_types::codec::{Codec, Copied, DecodeError, Layout, Reader, Writer};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
+/// The reasons for records that were removed although a table or a view held them.
+pub(crate) const REMOVED_UNSTORED: &str = "the records were removed before the table had stored them; restore a backup, \
+    or drop the table and create it again from the remaining records";
+pub(crate) const COMPACTED_UNREAD: &str = "records near this offset were compacted before the query read them, so the \
+    result can lack their rows, or have values of other versions; raise daybook.sink.hold.ms or max.compaction.lag.ms of \
+    the topic, and create the view or the sink again to accept the remaining records";
+
 /// A record that isn't in the view, and why.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct RejectedRecord {
@@ -54,6 +61,10 @@ impl RejectedRecords {
     pub fn summary(&self) -> Option<RejectedSummary> {
         let oldest = self.latest.front()?.clone();
         Some(RejectedSummary { total: self.total, oldest, is_first: self.total == self.latest.len() as u64 })
+    }
+
+    pub fn has_any_reason(&self, reasons: &[&str]) -> bool {
+        self.latest.iter().any(|record| reasons.contains(&record.reason.as_str()))
     }
 
     pub fn push(&mut self, record: RejectedRecord) {

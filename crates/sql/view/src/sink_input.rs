@@ -70,6 +70,17 @@ impl Views {
         Ok(plan)
     }
 
+    /// For a new sink whose query converts records without state, their topic.
+    pub fn topic_of_query(&self, sink: &SinkDefinition) -> Result<Option<TopicId>, SqlError> {
+        let has_query = matches!(sink.input, SinkInput::Relation(_) | SinkInput::Query(_));
+        if !has_query || !Self::reads_records(sink, &self.definitions()) {
+            return Ok(None);
+        }
+
+        let plan = self.plan_sink(sink, sink.input.select().unwrap_or_default())?;
+        Ok(plan.topics.first().copied().filter(|_| matches!(plan.feed, SinkFeed::Records(_))))
+    }
+
     /// Plans each table of a sink with several tables. The sink need not be in the log, and can have no tables yet.
     pub fn plan_sink_tables(&self, sink: &SinkDefinition) -> Result<Vec<SinkPlan>, SqlError> {
         let planner = self.planner(self.definitions());

@@ -266,6 +266,19 @@ impl TopicSettings {
         Some(retention_ms.saturating_add(hold_ms))
     }
 
+    /// The age at which records are compacted although a sink or a view has not read them, if any.
+    pub fn compaction_hold_ms_limit(&self, has_access_rules: bool) -> Option<i64> {
+        /// Kafka's default of `retention.ms`. Most compacted topics have no retention from which to take a limit.
+        const DEFAULT_MS: i64 = 7 * 24 * 60 * 60 * 1000;
+
+        let hold_ms = match self.sink_hold_ms {
+            -2 if has_access_rules => DEFAULT_MS,
+            ..0 => i64::MAX,
+            hold_ms => hold_ms,
+        };
+        Some(hold_ms.min(self.max_compaction_lag_ms)).filter(|limit| self.is_compacted() && *limit < i64::MAX)
+    }
+
     /// The bytes that a partition keeps, if there is a limit; see `retention_ms_limit` about event topics.
     pub fn retention_bytes_limit(&self) -> Option<u64> {
         let applies = self.cleanup_delete && (!self.streams || self.retention_is_own.bytes);

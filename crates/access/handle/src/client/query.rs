@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use daybook_command::{DefinitionId, Leadership, MemberId, SubjectRefusal, WatermarkId};
+use daybook_command::{CompactionBounds, DefinitionId, Leadership, MemberId, SubjectRefusal, WatermarkId};
 use daybook_record::EXPANDED_BYTES_MAX;
 use daybook_state::definition::{SequencesOfDefinition, StoredLease, StoredParkedRow, StoredSink};
 use daybook_state::subject::SubjectState;
@@ -66,6 +66,9 @@ daybook_net::ipc::requests! {
         });
 
     Partition pub fn partition(id: PartitionId) -> Option<PartitionEnds> = shard.partition(id);
+    /// How far a partition is to be compacted.
+    Compaction pub fn compaction(id: PartitionId) -> CompactionBounds =
+        shard.log(id).map(|log| log.look(|tail| tail.compaction)).unwrap_or_default();
     /// The first offset and the LSN of the first appends that have any of `offsets`. See [`Self::lsns_of`].
     AppendLsns pub fn append_lsns(id: PartitionId, offsets: Range<Offset>) -> Result<Vec<(Offset, Lsn)>, QueryError> =
         shard.derived.append_lsns(id, offsets).map_err(failed);

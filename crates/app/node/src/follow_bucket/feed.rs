@@ -197,7 +197,7 @@ impl<'a> Feed<'a> {
         }
 
         let is_unplaced = self.replicas.iter().any(|(id, log)| log.placed() < decided(self.shard(), *id));
-        let is_stored = self.parts.runtime.block_on(self.parts.sql.store_views(self.shard().applied()));
+        let is_stored = self.parts.runtime.block_on(self.parts.sql.store_views(self.shard().applied(), None));
         if is_stored || (is_unplaced && since.elapsed() > UNPLACED_WAIT_MAX) {
             let only_removes = |next: &&Downloaded| next.entry.commands.iter().all(removes_records);
             return self.main.waiting.range(..ready).take_while(only_removes).count().max(1);

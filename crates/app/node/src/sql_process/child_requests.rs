@@ -13,7 +13,7 @@ use daybook_net::ipc::Stream;
 use daybook_sampler::SqlReaders;
 use daybook_session::{Sql, SqlError};
 use daybook_sink_runtime::Sinks;
-use daybook_types::Lsn;
+use daybook_types::{Lsn, TopicId};
 use daybook_view::{ErasurePlan, ErasureRequest, PlacedCopy, ViewState, Views};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::runtime::Handle;
@@ -42,7 +42,7 @@ daybook_net::ipc::requests! {
         child.runtime.block_on(child.runtime.spawn(async move { sql.check_batch(&topic, &batch).await }))?
     };
     LabeledCopies fn labeled_copies() -> Vec<PlacedCopy> = child.labeled_copies()?;
-    StoreViews fn store_views(lsn: Lsn) -> bool = child.store_views(lsn)?;
+    StoreViews fn store_views(lsn: Lsn, topics: Option<Vec<TopicId>>) -> bool = child.store_views(lsn, topics)?;
     PlanErasure fn plan_erasure(request: ErasureRequest) -> Result<ErasurePlan, String> = child.plan_erasure(request)?;
     FindKeySpellings fn key_spellings(topic: String, keys: Vec<bytes::Bytes>) -> Result<daybook_view::KeySpellings, String> =
         child.key_spellings(topic, keys)?;
@@ -79,14 +79,15 @@ impl ChildServices {
         self.runtime.block_on(sinks.verify(name, repair))
     }
 
-    fn store_views(&self, lsn: Lsn) -> io::Result<bool> {
+    fn store_views(&self, lsn: Lsn, topics: Option<Vec<TopicId>>) -> io::Result<bool> {
         const WAIT_MAX: Duration = Duration::from_secs(5);
 
         let views = self.views.clone();
         let all = self.runtime.block_on(self.runtime.spawn_blocking(move || {
             let definitions = views.definitions();
             let replacements = definitions.all().filter(|item| item.future_name().is_some());
-            Vec::from_iter(replacements.filter_map(|item| views.view(&item.name)).chain(views.with_tables()))
+            let all = replacements.filter_map(|item| views.view(&item.name)).chain(views.with_tables());
+            Vec::from_iter(all.filter(|view| topics.as_ref().is_none_or(|topics| view.may_read_any(topics))))
         }))?;
         let store = all.iter().map(|view| async move {
             let has_read = view.wait(lsn, WAIT_MAX).await.is_ok();

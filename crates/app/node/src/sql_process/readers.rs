@@ -38,7 +38,13 @@ fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Opt
     let activity = if inputs.has_failed { Activity::Failed } else { Activity::Running };
     let fault = inputs.can_skip_rows.then_some(Fault::FailingRows);
     let hold = view.largest_hold().map(hold_of);
-    Some(Observation { fault, hold, ..Observation::new(kind_of(view), name, subject, activity, progress) })
+    let has_lost_records = view.has_lost_records();
+    Some(Observation {
+        fault,
+        hold,
+        has_lost_records,
+        ..Observation::new(kind_of(view), name, subject, activity, progress)
+    })
 }
 
 fn hold_of(HeldBytes { bytes, bytes_max, is_lost }: HeldBytes) -> Hold {
@@ -110,7 +116,13 @@ fn of_sink(
     let subject = Subject::Sink(sink.name.clone());
     let progress = positions.unwrap_or(Progress::Counted(counted));
     let observation = Observation::new(ReaderKind::Sink, sink.name.clone(), subject, activity, progress);
-    Some(Observation { parked: status.parked_rows, fault, hold, ..observation })
+    Some(Observation {
+        parked: status.parked_rows,
+        fault,
+        hold,
+        has_lost_records: status.has_lost_records,
+        ..observation
+    })
 }
 
 fn connect(inputs: impl IntoIterator<Item = FlowEnd>, reader: FlowEnd, output: Option<String>, flows: &mut Vec<Flow>) {

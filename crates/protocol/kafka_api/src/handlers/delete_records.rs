@@ -27,8 +27,10 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DeleteReco
     }
     refuse_needed_records(broker, &mut planned).await;
 
-    // One proposal, so that the whole request takes effect at one LSN.
     let commands: Vec<TrimPartition> = planned.iter().flatten().copied().collect();
+    wait_for_readers(broker, &commands).await;
+
+    // One proposal, so that the whole request takes effect at one LSN.
     let mut outcomes = match propose(broker, commands).await {
         Ok(outcomes) => outcomes.into_iter().map(Ok).collect::<Vec<_>>(),
         Err(error) => vec![Err(error); planned.len()],
@@ -95,6 +97,17 @@ async fn refuse_needed_records(broker: &Broker, planned: &mut [Result<TrimPartit
             *plan = Err(ErrorCode::PolicyViolation);
         }
     }
+}
+
+/// A reader that is still behind after this wait loses the records, and reports that.
+async fn wait_for_readers(broker: &Broker, trims: &[TrimPartition]) {
+    let main = broker.shards.of_metadata();
+    let end_of = |trim: &TrimPartition| {
+        let end = main.partition(trim.partition)?.end_offset;
+        Some((trim.partition, trim.to.map_or(end, |to| to.min(end))))
+    };
+    let ends = Vec::from_iter(trims.iter().filter_map(end_of));
+    broker.removals.wait_for_readers(main, &ends).await;
 }
 
 async fn propose(broker: &Broker, commands: Vec<TrimPartition>) -> Result<Vec<Result<Offset, TrimRefusal>>, ErrorCode> {

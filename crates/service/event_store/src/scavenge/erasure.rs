@@ -5,6 +5,8 @@ use daybook_upkeep::rewrite::LocalStorage;
 
 pub(super) const IN_INDEX_STORE: &str =
     "in the index store: earlier definitions and their passwords; free disk space and run the scavenge again";
+pub(super) const HELD_FOR_READERS: &str = "in the segments: deleted events that a sink or a view has not read; resume or \
+    drop it (daybook.readers lists it) and run the scavenge again, or use daybook erase";
 
 /// Where data of deleted events is stored after a finished run. `is_partial`: it skipped segments or topics.
 pub(super) fn still_stored(shard: &ShardHandle, storage: Option<&dyn LocalStorage>, is_partial: bool) -> Vec<String> {

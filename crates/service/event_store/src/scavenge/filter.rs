@@ -4,7 +4,7 @@
 //! `$maxCount`, or deleted) and those older than `$maxAge`. The last event is always kept, even for a deleted stream,
 //! so that Kafka consumers see that the stream existed. A permanently deleted stream keeps its tombstone; a metadata
 //! stream keeps its last event, which has the complete metadata. Records without a key belong to no stream and are
-//! kept.
+//! kept. So are the events that a sink or a view has not read yet.
 
 use std::collections::HashMap;
 
@@ -31,6 +31,10 @@ pub(super) struct ScavengeFilter<'a> {
     partition: PartitionId,
     /// Records from this offset on were appended after the scan began and are kept.
     end: Offset,
+    /// The first offset that a sink or a view needs.
+    held: Option<Offset>,
+    /// Whether a record was kept only because of `held`.
+    pub has_held_events: bool,
     now: TimestampMs,
     floors: HashMap<Bytes, Floor>,
     pace: Pace,
@@ -51,9 +55,25 @@ const KEEPS_ALL: Floor = Floor { from: Offset(0), recorded: None, last: None };
 
 impl<'a> ScavengeFilter<'a> {
     /// Creates the filter for the records that a partition has now. Returns `None` if the partition no longer exists.
-    pub fn new(shard: &'a ShardHandle, partition: PartitionId, now: TimestampMs, pace: Pace) -> Option<Self> {
+    pub fn new(
+        shard: &'a ShardHandle,
+        partition: PartitionId,
+        held: Option<Offset>,
+        now: TimestampMs,
+        pace: Pace,
+    ) -> Option<Self> {
         let end = shard.partition(partition)?.end_offset;
-        Some(Self { shard, index: shard.streams(), partition, end, now, floors: HashMap::new(), pace })
+        Some(Self {
+            shard,
+            index: shard.streams(),
+            partition,
+            end,
+            held,
+            has_held_events: false,
+            now,
+            floors: HashMap::new(),
+            pace,
+        })
     }
 
     fn floor(&mut self, name: &Bytes) -> Result<Floor, ScavengeError> {
@@ -130,7 +150,13 @@ impl RewriteFilter for ScavengeFilter<'_> {
     fn keep(&mut self, record: &Record) -> Result<bool, ScavengeError> {
         let Some(name) = record.key.as_ref().filter(|_| record.offset < self.end) else { return Ok(true) };
         // A Kafka producer may have written to a stream after its end, so the tombstone need not be the last.
-        Ok(self.floor(name)?.keeps(record) || Facts::of(record).is_ok_and(|facts| facts.is_tombstone()))
+        if self.floor(name)?.keeps(record) || Facts::of(record).is_ok_and(|facts| facts.is_tombstone()) {
+            return Ok(true);
+        }
+
+        let is_held = self.held.is_some_and(|held| record.offset >= held);
+        self.has_held_events |= is_held;
+        Ok(is_held)
     }
 
     /// A single event may have to be erased.

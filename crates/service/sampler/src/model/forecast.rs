@@ -164,7 +164,7 @@ impl Retention {
 }
 
 impl Loss {
-    pub fn earliest(losses: [Option<Self>; 2]) -> Option<Self> {
+    pub fn earliest<const N: usize>(losses: [Option<Self>; N]) -> Option<Self> {
         let finite = losses.into_iter().flatten().filter(|loss| loss.after.is_finite());
         finite.min_by(|left, right| left.after.total_cmp(&right.after))
     }

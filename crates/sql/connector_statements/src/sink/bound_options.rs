@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use daybook_types::ColumnId;
+use daybook_types::{ColumnId, TopicId};
 use serde::{Deserialize, Serialize};
 
-use crate::sink::SinkDefinition;
+use crate::sink::{SinkDefinition, SinkInput};
 use crate::source::TableName;
 
 const PARTITION_OPTION: &str = "partition_by";
@@ -21,6 +21,9 @@ pub type BoundColumns = BTreeMap<String, BTreeMap<String, ColumnId>>;
 /// The columns and tables that the options have named so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BoundOptions {
+    /// For a query without state, the topic that it read when the sink was created. The sink holds it before its first run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<TopicId>,
     pub key: BoundColumns,
     pub partition_by: BoundColumns,
     /// By the id of the table. A sink `FROM SOURCE` uses its topic instead, because it need not have a SQL table.
@@ -40,6 +43,11 @@ pub struct BoundExclusion {
 }
 
 impl SinkDefinition {
+    /// Whether the sink appends the records of the topic with this id and name, as they are or through a query.
+    pub fn reads_records_of(&self, id: TopicId, name: &str) -> bool {
+        self.bound.topic == Some(id) || matches!(&self.input, SinkInput::Topic(own) if own == name)
+    }
+
     /// The names in the option `partition_by`, such as `at` in `day(at)`. The number of a `bucket` is among them.
     pub fn partition_columns(&self) -> impl Iterator<Item = &str> {
         let text = self.options.get(PARTITION_OPTION).map_or("", String::as_str);

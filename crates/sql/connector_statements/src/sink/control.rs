@@ -49,6 +49,8 @@ pub struct SinkStatus {
     pub rows_written: u64,
     pub parked_rows: u64,
     pub last_error: Option<String>,
+    /// Whether records were removed before it had read them, and no user has accepted that loss yet.
+    pub has_lost_records: bool,
     /// The member that runs it.
     pub member: Option<NodeId>,
 }

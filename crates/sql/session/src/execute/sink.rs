@@ -171,6 +171,7 @@ async fn create_sink(
     let planned = uses.iter().filter(|_| !sink.input.has_several_tables());
     let expected = planned.filter_map(|name| Some((name.clone(), definitions.get(name)?.altered))).collect();
     uses.extend(view.as_ref().map(|view| view.name.clone()));
+    sink.bound.topic = if view.is_some() { None } else { session.shared.views.topic_of_query(&sink)? };
     let text = stored_text(&sink.stored_text(session.shared.options.secret_keys())?, &sink.scope);
     let create = CreateDefinition { kind: DefinitionKind::Sink, name: sink.name.clone(), text, uses };
     check_new_definition(&session.privileges, &session.definitions(), &create)?;

@@ -8,13 +8,14 @@ use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 
 use super::{LiveInput, NewRecords};
 use crate::change_history::new_history;
+use crate::invalid_and_late_records::{COMPACTED_UNREAD, REMOVED_UNSTORED};
 use crate::other_members::{CHECK_INTERVAL, best};
 use crate::phase::Phase;
 use crate::removed_input::{Completeness, StoredInput};
 use crate::run_error::{RunError, USE_REMAINING_RECORDS};
 
-const LOST_REASON: &str = "the records were removed before the table had stored them; restore a backup, or drop the \
-                           table and create it again from the remaining records";
+const UNSENT_REASON: &str = "records near this offset were compacted or erased before the query of the sink read them, so \
+                             the target can lack their rows, or have values of other versions";
 
 impl LiveInput<'_> {
     /// Handles the offsets after `read_to` whose records a read of `new` has not found.
@@ -31,8 +32,10 @@ impl LiveInput<'_> {
             true => Ok(()),
             false => {
                 self.check_missed(new, read_to, missed.count, phase)?;
-                if phase.was_exact() && self.context.definition.has_outbox {
-                    self.report_unsent(new.partition, read_to, missed.count);
+                if self.is_passed_by_compaction(new.partition, read_to, phase) {
+                    self.report_unread(new.partition, read_to, missed.count, COMPACTED_UNREAD);
+                } else if phase.was_exact() && self.context.definition.has_outbox {
+                    self.report_unread(new.partition, read_to, missed.count, UNSENT_REASON);
                 }
                 // Before a crash, readers can have received the changes that these records made.
                 if phase.was_exact() && self.position.lsn < self.opened_at {
@@ -129,10 +132,23 @@ impl LiveInput<'_> {
         Ok(())
     }
 
-    /// Lists records that were removed while the view of a sink was behind, because the target cannot be corrected.
-    fn report_unsent(&self, partition: PartitionId, offset: Offset, records: u64) {
-        let reason = "records near this offset were compacted or erased before the query of the sink read them, so the \
-                      target can lack their rows, or have values of other versions";
+    /// Whether compaction has passed the hold of the view at offset `next`, and the view needs the replaced records.
+    ///
+    /// A new view begins with the remaining records, so a compaction before its creation does not count.
+    fn is_passed_by_compaction(&self, partition: PartitionId, next: Offset, phase: Phase) -> bool {
+        let context = self.context;
+        let topic = self.catalog.topic_by_id(partition.topic);
+        let needs_all = topic.is_some_and(|topic| context.origin.topics.needs_every_record(topic));
+        let has_hold = !context.is_temporary && (phase.was_exact() || context.is_first_build());
+
+        needs_all
+            && has_hold
+            && context.shard.topic_history(partition.topic).compacted > context.origin.lsn
+            && context.shard.compaction(partition).to > next
+    }
+
+    /// Lists records that were removed while the view was behind, because its result cannot be corrected.
+    fn report_unread(&self, partition: PartitionId, offset: Offset, records: u64, reason: &str) {
         tracing::warn!(view = %self.context.shared.name(), %partition, %offset, records, "{reason}");
 
         let reason = reason.to_owned();
@@ -250,7 +266,7 @@ impl LiveInput<'_> {
             offset: offsets.start,
             records: count,
             time: TimestampMs::NONE,
-            reason: LOST_REASON.to_owned(),
+            reason: REMOVED_UNSTORED.to_owned(),
             has_row: false,
             unfit_columns: Vec::new(),
             value: None,

@@ -200,19 +200,24 @@ async fn retention_waits_for_a_table_without_a_limit_and_for_a_view_as_for_a_sin
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn compaction_does_not_pass_what_a_table_has_not_stored() {
-    let mut log = Log::open(1, &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")]).await;
-    for _ in 0..40 {
-        log.append(&[(Some(Bytes::from("key")), Some(Bytes::from(vec![7; 900])))], Compression::None, false).await;
-    }
-    log = log.restart().await;
+async fn compaction_waits_for_a_table_without_a_limit_and_for_a_view_up_to_a_limit() {
+    for (config, is_table, ends) in [
+        (("daybook.sink.hold.ms", "1000"), true, 1..=13),
+        (("daybook.sink.hold.ms", "-2"), false, 1..=13),
+        (("daybook.sink.hold.ms", "1000"), false, 14..=40),
+        (("max.compaction.lag.ms", "1000"), false, 14..=40),
+    ] {
+        let mut log = Log::open(1, &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0"), config]).await;
+        for _ in 0..40 {
+            log.append(&[(Some(Bytes::from("key")), Some(Bytes::from(vec![7; 900])))], Compression::None, false).await;
+        }
+        log = log.restart().await;
 
-    for (is_table, ends) in [(true, 1..=13), (false, 14..=40)] {
         let mut worker = worker_with_hold(&log, is_table, 13);
         let compacted = tokio::task::spawn_blocking(move || worker.compact().unwrap().unwrap()).await.unwrap();
-        assert!(ends.contains(&compacted.to.0), "{is_table}: {compacted:?}");
+        assert!(ends.contains(&compacted.to.0), "{config:?} {is_table}: {compacted:?}");
+        log.running.stop().await;
     }
-    log.running.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
