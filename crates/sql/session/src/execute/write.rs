@@ -45,7 +45,7 @@ use daybook_text::{is_temporary, sqlstate};
 use self::alter_table::{alter_table, restart_all};
 use self::begin::{begin_write, write_snapshot};
 use self::buffer::with_writes;
-use self::change_keyless_rows::refuse_unseen_truncate;
+use self::change_keyless_rows::{refuse_truncate_of_read_topic, refuse_unseen_truncate};
 use self::commit::commit_implicit;
 use self::create_table::create_table_and_topic;
 use self::merge::execute_merge;
@@ -196,8 +196,12 @@ async fn execute_truncate(session: &mut SessionState, names: &[TableName]) -> Re
             writes.truncate(&table, session.transaction.snapshot.is_some())
         })?;
 
-        for name in tables_of_topic(&session.definitions(), &table.definition.topic) {
-            refuse_unseen_truncate(&session.privileges, &session.definitions(), &name)?;
+        let tables = tables_of_topic(&session.definitions(), &table.definition.topic);
+        for name in &tables {
+            refuse_unseen_truncate(&session.privileges, &session.definitions(), name)?;
+        }
+        refuse_truncate_of_read_topic(&session.privileges, &session.definitions(), &table.definition, &tables)?;
+        for name in tables {
             change_definition(session, Change::Truncate { name }).await?.map_err(|error| refusal(&error))?;
         }
     }

@@ -3,6 +3,7 @@
 //! The first such statement gives the table the envelope `CHANGES`, in its own transaction. That is refused while something
 //! relies on the table being append-only.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
@@ -16,7 +17,7 @@ use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_table::write::Table;
 use daybook_table::{Column, Envelope, Relation, RelationTable, TableDefinition};
 use daybook_text::{is_temporary, sqlstate, written_name};
-use daybook_types::TimestampMs;
+use daybook_types::{TimestampMs, TopicId};
 use daybook_view::Views;
 use futures::TryStreamExt;
 
@@ -126,6 +127,39 @@ pub(super) fn refuse_unseen_truncate(
         .with_hint(format!("{USE_UPSERTS}; to remove only the rows here, set a retention for the topic")))
 }
 
+/// Fails if something reads the topic of the append-only `table` other than through `tables`, which are all tables of that
+/// topic. `TRUNCATE` writes no record, so that reader would keep the removed rows, or miss those that it has not read.
+pub(super) fn refuse_truncate_of_read_topic(
+    privileges: &Privileges,
+    definitions: &SqlCatalog,
+    table: &TableDefinition,
+    tables: &[String],
+) -> Result<(), SqlError> {
+    // The name of a topic that the transaction creates can still belong to another one.
+    let gets_new_topic = table.own_topic.is_some() && table.created == UNCOMMITTED;
+    let catalog = privileges.shared.shard.catalog();
+    let Some(topic) = catalog.topic(&table.topic).filter(|_| !gets_new_topic) else { return Ok(()) };
+
+    let rebuilt = BTreeSet::from_iter(tables.iter().flat_map(|name| definitions.dependents(name)));
+    let reads_records = |item: &&Arc<CatalogItem>| match item.kind {
+        DefinitionKind::Sink => item.sink().is_ok_and(|sink| sink.reads_records_of(topic.id, &table.topic)),
+        DefinitionKind::MaterializedView => {
+            let is_reader = item.binding().is_some_and(|binding| binding.topics.named.contains_key(&table.topic));
+            is_reader && !rebuilt.contains(&item.name)
+        }
+        _ => false,
+    };
+    let defined = definitions.all().find(reads_records).map(|item| reader_in_message(privileges, item));
+    let Some(reader) = defined.or_else(|| group_of_topic(privileges, topic.id)) else { return Ok(()) };
+
+    let message =
+        format!("cannot truncate table \"{}\": {reader} reads its topic, and would not notice that", table.name);
+    Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
+        "drop that reader, or write a record for each removed row with ALTER TABLE … SET (append_only = false); to remove \
+         the records regardless of their readers, use daybook topic trim",
+    ))
+}
+
 /// Names a sink that appends the rows of `table`, or of a query over it.
 fn appending_sink(privileges: &Privileges, definitions: &SqlCatalog, table: &str) -> Option<String> {
     let is_appending = |user: &&Arc<CatalogItem>| {
@@ -176,12 +210,17 @@ fn need_for_consent(
         return Ok(Some("the retention of its topic removes its old rows".to_owned()));
     }
 
-    let groups = shard.groups_of_topic(topic.id);
+    Ok(group_of_topic(privileges, topic.id).map(|group| format!("{group} reads its topic")))
+}
+
+/// Names a consumer group or a share group that has a position in `topic`.
+fn group_of_topic(privileges: &Privileges, topic: TopicId) -> Option<String> {
+    let groups = privileges.shared.shard.groups_of_topic(topic);
     let is_visible = |group: &&String| privileges.identity.allows(Operation::Describe, Resource::group(group));
-    Ok(match groups.iter().find(is_visible) {
-        Some(group) => Some(format!("consumer group \"{group}\" reads its topic")),
-        None => (!groups.is_empty()).then(|| "a consumer group of another user reads its topic".to_owned()),
-    })
+    match groups.iter().find(is_visible) {
+        Some(group) => Some(format!("consumer group \"{group}\"")),
+        None => (!groups.is_empty()).then(|| "a consumer group of another user".to_owned()),
+    }
 }
 
 fn reader_in_message(privileges: &Privileges, reader: &CatalogItem) -> String {
