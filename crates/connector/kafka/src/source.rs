@@ -8,6 +8,7 @@
 //! - What is copied: `topics`, `records`, `group_offsets`, `schemas`
 //! - Writing to the log: `writer`, `progress`
 
+mod expired_tombstones;
 mod failure;
 mod group_offsets;
 mod kind;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, DecodeError, Reader, ToEnd};
-use daybook_types::{LeaderEpoch, PartitionIndex, TopicId};
+use daybook_types::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId};
+
+use crate::source::topics::COPIED_CONFIGS;
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -20,6 +22,15 @@ pub(crate) struct Origin {
     pub configs: Vec<Option<String>>,
     /// The upstream leader epoch of the last batch. With it, the broker detects that its log was truncated.
     pub epochs: BTreeMap<PartitionIndex, LeaderEpoch>,
+    /// A time at which all stable upstream records were among those that are copied now. See `expired_tombstones.rs`.
+    pub caught_up: BTreeMap<PartitionIndex, TimestampMs>,
+}
+
+impl Origin {
+    /// The last upstream value of one of `COPIED_CONFIGS`.
+    pub fn config(&self, name: &str) -> Option<&str> {
+        self.configs.get(COPIED_CONFIGS.iter().position(|copied| *copied == name)?)?.as_deref()
+    }
 }
 
 impl Origins {

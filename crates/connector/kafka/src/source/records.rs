@@ -14,9 +14,10 @@ use daybook_kafka_client::{
     TopicPartition, Wire,
 };
 use daybook_record::{BatchError, BatchHeader, batch_from, copy_without_producer};
-use daybook_types::{LeaderEpoch, Offset};
+use daybook_types::{LeaderEpoch, Offset, PartitionId, TimestampMs};
 use futures::future::try_join_all;
 
+use crate::source::expired_tombstones::CaughtUp;
 use crate::source::failure::{diverged, kafka_failed};
 use crate::source::mirror::Mirror;
 use crate::source::progress::Origins;
@@ -38,6 +39,9 @@ struct Cursor<'a> {
     offset: Offset,
     /// The leader epoch of the last batch, if that ends at `offset`.
     epoch: LeaderEpoch,
+    caught_up: CaughtUp,
+    /// The first offset that the current response lacks.
+    first_missing: Option<Offset>,
 }
 
 impl Mirror<'_> {
@@ -57,6 +61,8 @@ impl Mirror<'_> {
                     .and_then(|origin| origin.epochs.get(&of.local.index))
                     .copied()
                     .unwrap_or(NO_EPOCH),
+                caught_up: CaughtUp::new(stored_time(&origins, of.local).unwrap_or_else(|| self.now())),
+                first_missing: None,
             });
             fetchers.extend(leader.as_ref().map(|address| self.follow_leader(address, cursors.collect())));
         }
@@ -71,10 +77,11 @@ impl Mirror<'_> {
 
         loop {
             let positions: Vec<_> = cursors.iter().map(Cursor::position).collect();
+            let sent = self.now();
             let fetched = wire.fetch_committed(LIMITS, &positions).await.map_err(kafka_failed)?;
             let has_error = fetched.is_empty() || fetched.iter().any(|(_, row)| row.code != KafkaCode::NONE);
 
-            let step = self.append_fetched(&mut cursors, fetched).await?;
+            let step = self.append_fetched(&mut cursors, fetched, sent).await?;
             let allowed = if step.is_some() { STEPS_IN_FLIGHT_MAX } else { 0 };
             in_flight.extend(step);
             while in_flight.len() > allowed
@@ -94,21 +101,41 @@ impl Mirror<'_> {
         &self,
         cursors: &mut [Cursor<'_>],
         fetched: Vec<(usize, CommittedFetch)>,
+        sent: TimestampMs,
     ) -> Result<Option<PendingStep>, CaptureError> {
+        let origins = self.writer.origins().await;
         let mut step = AdvanceMirror::default();
         let mut epochs = Vec::new();
         let mut served = 0;
         for (at, row) in fetched {
             let cursor = &mut cursors[at];
             let epoch = cursor.epoch;
+            let stable = (row.code == KafkaCode::NONE).then_some(row.stable_offset);
+            // An empty copy has no key whose deletion it could miss.
+            let is_empty = cursor.offset == Offset(0);
+            if is_empty {
+                cursor.caught_up = CaughtUp::new(sent);
+            }
 
             if let Some(append) = self.advance(cursor, row).await? {
                 step.appends.push(append);
                 epochs.extend((cursor.epoch != epoch).then_some((cursor.of.local, cursor.epoch)));
                 served = served.max(at + 1);
             }
+            if let Some(missing) = cursor.first_missing.take().filter(|_| !is_empty) {
+                self.check_missing_offset(cursor, missing, &origins)?;
+            }
+            if let Some(stable) = stable {
+                cursor.caught_up.note_fetch(sent, stable, cursor.offset);
+            }
         }
-        if step.appends.is_empty() {
+
+        // Each change writes the whole progress, so the times of all partitions are stored together.
+        let has_new_times = cursors.iter().any(|Cursor { of, caught_up, .. }| {
+            let origin = origins.0.get(&of.local.topic);
+            origin.is_some_and(|origin| caught_up.should_store(origin, stored_time(&origins, of.local)))
+        });
+        if step.appends.is_empty() && !has_new_times {
             return Ok(None);
         }
 
@@ -122,8 +149,48 @@ impl Mirror<'_> {
             for (partition, epoch) in epochs {
                 Arc::make_mut(origins).0.entry(partition.topic).or_default().epochs.insert(partition.index, epoch);
             }
+            for Cursor { of, caught_up, .. } in cursors.iter().filter(|_| has_new_times) {
+                if let Some(origin) = Arc::make_mut(origins).0.get_mut(&of.local.topic) {
+                    origin.caught_up.insert(of.local.index, caught_up.at);
+                }
+            }
         };
         self.writer.submit(step, update).await.map(Some)
+    }
+
+    /// Fails if the offset `missing` can have been a tombstone.
+    fn check_missing_offset(
+        &self,
+        cursor: &Cursor<'_>,
+        missing: Offset,
+        origins: &Origins,
+    ) -> Result<(), CaptureError> {
+        let origin = origins.0.get(&cursor.of.local.topic);
+        if !origin.is_some_and(|origin| cursor.caught_up.can_miss_tombstones(origin, self.now())) {
+            return Ok(());
+        }
+
+        self.accept_loss(format!(
+            "{cursor} was compacted from offset {missing} on while the source was behind by more than its \
+             delete.retention.ms, so the copy can keep keys whose tombstones have expired"
+        ))
+    }
+
+    /// Fails unless the user has chosen to continue without the records that `lost` describes.
+    fn accept_loss(&self, lost: String) -> Result<(), CaptureError> {
+        if !self.options.skips_lost_records {
+            let remedy = "Set skip_lost_records = true to continue without them, \
+                          or delete the local topic to copy it from the start. Then resume the source.";
+            return Err(CaptureError::lost(lost, remedy));
+        }
+
+        tracing::warn!(source = self.context.source.name, reason = lost, "the mirror skips lost records");
+        self.observed.lock().last_loss = Some(lost);
+        Ok(())
+    }
+
+    fn now(&self) -> TimestampMs {
+        TimestampMs(self.context.shard().clock().now_ms())
     }
 
     /// Moves the cursor past the response for its partition, and returns what extends the local one as far.
@@ -166,6 +233,10 @@ impl Mirror<'_> {
                 committed = Some(rest);
             }
 
+            let is_complete = header.is_control() || header.record_count > header.last_offset_delta;
+            if header.base_offset > cursor.offset || !is_complete {
+                cursor.first_missing.get_or_insert(cursor.offset);
+            }
             if let Some(batch) = committed.filter(|_| header.record_count > 0) {
                 copy_without_producer(&header, &batch, &mut copy);
                 records += u64::from(header.record_count.unsigned_abs());
@@ -194,25 +265,21 @@ impl Mirror<'_> {
             return Err(cursor.refused(KafkaCode::OFFSET_OUT_OF_RANGE));
         }
 
-        let lost = format!(
+        self.accept_loss(format!(
             "offsets {} to {} of {cursor} were deleted before they were copied",
             cursor.offset,
             held.start.0 - 1
-        );
-        if !self.options.skips_lost_records {
-            let remedy = "Set skip_lost_records = true to continue without them, \
-                          or delete the local topic to copy it from the start. Then resume the source.";
-            return Err(CaptureError::lost(lost, remedy));
-        }
-
-        tracing::warn!(source = self.context.source.name, reason = lost, "the mirror skips lost records");
-        self.observed.lock().last_loss = Some(lost);
+        ))?;
 
         // The first remaining batch can begin before the start, so the local partition is extended together with it.
         cursor.offset = held.start;
         cursor.epoch = NO_EPOCH;
         Ok(held.is_empty().then(|| cursor.append()))
     }
+}
+
+fn stored_time(origins: &Origins, partition: PartitionId) -> Option<TimestampMs> {
+    origins.0.get(&partition.topic)?.caught_up.get(&partition.index).copied()
 }
 
 impl<'a> Cursor<'a> {

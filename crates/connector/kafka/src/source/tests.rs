@@ -1,6 +1,6 @@
 //! The selection and the stored progress. `tests/sources` tests the mirror with Apache Kafka.
 
-use daybook_types::{LeaderEpoch, PartitionIndex, TopicId};
+use daybook_types::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId};
 
 use crate::source::options::Selection;
 use crate::source::progress::{Origin, Origins};
@@ -21,7 +21,9 @@ fn patterns_select_names() {
 #[test]
 fn progress_is_read_as_it_was_written() {
     let epochs = [(PartitionIndex(3), LeaderEpoch(7))].into();
-    let origin = Origin { id: TopicId::from_bytes([2; 16]), configs: vec![None, Some("x".to_owned())], epochs };
+    let caught_up = [(PartitionIndex(3), TimestampMs(9))].into();
+    let origin =
+        Origin { id: TopicId::from_bytes([2; 16]), configs: vec![None, Some("x".to_owned())], epochs, caught_up };
     let origins = Origins([(TopicId::from_bytes([1; 16]), origin)].into());
 
     let bytes = origins.encode();

@@ -19,7 +19,7 @@ use crate::source::progress::Origins;
 pub(crate) const TOPICS_PER_STEP_MAX: usize = 100;
 
 /// Their effective values are copied, because the defaults of the clusters can differ. The order is disk format.
-const COPIED_CONFIGS: [&str; 14] = [
+pub(crate) const COPIED_CONFIGS: [&str; 14] = [
     "cleanup.policy",
     "compression.type",
     "delete.retention.ms",

@@ -1,0 +1,60 @@
+//! Decides whether a mirror can have missed a tombstone that has expired upstream (decision 265).
+//!
+//! Suppose that the mirror has copied a key, and is then paused for two days. The key is deleted upstream, and one day
+//! later, compaction removes its tombstone. The mirror finds only a missing offset, as it does for any replaced record.
+//!
+//! A broker keeps a tombstone for at least `delete.retention.ms` after it has become stable. So the mirror remembers for
+//! each partition a time at which all stable records were among those that it has copied since. A missing offset is
+//! harmless while that time is more recent than `delete.retention.ms`. Only the clock of this cluster is used.
+
+use daybook_types::{Offset, TimestampMs};
+
+use crate::source::progress::Origin;
+
+/// Kafka's default of `delete.retention.ms`, for a broker that does not report it.
+const RETENTION_DEFAULT_MS: i64 = 24 * 60 * 60 * 1000;
+/// The time is stored this often within `delete.retention.ms`. After a restart, the mirror seems that much further behind.
+const STORES_PER_RETENTION: i64 = 16;
+const STORE_INTERVAL_MIN_MS: i64 = 1000;
+
+/// How recent the copy of one partition is.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CaughtUp {
+    /// The copy has all records that were stable at this time. For a new copy, the time at which it began.
+    pub at: TimestampMs,
+    /// A later time, with the stable offset then. A mirror that never reaches the end still reaches this offset.
+    goal: Option<(TimestampMs, Offset)>,
+}
+
+impl CaughtUp {
+    pub fn new(at: TimestampMs) -> Self {
+        Self { at, goal: None }
+    }
+
+    /// Records that a fetch which was sent at `sent` has found the offset `stable`, and has advanced the copy to `next`.
+    pub fn note_fetch(&mut self, sent: TimestampMs, stable: Offset, next: Offset) {
+        if next >= stable {
+            *self = Self::new(sent);
+        } else if let Some((time, _)) = self.goal.take_if(|(_, goal)| next >= *goal) {
+            self.at = time;
+        } else {
+            self.goal.get_or_insert((sent, stable));
+        }
+    }
+
+    /// Whether an offset that is missing at `now` can have been a tombstone for a copied key.
+    pub fn can_miss_tombstones(self, origin: &Origin, now: TimestampMs) -> bool {
+        let is_compacted = origin.config("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+        is_compacted && now.0.saturating_sub(self.at.0) > retention_ms(origin)
+    }
+
+    /// Whether it is worth an entry to replace the `stored` time.
+    pub fn should_store(self, origin: &Origin, stored: Option<TimestampMs>) -> bool {
+        let interval_ms = STORE_INTERVAL_MIN_MS.max(retention_ms(origin) / STORES_PER_RETENTION);
+        stored.is_none_or(|stored| self.at.0.saturating_sub(stored.0) >= interval_ms)
+    }
+}
+
+fn retention_ms(origin: &Origin) -> i64 {
+    origin.config("delete.retention.ms").and_then(|value| value.parse().ok()).unwrap_or(RETENTION_DEFAULT_MS)
+}
