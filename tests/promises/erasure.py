@@ -122,6 +122,20 @@ def test_erase_in_a_table_without_a_key_names_exported_files():
         assert_gone(app)
 
 
+def test_an_erasure_does_not_miss_the_records_of_an_earlier_primary_key():
+    with Deployment() as app:
+        app.upstream.sql("CREATE TABLE t (id int PRIMARY KEY, name text)", f"INSERT INTO t VALUES (1, '{PERSON}'), (2, '{PERSON}'), (3, 'other')")
+        app.capture()
+        app.migrate("ALTER TABLE t ADD tenant int NOT NULL DEFAULT 1", "ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id, tenant)")
+        app.migrate("DELETE FROM t WHERE id < 3")
+
+        by_key = ["erase", "--topic", "app.public.t", "--wait", "--key", '{"id":1,"tenant":1}']
+        assert "has the columns (id);" in app.run(*by_key, status=1).stderr
+        app.run(*by_key, "--key", '{"id":1}')
+        erase(app, "ERASE FROM t WHERE id = 2 AND tenant = 1")
+        assert_gone(app)
+
+
 def test_an_erasure_is_refused_while_the_database_has_the_data():
     with captured_people() as app:
         for table in ("people", "without_key"):

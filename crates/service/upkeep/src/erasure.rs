@@ -6,11 +6,12 @@
 //!
 //! Where to look:
 //!
-//! - Checking a request: `plan.rs`, `scan.rs`, `renamed_columns.rs`, `captured_rows.rs`.
+//! - Checking a request: `plan.rs`, `scan.rs`, `renamed_columns.rs`, `key_columns.rs`, `captured_rows.rs`.
 //! - Removing the bytes, and reporting when that is done: `eraser.rs`, `segments.rs`.
 
 mod captured_rows;
 mod eraser;
+mod key_columns;
 mod plan;
 mod renamed_columns;
 mod scan;

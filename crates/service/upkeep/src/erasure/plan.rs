@@ -108,6 +108,9 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
     let mut rule = ErasureRule { fields, fields_by_version, ..ErasureRule::new(topic.id, &request.topic, &selectors) };
     let matches = scan(shard, topic, &rule).await?;
     check_matches(topic, &matches).map_err(EraseError::Invalid)?;
+    if !request.is_from_search {
+        matches.key_forms.check(&request.topic, keys(&selectors)).map_err(EraseError::Invalid)?;
+    }
 
     let mut unused = Unused::all(&request, &rule);
     unused.remove(&matches.used_selectors, &matches.used_fields);

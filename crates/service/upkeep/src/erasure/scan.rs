@@ -16,6 +16,7 @@ use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs};
 use uuid::Uuid;
 
 use crate::erasure::captured_rows::CapturedRows;
+use crate::erasure::key_columns::KeyForms;
 
 /// Less than Kafka's consumers fetch by default.
 const TOMBSTONE_BATCH_BYTES: usize = 512 * 1024;
@@ -40,6 +41,8 @@ pub(crate) struct Matches {
     pub may_have_letters: bool,
     /// A record of a row that the database of a source still has.
     pub captured_row: Option<(PartitionIndex, Offset)>,
+    /// Of all rows in a captured topic.
+    pub key_forms: KeyForms,
 }
 
 struct Scan {
@@ -123,6 +126,9 @@ impl Scan {
         let is_selected = !self.selected.rules_for(partition, record).is_empty();
         if let Some(captured) = &mut self.captured {
             captured.add(&self.rule, partition.index, record, is_selected);
+            if let Some(key) = record.key.as_deref().filter(|_| record.value.is_some()) {
+                self.matches.key_forms.add(key);
+            }
         }
 
         if !is_selected {
