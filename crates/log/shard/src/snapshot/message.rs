@@ -8,7 +8,7 @@ use daybook_types::codec::{Codec, DecodeError, Reader, Writer};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Also the version of backups and of the objects in a bucket. Any other is refused.
-const FORMAT_VERSION: u8 = 3;
+const FORMAT_VERSION: u8 = 4;
 /// Size of a page of the index store, and of one read from a file.
 pub(crate) const CHUNK_BYTES: u64 = 1024 * 1024;
 /// The most that one request compares.
