@@ -28,7 +28,7 @@ const commands = {
   // With open connections and known leaders, the requests are written before the next turn of the event loop.
   begin(name) {
     sending = commands.send(name);
-    return new Promise(setImmediate);
+    return new Promise((resolve) => setImmediate(resolve));
   },
   finish: () => sending,
   send: (name) => producer.send(toAllPartitions(name)),
