@@ -48,7 +48,7 @@ class Test:
     def run_scenario(self, name, function, targets, members):
         if not (self.options.long or self.options.only):
             targets = [target for target in targets if name in (target.short_scenarios or [name])]
-        if not (self.options.long or self.options.scenario):
+        if not (self.options.long or self.options.scenario and (self.options.only or len(targets) == 1)):
             targets = [target for target in targets if name not in target.long_scenarios]
         if not targets or name not in (self.options.scenario or [name]):
             return
@@ -233,6 +233,11 @@ class Sink:
                 return not self.differences()
 
         wait_until(lambda: f"{self.differences()}: {self.status()}", is_equal)
+
+    def stop_checks(self):
+        """Keeps the sink from repairing its target by itself."""
+        if self.target.finds_lost_rows:
+            self.alter("SET (check_interval = 'off')")
 
     def verify(self, *flags):
         """Whether `daybook sink verify` succeeds."""

@@ -179,6 +179,7 @@ def verify(test):
     test.sinks_of(table)
 
     def repair(sink):
+        sink.stop_checks()
         sink.wait()
         assert sink.verify(), test.daybook.sql(f"VERIFY SINK {sink.name}")
 
@@ -347,6 +348,7 @@ def verify_on_follower(test):
     test.sinks_of(table)
 
     def repair(sink):
+        sink.stop_checks()
         sink.wait()
         sink.target.damage(sink.name)
         assert not sink.verify() and sink.verify("--repair")

@@ -27,12 +27,14 @@ class Target(Adapter):
     kind = None
     # If set, only the long form runs the scenarios other than these.
     short_scenarios = None
-    # Its own scenarios that only the long form runs, unless --scenario selects them.
+    # The scenarios that only the long form runs, unless --scenario selects them for this target alone.
     long_scenarios = ()
     # The modes that it supports.
     upserts = appends = True
     # Whether `daybook sink verify` supports it. Then it also has `damage`, `erase` and `disown`.
     verifies = False
+    # Whether a sink notices by itself that it has lost rows. Then it also has `remove` and `truncate`.
+    finds_lost_rows = False
     # Whether it removes the rows that a restore of Daybook has lost.
     removes_stale_rows = True
     # Whether a sink with several tables needs {table} in the name of its target.
@@ -79,6 +81,14 @@ class Target(Adapter):
 
     def damage(self, table):
         """Removes the row with id 1, sets `n` to -1 in the row with id 2, and adds a row with id -5."""
+        raise NotImplementedError
+
+    def remove(self, table, id):
+        """Removes the row with this id, if it exists."""
+        raise NotImplementedError
+
+    def truncate(self, table):
+        """Removes all rows, and leaves the position of the sink."""
         raise NotImplementedError
 
     def erase(self, table):

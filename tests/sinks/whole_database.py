@@ -70,7 +70,7 @@ def replicate(test, user):
         try:
             writer = pool.submit(write, replica, accounts, stop, pause_seconds)
             replica.capture()
-            replica.replicate()
+            replica.replicate(", consistent = 'true'")
             replica.wait()
 
             reader = pool.submit(read, replica, stop)

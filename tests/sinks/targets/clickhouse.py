@@ -8,6 +8,7 @@ import sys
 import urllib.request
 
 from harness import wait_until
+from lost_rows import refuse_one_table
 from target import Secret, Target
 
 USER, PASSWORD = "writer", "pass word"
@@ -17,7 +18,7 @@ ENGINE = "ReplacingMergeTree(_daybook_version, _daybook_deleted)"
 
 class ClickHouse(Target):
     name, kind, kills_max = "clickhouse", "CLICKHOUSE", 30
-    renames_columns = True
+    renames_columns = finds_lost_rows = True
     parks = ("year_9999", "infinite_time")
 
     def start(self):
@@ -37,6 +38,32 @@ class ClickHouse(Target):
         settings = "output_format_json_quote_denormals = 1, asterisk_include_alias_columns = 1"
         rows = self.sql(f"SELECT * FROM shop.{table} FINAL SETTINGS {settings} FORMAT JSONEachRow")
         return [row if row.get("raw") is None else row | {"raw": row["raw"].encode(errors="surrogateescape")} for row in rows]
+
+    def remove(self, table, id):
+        self.sql(f"ALTER TABLE shop.{table} DELETE WHERE id = {id} SETTINGS mutations_sync = 1")
+
+    def truncate(self, table):
+        self.sql(f"TRUNCATE TABLE shop.{table}")
+
+    def check_expiry(self, test):
+        """The rows of a table with a TTL do not return."""
+        table = test.table()
+        table.fill([1, 2])
+        self.sql(f"CREATE TABLE shop.expiring (id Int64, at DateTime DEFAULT now(), {OWN_COLUMNS}) ENGINE = {ENGINE} ORDER BY id TTL at + INTERVAL 1 DAY")
+        test.sink(self, table, name="expiring", check_interval="100 ms")
+        lasting = test.sink(self, table, check_interval="1 second")
+        test.compare()
+
+        self.truncate("expiring")
+        # The other sink is checked more often than this one.
+        for _ in range(2):
+            self.truncate(lasting.name)
+            lasting.wait_for_repair()
+        assert not self.rows("expiring", ["id"])
+
+    def check_refused_table(self, test):
+        refuse_one_table(test, self, lambda sink: self.sql(f"ALTER TABLE shop.{sink}_b MODIFY COLUMN n Nullable(Date32)"),
+                         lambda sink: self.sql(f"DROP TABLE shop.{sink}_b"))
 
     def check_sign_in(self, test):
         table = test.table()

@@ -27,7 +27,7 @@ class Postgres(harness.Postgres, Target):
     name, kind, verifies = "postgres", "POSTGRES", True
     parks = ("forbidden",)
     has_templates = False
-    replicates = True
+    replicates = finds_lost_rows = True
 
     def __init__(self, directory, certificates):
         super().__init__(directory, *PARAMETERS, user="admin", locale="C")
@@ -69,6 +69,12 @@ class Postgres(harness.Postgres, Target):
 
     def damage(self, table):
         self.sql(f"DELETE FROM {table} WHERE id = 1; UPDATE {table} SET n = -1 WHERE id = 2; INSERT INTO {table} (id) VALUES (-5)")
+
+    def remove(self, table, id):
+        self.sql(f"DELETE FROM {table} WHERE id = {id}")
+
+    def truncate(self, table):
+        self.sql(f"TRUNCATE {table}")
 
     def erase(self, table):
         self.sql(f"DROP TABLE {table}")
@@ -131,6 +137,44 @@ class Postgres(harness.Postgres, Target):
         self.sql(f"ALTER TABLE {sink.name} DROP COLUMN note")
         table.fill([3])
         sink.compare()
+
+    def check_refused_table(self, test):
+        """The sink loses a right on one table. That table then continues with the changes that it has missed, without a load."""
+        # The module imports this one.
+        from lost_rows import refuse_one_table
+
+        def revoke(sink):
+            self.sql(f"REVOKE INSERT ON {sink}.b FROM writer; INSERT INTO {sink}.b VALUES (-1, 0)")
+
+        def grant(sink):
+            self.sql(f"GRANT INSERT ON {sink}.b TO writer")
+            test.sinks[0].wait()
+            assert self.sql(f"DELETE FROM {sink}.b WHERE id = -1 RETURNING id"), "a load has removed this row"
+
+        refuse_one_table(test, self, revoke, grant)
+
+    def check_skipped_row(self, test):
+        """A check finds that the row is missing, but does not take that for a loss, and does not park it again."""
+        def attempts():
+            return self.sql("SELECT last_value FROM attempts")
+
+        self.sql("CREATE SEQUENCE attempts; GRANT USAGE ON attempts TO writer")
+        self.create("skipping", "id bigint PRIMARY KEY, n int CHECK (n > 0 OR nextval('attempts') < 0), note text")
+        table = test.table()
+        table.put(1, n=-1)
+        # An empty table would be loaded again by each connection.
+        table.put(3, n=1)
+        sink = test.sink(self, table, name="skipping", check_interval="off")
+        sink.wait()
+        sink.alter("SKIP ALL")
+        sink.wait()
+
+        before = attempts()
+        sink.alter("SET (check_interval = '100 ms')")
+        wait_until("a check", lambda: attempts() != before)
+        table.fill([2])
+        sink.wait()
+        assert not sink.parked() and sink.status()["state"] == "running", sink.status()
 
     def check_used_table(self, test):
         """A timeout names the row that blocks the load. A sink with `overwrite` does not take its table back from a successor."""

@@ -17,6 +17,7 @@ RIGHTS = "~app:* ~daybook:sink:* +evalsha +script|load +cluster|slots +select +s
 class Valkey(Target):
     name, kind, verifies = "valkey", "VALKEY", True
     is_durable = False
+    finds_lost_rows = True
     package, format, size = "valkey-server=9.1", "json", 1
 
     def __init__(self, *arguments):
@@ -88,6 +89,13 @@ class Valkey(Target):
         self.command(*(["SET", f"app:{table}:2", '{"id":2,"n":-1}'] if self.format == "json" else ["HSET", f"app:{table}:2", "n", -1]))
         self.command("RPUSH", f"app:{table}:-5", "a key of another type")
 
+    def remove(self, table, id):
+        self.command("DEL", f"app:{table}:{id}")
+
+    def truncate(self, table):
+        self.for_keys(f"app:{table}:*", "DEL")
+        self.command("DEL", f"app:{table}")
+
     def erase(self, table):
         self.nodes[-1].flushall()
 
@@ -149,6 +157,24 @@ class Valkey(Target):
 
         sink.alter("RESET (ttl)")
         assert lifetimes() == [-1, -1]
+
+    def check_expected_losses(self, test):
+        """An expired key and a stream that its consumer has trimmed are not losses."""
+        table, events = test.table(), test.table(upserts=False)
+        table.fill([1, 2])
+        events.fill([1])
+        expiring = test.sink(self, table, name="with_ttl", ttl="1 day", check_interval="100 ms")
+        stream = test.sink(self, events, check_interval="100 ms")
+        lasting = test.sink(self, table, check_interval="1 second")
+        test.compare()
+
+        self.remove(expiring.name, 1)
+        self.command("XTRIM", f"app:{stream.name}", "MAXLEN", 0)
+        # The other sinks are checked more often than this one.
+        for _ in range(2):
+            self.remove(lasting.name, 1)
+            lasting.wait_for_repair()
+        assert len(self.rows(expiring.name, ["id"])) == 1 and not stream.parked()
 
     def check_fencing(self, test):
         """A writer whose epoch is too low must claim again. With a hash tag, a cluster has only one state key too."""

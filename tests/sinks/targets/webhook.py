@@ -194,6 +194,30 @@ class Webhook(ControlChecks, GuideChecks, Target):
         sink.parked_ids = set()
         sink.compare()
 
+    def check_unanswered_rows(self, test):
+        """A row that always times out or gets 504 is parked, and the rows after it arrive."""
+        def answer(id, event):
+            key = event.get("key", {}).get("id")
+            if key == 1:
+                released.wait()
+            return 504 if key in (1, 2) else 200
+
+        table, released = test.table(), threading.Event()
+        table.fill(range(5))
+        with self.answering(answer):
+            try:
+                sink = test.sink(self, table, timeout="500 ms")
+                sink.parked_ids = {1, 2}
+                sink.wait()
+                table.fill([5])
+                sink.compare()
+            finally:
+                released.set()
+
+        wait_until(sink.parked, lambda: not sink.parked())
+        sink.parked_ids = set()
+        sink.compare()
+
     def check_interrupted_load(self, test):
         """An outage with the status 500 parks few rows. After a kill, the load continues with its second batch."""
         def answer(id, event):

@@ -8,7 +8,7 @@
 //! After any error the runtime drops the target and connects again, so a target never retries. It also connects again
 //! when columns or options change. It can drop a target in the middle of a call.
 //!
-//! - What a target receives and returns: `batch`, `position`, `error`
+//! - What a target receives and returns: `batch`, `refusals`, `position`, `error`
 //! - Its options: `options`, `tls`
 //! - Which sink and which cluster may write to it: `ownership`
 //! - Sinks with several tables: `group`, `separate`
@@ -26,6 +26,7 @@ mod group;
 mod options;
 mod ownership;
 mod position;
+mod refusals;
 mod separate;
 mod tls;
 
@@ -48,6 +49,7 @@ pub use group::{Delivery, RefusedRows, TargetGroup};
 pub use options::TargetOptions;
 pub use ownership::{SinkCluster, TAKE_OVER_OPTION, check_owner};
 pub use position::{Epoch, ParkedAppend, ParkedAppends, SinkPosition, WriteVersion};
+pub use refusals::BatchRefusals;
 pub use separate::SeparateTargets;
 
 /// The default of [`Target::load_commit_interval`].
@@ -135,6 +137,8 @@ pub trait Target: Send {
 
     /// Writes all rows except those that it returns. They may become visible before the commit if writing them again is
     /// harmless. A later batch of the same commit can have the same keys.
+    ///
+    /// An append must not be written after a refused row with its key. [`BatchRefusals`] finds those.
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError>;
 
     /// Makes the writes durable, and stores `position` with them or after them. There may be no writes.
@@ -168,6 +172,18 @@ pub trait Target: Send {
     /// commit. An error makes the runtime connect again, and so notice that the target has lost rows.
     async fn check_idle(&mut self) -> Result<(), TargetError> {
         Ok(())
+    }
+
+    /// For upserts: the indexes of the rows whose keys the target lacks. It is called directly after a commit, and must not
+    /// read the whole table. `None` if the target cannot look up keys, or if its rows expire.
+    async fn missing_rows(&mut self, _batch: &SinkBatch) -> Result<Option<Vec<usize>>, TargetError> {
+        Ok(None)
+    }
+
+    /// For appends: whether the target has no committed row at all. It is also called before each commit, so it must be
+    /// cheap. False if that is not known now, or if the rows expire.
+    async fn is_empty(&mut self) -> Result<bool, TargetError> {
+        Ok(false)
     }
 
     /// Returns the interface that reads the target's rows, for loads and verifications, or `None` if the rows cannot be

@@ -100,7 +100,7 @@ impl Target for Kafka {
     }
 
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
-        self.send(records_of(&self.spec, &self.encoder, batch, self.partitions)?).await
+        self.send(records_of(&self.spec, &self.encoder, batch, self.partitions)?, &batch.order_keys).await
     }
 
     /// The transaction ends after all tables have added their positions.
@@ -165,7 +165,7 @@ impl Contents for Kafka {
 
     async fn remove(&mut self, ids: &[Bytes], _version: WriteVersion) -> Result<(), TargetError> {
         let tombstones = ids.iter().map(|key| OutgoingRecord::tombstone(key.clone(), self.partitions)).collect();
-        self.send(tombstones).await?.pop().map_or(Ok(()), |refused| Err(TargetError::Invalid(refused.reason)))
+        self.send(tombstones, &[]).await?.pop().map_or(Ok(()), |refused| Err(TargetError::Invalid(refused.reason)))
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
 use arrow::compute::{nullif, take_record_batch};
 use arrow::datatypes::SchemaRef;
-use daybook_connector_api::sink::{RefusedRow, SinkBatch, TargetError};
+use daybook_connector_api::sink::{BatchRefusals, RefusedRow, SinkBatch, TargetError};
 pub(crate) use daybook_value::files::Refusals;
 use daybook_value::files::stored_rows;
 
@@ -29,6 +29,16 @@ pub(crate) fn without_deleted_values(batch: &SinkBatch, key: &[usize]) -> Result
 /// The result still contains the refused rows.
 pub(crate) fn convert(rows: &RecordBatch) -> Result<(RecordBatch, Refusals)> {
     stored_rows(rows).map_err(TargetError::invalid)
+}
+
+/// Also refuses each append that follows a refused row with its key.
+pub(crate) fn keep_order(order_keys: &[Option<u128>], refusals: &mut Refusals) {
+    let mut ordered = BatchRefusals::new(order_keys);
+    ordered.extend(std::mem::take(refusals).into_iter().map(|(row, reason)| RefusedRow { row, reason }));
+    for row in 0..order_keys.len() {
+        ordered.admits(row);
+    }
+    refusals.extend(ordered.into_rows().into_iter().map(|refused| (refused.row, refused.reason)));
 }
 
 /// Omits deletes: a key that cannot be stored is not in the target.

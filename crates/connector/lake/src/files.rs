@@ -110,7 +110,7 @@ impl BlockingTarget for Files {
     fn begin_load(&mut self, version: WriteVersion) -> Result<bool> {
         let nulls = self.spec.schema.fields().iter().map(|field| new_null_array(field.data_type(), 1));
         let reset = self.changes(nulls.collect(), vec!["reset"], version)?;
-        self.push(&reset)?;
+        self.push(&reset, &[])?;
         Ok(!self.commits.is_empty())
     }
 
@@ -121,13 +121,13 @@ impl BlockingTarget for Files {
             rows = self.changes(rows.columns().to_vec(), operations.collect(), batch.version)?;
         }
 
-        Ok(columns::refused_rows(batch, self.push(&rows)?))
+        Ok(columns::refused_rows(batch, self.push(&rows, &batch.order_keys)?))
     }
 
     fn keep(&mut self, keys: &SinkBatch) -> Result<()> {
         let rows = self.changes(keys.rows.columns().to_vec(), vec!["keep"; keys.rows.num_rows()], keys.version)?;
         // A key that cannot be stored has no earlier row.
-        self.push(&rows).map(drop)
+        self.push(&rows, &[]).map(drop)
     }
 
     fn commit(&mut self, position: &SinkPosition) -> Result<()> {
@@ -143,12 +143,14 @@ impl Files {
         RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(TargetError::invalid)
     }
 
-    fn push(&mut self, rows: &RecordBatch) -> Result<Refusals> {
-        let (converted, refusals) = match self.format {
+    fn push(&mut self, rows: &RecordBatch, order_keys: &[Option<u128>]) -> Result<Refusals> {
+        let (converted, mut refusals) = match self.format {
             Format::Parquet => columns::convert(rows)?,
             Format::Json => json_lines(rows)?,
             Format::Csv => csv_lines(rows)?,
         };
+        columns::keep_order(order_keys, &mut refusals);
+
         let partitions = partitioning::split(self.partitioning.as_ref(), rows, |row| !refusals.contains_key(&row))?;
         for (partition, indexes) in partitions {
             self.spool.push(partition, &columns::select(&converted, &indexes)?)?;

@@ -156,8 +156,12 @@ impl BlockingTarget for Iceberg {
         let (rows, mut refusals) = columns::convert(&columns::without_deleted_values(batch, &self.table.spec.key)?)?;
         schema::refuse_nulls(&rows, &self.table.schema, &batch.deletes, &mut refusals);
 
+        let mut partitions = partition::split(&self.partitioning, &rows, &batch.deletes, &mut refusals)?;
+        columns::keep_order(&batch.order_keys, &mut refusals);
+        partitions.values_mut().for_each(|indexes| indexes.retain(|row| !refusals.contains_key(row)));
+
         let mut locations = vec![None; rows.num_rows()];
-        for (partition, indexes) in partition::split(&self.partitioning, &rows, &batch.deletes, &mut refusals)? {
+        for (partition, indexes) in partitions.into_iter().filter(|(_, indexes)| !indexes.is_empty()) {
             self.count_partition(&partition)?;
             let (url, count) =
                 self.pending.spooled.entry(partition.clone()).or_insert_with(|| (self.table.new_data_url(), 0));

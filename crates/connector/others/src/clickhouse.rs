@@ -9,14 +9,16 @@ mod table;
 mod types_and_row_binary;
 mod widening;
 
+use std::collections::HashSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{BufMut, BytesMut};
 use daybook_connector_api::sink::target_names::{fill_template, qualified_table};
 use daybook_connector_api::sink::{
-    ColumnIds, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkMode, SinkPosition, Target, TargetError, TargetGroup,
-    TargetKind, TargetSpec, WriteVersion,
+    BatchRefusals, ColumnIds, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkMode, SinkPosition, Target,
+    TargetError, TargetGroup, TargetKind, TargetSpec, WriteVersion,
 };
 use daybook_value::Cells;
 use sha2::{Digest, Sha256};
@@ -45,6 +47,8 @@ const TABLE_BUFFER_BYTES_MAX: usize = 8 << 20;
 const SINK_BUFFER_BYTES_MAX: usize = 32 << 20;
 /// The digests of this many keys fit into the default `max_query_size` of 256 KiB.
 const STATEMENT_KEYS_MAX: usize = 3000;
+/// So do keys of this total size, in hexadecimal digits.
+const STATEMENT_KEY_BYTES_MAX: usize = 100_000;
 
 struct ClickHouse {
     spec: TargetSpec,
@@ -75,32 +79,35 @@ impl Target for ClickHouse {
 
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
         let cells = batch.cells()?;
-        let mut refused = Vec::new();
-        let mut starts = Vec::new();
+        let mut refusals = BatchRefusals::new(&batch.order_keys);
+        let mut encoded = Vec::new();
         for row in 0..batch.rows.num_rows() {
+            if !refusals.admits(row) {
+                continue;
+            }
+
             let start = self.buffer.len();
             match self.encode(batch, &cells, row) {
-                Ok(()) => starts.push((row, start)),
+                Ok(()) => encoded.push((row, start..self.buffer.len())),
                 Err(reason) => {
                     self.buffer.truncate(start);
                     // A key that cannot be stored is not in the table, so its delete is complete.
-                    refused.extend((!batch.deletes[row]).then_some(RefusedRow { row, reason }));
+                    refusals.extend((!batch.deletes[row]).then_some(RefusedRow { row, reason }));
                 }
             }
         }
 
         if self.table.has_constraints {
-            refused.extend(self.flush_valid_rows(&starts).await?);
-            refused.sort_by_key(|refused| refused.row);
+            self.flush_valid_rows(encoded, &mut refusals).await?;
         } else if self.buffer.len() >= self.buffer_bytes_max {
             self.flush().await?;
         }
-        Ok(refused)
+        Ok(refusals.into_rows())
     }
 
     async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError> {
         self.flush().await?;
-        self.table.check_exists(&self.client).await?;
+        self.table.summary(&self.client).await?;
         self.store_position(position.version, &position.encode()).await
     }
 
@@ -116,6 +123,28 @@ impl Target for ClickHouse {
             "INSERT INTO {table} ({key}{VERSION}, {DELETED}) SELECT {key}{before}, 1 FROM {table} FINAL WHERE {VERSION} <= {before}"
         );
         self.client.execute_long(statement).await
+    }
+
+    async fn missing_rows(&mut self, batch: &SinkBatch) -> Result<Option<Vec<usize>>, TargetError> {
+        if self.table.summary(&self.client).await?.has_ttl {
+            return Ok(None);
+        }
+
+        let mut keys = self.encoded_keys(batch)?;
+        keys.retain(|(_, key)| key.len() <= STATEMENT_KEY_BYTES_MAX);
+        let longest = keys.iter().map(|(_, key)| key.len()).max().unwrap_or(0);
+
+        let mut missing = Vec::new();
+        for part in keys.chunks(STATEMENT_KEY_BYTES_MAX / longest.max(1)) {
+            let found = self.stored_digests(part).await?;
+            missing.extend(part.iter().filter(|(_, key)| !found.contains(&digest_of(key))).map(|(row, _)| *row));
+        }
+        Ok(Some(missing))
+    }
+
+    async fn is_empty(&mut self) -> Result<bool, TargetError> {
+        let summary = self.table.summary(&self.client).await?;
+        Ok(summary.is_empty && !summary.has_ttl)
     }
 
     fn column_ids(&self) -> Option<ColumnIds> {
@@ -172,27 +201,47 @@ impl ClickHouse {
         Ok(())
     }
 
-    /// Inserts the earlier rows of the keys again with the version of the load, so that they are not stale.
-    async fn keep_rows(&self, keys: &SinkBatch, version: WriteVersion) -> Result<(), TargetError> {
-        let cells = keys.cells()?;
-        let digest_of = |row: usize| {
-            // The first byte stands for the constant below, without which an empty key would have no arguments.
-            let mut key = BytesMut::from(&[0_u8][..]);
+    /// The keys that the table can store, in `RowBinary`, each with the index of its row.
+    fn encoded_keys(&self, batch: &SinkBatch) -> Result<Vec<(usize, BytesMut)>, TargetError> {
+        let cells = batch.cells()?;
+        let encode = |row: usize| {
+            let mut key = BytesMut::new();
             for &at in &self.spec.key {
                 self.table.encodings[at].write(&mut key, &cells[at], row).ok()?;
             }
-            let hex = String::from_iter(Sha256::digest(&key[..]).iter().map(|byte| format!("{byte:02X}")));
-            Some(literal(&hex))
+            Some((row, key))
         };
-        let digests = Vec::from_iter((0..keys.rows.num_rows()).filter_map(digest_of));
+        Ok((0..batch.rows.num_rows()).filter_map(encode).collect())
+    }
+
+    /// The expression that computes [`digest_of`] for a stored row. Without the constant, an empty key would have no arguments.
+    fn key_digest(&self) -> String {
+        let key: String = self.table.key.iter().map(|name| format!(", {name}")).collect();
+        format!("hex(SHA256(formatRow('RowBinary', toUInt8(0){key})))")
+    }
+
+    /// The digests of those `keys` that have a row. The condition uses the sorting key, so few granules are read.
+    async fn stored_digests(&self, keys: &[(usize, BytesMut)]) -> Result<HashSet<String>, TargetError> {
+        let Table { name, key, key_structure, .. } = &self.table;
+        let mut query = format!("SELECT {} FROM {name} FINAL", self.key_digest());
+        if !key.is_empty() {
+            let bytes = String::from_iter(keys.iter().map(|(_, key)| hex(key)));
+            let given = format!("SELECT * FROM format(RowBinary, {}, unhex('{bytes}'))", literal(key_structure));
+            query += &format!(" WHERE ({}) IN ({given}) SETTINGS transform_null_in = 1", key.join(", "));
+        }
+        Ok(self.client.select::<(String,)>(query).await?.into_iter().map(|(digest,)| digest).collect())
+    }
+
+    /// Inserts the earlier rows of the keys again with the version of the load, so that they are not stale.
+    async fn keep_rows(&self, keys: &SinkBatch, version: WriteVersion) -> Result<(), TargetError> {
+        let digests = Vec::from_iter(self.encoded_keys(keys)?.iter().map(|(_, key)| literal(&digest_of(key))));
 
         let table = &self.table.name;
-        let key: String = self.table.key.iter().map(|name| format!(", {name}")).collect();
         for digests in digests.chunks(STATEMENT_KEYS_MAX) {
             let earlier = format!(
-                "SELECT * FROM {table} FINAL WHERE {VERSION} < {} \
-                 AND hex(SHA256(formatRow('RowBinary', toUInt8(0){key}))) IN ({})",
+                "SELECT * FROM {table} FINAL WHERE {VERSION} < {} AND {} IN ({})",
                 version.0,
+                self.key_digest(),
                 digests.join(", ")
             );
             let statement =
@@ -216,24 +265,32 @@ impl ClickHouse {
             .map_or(Ok(()), |violation| Err(TargetError::Unavailable(violation)))
     }
 
-    /// Halves each refused insert until it finds the rows that violate a constraint.
-    async fn flush_valid_rows(&mut self, starts: &[(usize, usize)]) -> Result<Vec<RefusedRow>, TargetError> {
+    /// Halves each refused insert until it finds the rows that violate a constraint. Each row has its place in the buffer.
+    async fn flush_valid_rows(
+        &mut self,
+        rows: Vec<(usize, Range<usize>)>,
+        refusals: &mut BatchRefusals<'_>,
+    ) -> Result<(), TargetError> {
         let buffer = std::mem::take(&mut self.buffer);
-        let mut waiting = vec![(starts, buffer.len())];
-        let mut refused = Vec::new();
+        let mut parts = vec![rows];
+        while let Some(mut part) = parts.pop() {
+            part.retain(|(row, _)| refusals.admits(*row));
+            if part.is_empty() {
+                continue;
+            }
 
-        while let Some((rows @ &[(row, start), ..], end)) = waiting.pop() {
             self.check_claim().await?;
-            match self.client.insert(&self.table, &buffer[start..end]).await? {
+            let bytes = Vec::from_iter(part.iter().map(|(_, place)| &buffer[place.clone()])).concat();
+            match self.client.insert(&self.table, &bytes).await? {
                 None => {}
-                Some(reason) if rows.len() == 1 => refused.push(RefusedRow { row, reason }),
+                Some(reason) if part.len() == 1 => refusals.refuse(part[0].0, reason),
                 Some(_) => {
-                    let (first, second) = rows.split_at(rows.len() / 2);
-                    waiting.extend([(second, end), (first, second[0].1)]);
+                    let second_half = part.split_off(part.len() / 2);
+                    parts.extend([second_half, part]);
                 }
             }
         }
-        Ok(refused)
+        Ok(())
     }
 
     /// Returns the stored position, or an empty text.
@@ -257,4 +314,13 @@ impl ClickHouse {
             .execute(format!("INSERT INTO {positions} (target, uuid, sink, version, position) VALUES ({values})"))
             .await
     }
+}
+
+/// Identifies a key in `RowBinary`. The first byte is the constant of [`ClickHouse::key_digest`].
+fn digest_of(key: &[u8]) -> String {
+    hex(&Sha256::digest([&[0_u8][..], key].concat())[..])
+}
+
+fn hex(bytes: &[u8]) -> String {
+    String::from_iter(bytes.iter().map(|byte| format!("{byte:02X}")))
 }

@@ -165,6 +165,27 @@ impl Target for RedisTarget {
         self.flush_and_probe().await
     }
 
+    async fn missing_rows(&mut self, batch: &SinkBatch) -> Result<Option<Vec<usize>>, TargetError> {
+        if self.rows_expire() {
+            return Ok(None);
+        }
+
+        let keys = self.layout.keys(batch)?.into_iter().enumerate();
+        let (rows, reads): (Vec<_>, Vec<_>) =
+            keys.filter_map(|(row, key)| key.map(|key| (row, (self.slot_of(&key), self.layout.read(&key))))).unzip();
+        let mut missing = Vec::new();
+        for (row, answer) in rows.into_iter().zip(self.nodes.answers(reads).await?) {
+            missing.extend(self.layout.stored(answer)?.is_none().then_some(row));
+        }
+        Ok(Some(missing))
+    }
+
+    /// A consumer can remove the entries that it has read, but the key then remains. `GET` answers nil only without the key.
+    async fn is_empty(&mut self) -> Result<bool, TargetError> {
+        let ask = |name: &str| vec![(self.home, cmd(name).arg(&self.layout.name).clone())];
+        Ok(self.nodes.run::<u64>(ask("XLEN")).await? == [0] && self.nodes.answers(ask("GET")).await? == [Value::Nil])
+    }
+
     fn contents(&mut self) -> Option<&mut dyn Contents> {
         if self.layout.mode == SinkMode::Upsert { Some(self) } else { None }
     }
@@ -232,8 +253,12 @@ impl Contents for RedisTarget {
 
 impl RedisTarget {
     fn queue(&mut self, command: Command) {
-        let slot = if self.nodes.is_cluster { slots::of_key(&command.key) } else { self.home };
+        let slot = self.slot_of(&command.key);
         self.pending.entry(slot).or_default().push(command);
+    }
+
+    fn slot_of(&self, key: &[u8]) -> Slot {
+        if self.nodes.is_cluster { slots::of_key(key) } else { self.home }
     }
 
     /// Also fails if a node without pending commands has lost writes.

@@ -64,7 +64,7 @@ enum SequenceId {
 
 async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {
     let TargetSpec { name, options, .. } = &specs[0];
-    let endpoint = Endpoint::new(options)?;
+    let endpoint = Endpoint::new(name, options)?;
     let delivery = Delivery {
         stores_position: false,
         batch_rows_max: BATCH_ROWS_MAX,
@@ -72,8 +72,7 @@ async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetE
         needs_every_change: options.choice("changes", &["latest", "all"])? == "all",
     };
 
-    let ping = Message::new(Uuid::new_v4(), "sink.ping", name, "");
-    endpoint.with_path(options)?.ping(&ping).await?;
+    endpoint.with_path(options)?.ping().await?;
 
     let connect_table = move |spec: TargetSpec| {
         let endpoint = endpoint.with_path(&spec.options);

@@ -27,8 +27,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use daybook_connector_api::sink::{
-    ColumnIds, Contents, Epoch, LOAD_COMMIT_INTERVAL, RefusedRows, SinkBatch, SinkMode, SinkPosition, TargetError,
-    TargetGroup, TargetKind, TargetSpec, WriteVersion,
+    ColumnIds, Contents, Epoch, LOAD_COMMIT_INTERVAL, RefusedRow, RefusedRows, SinkBatch, SinkMode, SinkPosition,
+    TargetError, TargetGroup, TargetKind, TargetSpec, WriteVersion,
 };
 use futures::future::try_join_all;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -36,7 +36,7 @@ use tokio::task::JoinSet;
 
 use self::migrate::Mark;
 use self::session::Session;
-use self::table::Table;
+use self::table::{Method, Table};
 use self::write::Encoded;
 
 pub const KIND: TargetKind = TargetKind {
@@ -122,13 +122,22 @@ impl TargetGroup for PostgresTarget {
     async fn write(&mut self, table: usize, batch: &SinkBatch) -> Result<Vec<RefusedRows>, TargetError> {
         let all = Vec::from_iter(0..batch.rows.num_rows());
         for rows in all.chunks(write::rows_per_statement(batch)) {
-            let part = batch.select(rows)?;
+            let mut part = batch.select(rows)?;
+            if rows[0] > 0 && !batch.order_keys.is_empty() {
+                part = self.without_waiting_rows(table, part).await?;
+            }
+            if part.deletes.is_empty() {
+                continue;
+            }
             let encoded = Encoded::new(&self.tables[table], &part)?;
 
             let mut session = self.session().await?;
             self.possibly_delayed = session.delayed.tables().clone();
             self.possibly_delayed.insert(table);
-            self.writing.spawn(async move { session.write(table, part, encoded).await });
+            self.writing.spawn(async move {
+                let written = session.write(table, part, encoded).await;
+                written.map_err(|error| error.of_table(session.tables[table].spec.table.name.as_ref()))
+            });
         }
 
         // Whether the load can commit depends on the result.
@@ -178,6 +187,20 @@ impl TargetGroup for PostgresTarget {
         self.session().await?.check_idle().await
     }
 
+    async fn missing_rows(&mut self, table: usize, batch: &SinkBatch) -> Result<Option<Vec<usize>>, TargetError> {
+        // Without a unique index, PostgreSQL would read the whole table.
+        if self.tables[table].method == Method::DeleteAndInsert {
+            return Ok(None);
+        }
+        self.selected = table;
+        let ids = self.ids(batch).await?;
+        Ok(Some((0..ids.len()).filter(|row| ids[*row].is_none()).collect()))
+    }
+
+    async fn is_empty(&mut self, table: usize) -> Result<bool, TargetError> {
+        self.session().await?.is_empty(table).await
+    }
+
     fn contents(&mut self, table: usize) -> Option<&mut dyn Contents> {
         self.selected = table;
         if self.tables[table].spec.mode == SinkMode::Upsert { Some(self) } else { None }
@@ -215,6 +238,24 @@ impl PostgresTarget {
             }
         }
         Ok(self.session.clone().lock_owned().await)
+    }
+
+    /// Waits for the earlier parts of a batch of appends. Refuses the rows of `part` whose keys have a refused row there, and
+    /// returns the others.
+    async fn without_waiting_rows(&mut self, table: usize, part: SinkBatch) -> Result<SinkBatch, TargetError> {
+        drop(self.session().await?);
+        let earlier = self.refused.iter().flat_map(|RefusedRows { batch, rows, .. }| {
+            rows.iter().filter_map(move |refused| batch.order_keys.get(refused.row).copied().flatten())
+        });
+        let blocked = BTreeSet::from_iter(earlier);
+
+        let waits = |row: &usize| part.order_keys[*row].is_some_and(|key| blocked.contains(&key));
+        let (waiting, others): (Vec<_>, Vec<_>) = (0..part.deletes.len()).partition(waits);
+        let remaining = part.select(&others)?;
+        let rows =
+            Vec::from_iter(waiting.into_iter().map(|row| RefusedRow { row, reason: RefusedRow::WAITING.to_owned() }));
+        self.refused.push(RefusedRows { table, batch: part, rows });
+        Ok(remaining)
     }
 
     fn refers_to_loading_table(&self, table: usize) -> bool {

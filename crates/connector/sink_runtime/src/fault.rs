@@ -2,7 +2,7 @@
 
 use arrow::error::ArrowError;
 use daybook_command::{ProposeError, SinkRefusal};
-use daybook_connector_api::sink::TargetError;
+use daybook_connector_api::sink::{SinkTableName, TargetError};
 use daybook_handle::QueryError;
 use daybook_kv::TablesError;
 use daybook_record::BatchError;
@@ -18,9 +18,16 @@ pub(crate) enum Fault {
     Target(TargetError),
     /// The view no longer has the changes that the target lacks.
     Gap(String),
-    /// A source has begun to copy a table of the input, the rights of the owner are not known yet, or a definition has
-    /// just changed.
+    /// A source has begun to copy a table of the input, the rights of the owner are not known yet, a definition has just
+    /// changed, or the stopped tables are due for another attempt.
     Incomplete,
+}
+
+impl Fault {
+    /// See [`TargetError::of_table`].
+    pub fn of_table(self, name: Option<&SinkTableName>) -> Self {
+        if let Self::Target(error) = self { Self::Target(error.of_table(name)) } else { self }
+    }
 }
 
 /// Fails unless the owner of the sink may still run it.
@@ -97,7 +104,9 @@ impl From<Fault> for TargetError {
 impl From<Fault> for SqlError {
     fn from(fault: Fault) -> Self {
         match TargetError::from(fault) {
-            TargetError::Invalid(message) => Self::invalid_parameter(message),
+            error @ (TargetError::Invalid(_) | TargetError::InvalidTable(..)) => {
+                Self::invalid_parameter(error.to_string())
+            }
             error => Self::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string()),
         }
     }

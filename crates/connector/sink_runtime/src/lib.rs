@@ -19,6 +19,8 @@
 //! - Refused rows: `parking`; records that were removed before they were read: `lost_records`
 //! - `VERIFY`: `upserts/verify`, `target_rows`
 //! - Topics of this cluster as targets: `topic_target`, `view_changelog`
+//! - Targets that have lost rows: `upserts/check_target`, `writer/check_target`
+//! - Tables that do not stop the others: `stopped_tables`
 
 mod append_growing_result;
 mod append_records;
@@ -30,6 +32,7 @@ mod parking;
 mod progress;
 mod records;
 mod runner;
+mod stopped_tables;
 mod table_progress;
 mod target_rows;
 mod topic_target;

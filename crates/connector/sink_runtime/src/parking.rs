@@ -45,6 +45,8 @@ pub(crate) enum RowId {
     TableUpsert(String, RowKey),
     /// An append of a growing result, with all its values, because it cannot be read again.
     Computed(Origin, RowKey),
+    /// Not a row. It reports that the target has lost all rows that were appended, and can only be skipped.
+    EmptiedTarget,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -91,7 +93,7 @@ impl RowId {
         match self {
             Self::Upsert(key) => Some((ONLY_TABLE, key)),
             Self::TableUpsert(table, key) => Some((table, key)),
-            Self::Append(_) | Self::Computed(..) => None,
+            Self::Append(_) | Self::Computed(..) | Self::EmptiedTarget => None,
         }
     }
 
@@ -134,7 +136,7 @@ impl Parked {
     fn bytes(&self) -> usize {
         let id_bytes = match &self.row {
             RowId::Upsert(values) | RowId::TableUpsert(_, values) | RowId::Computed(_, values) => values.len(),
-            RowId::Append(_) => 0,
+            RowId::Append(_) | RowId::EmptiedTarget => 0,
         };
         self.shown.len() + self.reason.len() + id_bytes
     }
@@ -169,10 +171,14 @@ impl Parking {
         self.rows.values()
     }
 
+    pub fn reason_of(&self, row: &RowId) -> Option<&str> {
+        Some(&self.rows.get(self.ids.get(row)?)?.reason)
+    }
+
     /// Describes the parked appends for the position in the target.
     pub fn appends(&self) -> ParkedAppends {
         let mut appends = ParkedAppends::default();
-        for parked in self.rows.values().rev() {
+        for parked in self.rows.values().rev().filter(|parked| parked.row != RowId::EmptiedTarget) {
             // A sink has either only appends or only upserts.
             let Some(origin) = parked.origin() else { break };
             if appends.latest.len() < LISTED_MAX {

@@ -71,6 +71,9 @@ pub(crate) struct Progress {
     pub delivering: Option<(WriteVersion, Vec<u64>)>,
     pub last_parked_id: u64,
     pub rows_written: u64,
+    /// For appends, whether the target must have any rows.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_appended: bool,
 }
 
 /// If this changes, all rows are sent again.
@@ -96,6 +99,18 @@ pub(crate) struct Report {
     /// An earlier progress of all tables. It is here for the same reason, and [`Progress::tables`] overrides it.
     #[serde(default, skip_serializing_if = "ProgressOfTables::is_empty")]
     pub tables: ProgressOfTables,
+    /// For upserts, the tables whose target has recently lost rows, by their ids.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub losses: BTreeMap<String, Losses>,
+}
+
+/// How often in succession the target of one table has lost rows.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Losses {
+    pub count: u32,
+    pub last: TimestampMs,
+    /// They count only until the next `RELOAD`.
+    pub reloads: u64,
 }
 
 impl SinkLog {
@@ -133,7 +148,7 @@ impl SinkLog {
     pub async fn note_target(
         &self,
         options: &SinkOptions,
-        plans: &[SinkPlan],
+        plans: &[&SinkPlan],
         dropped: BTreeMap<String, Vec<String>>,
     ) -> Result<(), Fault> {
         // A new password does not change the target, and its hash must not be stored.
@@ -142,7 +157,12 @@ impl SinkLog {
         let location = xxhash_rust::xxh3::xxh3_64(&[&to_json(&location)[..], schema.as_bytes()].concat());
 
         let note = |Report { written, .. }: &mut Report| {
-            written.begin(location, plans.iter().flat_map(written_columns).collect(), &dropped, self.shard.applied());
+            written.begin(
+                location,
+                plans.iter().copied().flat_map(written_columns).collect(),
+                &dropped,
+                self.shard.applied(),
+            );
             for plan in plans {
                 plan.table.name.iter().for_each(|name| written.note_table(name.to_string(), &plan.topics));
             }
@@ -231,6 +251,14 @@ impl Progress {
         self.generation = (self.generation + 1).max(epoch.0.into());
         self.committed = None;
         self.start = Vec::new();
+    }
+
+    /// Withdraws the committed position, because a table lacks rows.
+    pub fn mark_partial(&mut self, epoch: Epoch) {
+        if let Some(committed) = self.committed.take() {
+            self.begin_generation(epoch);
+            self.partial = Some(committed);
+        }
     }
 
     /// Whether the target has a commit that this log has never announced.

@@ -21,6 +21,7 @@ use crate::fault::{Fault, INCOMPLETE, check_owner_rights};
 use crate::incomplete_tables::{CapturedTopics, check_complete};
 use crate::parking::shortened;
 use crate::progress::{SinkLog, dropped_columns};
+use crate::stopped_tables::{CONSISTENT_OPTION, Omitted, StoppedTables};
 use crate::table_progress::{ONLY_TABLE, StoredTables};
 use crate::topic_target::TopicTarget;
 use crate::upserts::VerifyRequest;
@@ -29,6 +30,8 @@ use crate::{append_growing_result, append_records, upserts};
 
 /// How often a sink checks whether the copies of its tables have ended.
 const COPY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the other tables wait for such a copy, unless the sink is consistent. Most migrations need less.
+const COPY_WAIT_MAX: Duration = Duration::from_secs(60);
 const AWAITS_ERASURE: &str = "its restored view has erased records; daybook.erasures shows the progress";
 const REQUESTS_MAX: usize = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -59,6 +62,7 @@ pub(crate) struct Runner {
     /// Fenced to one lease.
     pub log: SinkLog,
     pub requests: mpsc::Receiver<VerifyRequest>,
+    stopped: StoppedTables,
 }
 
 impl Connectors for Environment {
@@ -105,6 +109,7 @@ impl Connectors for Environment {
                 versions: versions.clone(),
                 log,
                 requests,
+                stopped: StoppedTables::default(),
             },
         ))
     }
@@ -152,24 +157,29 @@ impl Runner {
             }
             let error = TargetError::from(fault);
             let has_claimed = self.log.stored().epoch != epoch;
+            let message = error.to_string();
+            let message = shortened(&options.map_or_else(|| message.clone(), |options| options.explain(&message)));
+            if let TargetError::InvalidTable(name, _) = &error
+                && self.stopped.note_failure(name, &message)
+            {
+                continue;
+            }
 
             if started.elapsed() > FAILED_PAUSE_MAX {
                 failed_claims = 0;
             }
             let (state, pause_min) = match error {
-                TargetError::Invalid(_) if has_claimed => {
+                TargetError::Invalid(_) | TargetError::InvalidTable(..) if has_claimed => {
                     failed_claims += 1;
                     (SinkState::Failed, (FAILED_PAUSE * failed_claims).min(FAILED_PAUSE_MAX))
                 }
-                TargetError::Invalid(_) => (SinkState::Failed, FAILED_PAUSE),
+                TargetError::Invalid(_) | TargetError::InvalidTable(..) => (SinkState::Failed, FAILED_PAUSE),
                 TargetError::Unavailable(_) => (SinkState::Retrying, Duration::ZERO),
                 TargetError::Fenced(epoch) => {
                     fenced_by = epoch;
                     (SinkState::Retrying, Duration::ZERO)
                 }
             };
-            let message = error.to_string();
-            let message = shortened(&options.map_or_else(|| message.clone(), |options| options.explain(&message)));
             // A view shows only the failures of its changelog. Its other faults come from the log, and quote no rows.
             let can_quote_rows = has_claimed && (self.log.of_view.is_none() || state == SinkState::Failed);
             self.report(state, message, can_quote_rows).await;
@@ -225,8 +235,16 @@ impl Runner {
         check_owner_rights(environment.views.owner_verdict(self.definition))?;
         let options = resolved.insert(environment.options_of(&self.sink)?).clone();
 
-        let plans = environment.plans(&self.sink)?;
+        if options.flag(CONSISTENT_OPTION, false)? {
+            self.stopped.require_consistency();
+        }
+        self.stopped.end_pause();
+        let plans = self.plans()?;
         self.wait_for_inputs(&plans).await?;
+        let (omitted_plans, plans): (Vec<_>, Vec<_>) =
+            plans.into_iter().partition(|plan| self.stopped.contains(plan.table.name.as_ref()));
+        let omitted = self.stopped.omitted(omitted_plans.iter().map(|plan| id_of(plan).to_owned()).collect());
+
         // The plans can have a table that was created after the first check.
         check_owner_rights(environment.views.owner_verdict(self.definition))?;
         // Connecting alters the target, and the name of the input can belong to another table by now.
@@ -240,8 +258,29 @@ impl Runner {
             None => SeparateTargets::of_one(Box::new(TopicTarget::connect(log, specs.remove(0), &plans[0]).await?)),
         };
 
-        let connection = self.claim(target, &plans, options, fenced_by).await?;
+        // Changes are kept only for the position of the sink, and no load could replace them for such a target.
+        let delivery = target.delivery();
+        if omitted.is_some() && (delivery.skips_load || delivery.needs_every_change) {
+            self.stopped.require_consistency();
+            return Err(Fault::Incomplete);
+        }
+
+        let connection = self.claim(target, &plans, omitted, options, fenced_by).await?;
+        let dropped = dropped_columns(&*connection.target, &plans);
+        let all_plans = Vec::from_iter(plans.iter().chain(&omitted_plans));
+        self.log.note_target(&connection.options, &all_plans, dropped).await?;
         self.write(connection, plans).await
+    }
+
+    /// One plan for each table. A table without stored rows has none, and is stopped.
+    fn plans(&mut self) -> Result<Vec<SinkPlan>, SqlError> {
+        let Self { environment, sink, stopped, .. } = self;
+        if !sink.input.has_several_tables() {
+            return environment.plans(sink);
+        }
+        environment
+            .views
+            .plan_sink_tables_or_omit(sink, &mut |name, error| stopped.stop(name, SinkState::Failed, &error.message))
     }
 
     /// Waits until the stored inputs can be read. This precedes the claim, because some targets keep each claim, such as
@@ -251,7 +290,8 @@ impl Runner {
         let stored = self.log.stored();
         let tables = StoredTables::read(&stored)?;
 
-        for plan in plans {
+        let began = Instant::now();
+        'plans: for plan in plans {
             if let SinkFeed::Growing(input) = &plan.feed {
                 append_growing_result::check_view(input, shard.applied()).await?;
             }
@@ -263,25 +303,31 @@ impl Runner {
                 self.report(SinkState::Waiting, AWAITS_ERASURE.to_owned(), false).await;
                 tokio::time::sleep(COPY_INTERVAL).await;
             }
-            if can_wait {
+            let name = plan.table.name.as_ref();
+            if can_wait || self.stopped.contains(name) {
                 continue;
             }
 
-            let prefix = plan.table.name.as_ref().map(|name| format!("table {name}: ")).unwrap_or_default();
+            let reason = name.map(|name| format!("table {name}: ")).unwrap_or_default() + INCOMPLETE;
+            let is_behind = tables.get(id_of(plan)).is_behind;
             let captured = CapturedTopics::of(view, plans.len() > 1);
             while let Err(fault) = check_complete(&[&captured], &shard, shard.applied()) {
                 if !matches!(fault, Fault::Incomplete) {
-                    return Err(fault);
+                    return Err(fault.of_table(name));
                 }
-                self.report(SinkState::Waiting, format!("{prefix}{INCOMPLETE}"), false).await;
+                let has_waited = is_behind || began.elapsed() > COPY_WAIT_MAX;
+                if has_waited && name.is_some_and(|name| self.stopped.stop(name, SinkState::Waiting, &reason)) {
+                    continue 'plans;
+                }
+                self.report(SinkState::Waiting, reason.clone(), false).await;
                 tokio::time::sleep(COPY_INTERVAL).await;
             }
             // A changelog does not wait for a copy, but it must not show NULLs that the database never had.
             if view.awaits_values() {
-                self.report(SinkState::Waiting, format!("{prefix}{INCOMPLETE}"), false).await;
+                self.report(SinkState::Waiting, reason, false).await;
                 return Err(Fault::Incomplete);
             }
-            upserts::check_view(view, shard.applied()).await?;
+            upserts::check_view(view, shard.applied()).await.map_err(|fault| fault.of_table(name))?;
         }
         Ok(())
     }
@@ -290,6 +336,7 @@ impl Runner {
         &self,
         mut target: Box<dyn TargetGroup>,
         plans: &[SinkPlan],
+        omitted: Option<Omitted>,
         options: SinkOptions,
         fenced_by: Epoch,
     ) -> Result<Connection, Fault> {
@@ -301,11 +348,9 @@ impl Runner {
             return Err(TargetError::Fenced(used).into());
         }
 
-        let dropped = dropped_columns(&*target, plans);
-        self.log.note_target(&options, plans, dropped).await?;
-
         let claimed = |(table, (plan, found)): (usize, (&SinkPlan, Option<SinkPosition>))| ClaimedTable {
             id: id_of(plan).to_owned(),
+            name: plan.table.name.clone(),
             keys: plan.keys.clone(),
             labels: labels_of(plan, &*target, table),
             had_position: found.is_some(),
@@ -321,6 +366,7 @@ impl Runner {
             reloads: self.sink.reloads,
             versions: self.versions.clone(),
             tables,
+            omitted,
             options,
             epoch,
         })

@@ -23,7 +23,7 @@ const RECENT_MAX: usize = if cfg!(test) { 1 } else { 8 };
 const SETTLE_INTERVAL: Duration = Duration::from_secs(2);
 
 static UNKNOWN: TableProgress =
-    TableProgress { basis: None, version: WriteVersion(0), lsn: Lsn(0), load: LoadState::Required };
+    TableProgress { basis: None, version: WriteVersion(0), lsn: Lsn(0), load: LoadState::Required, is_behind: false };
 
 /// By the ids of the tables.
 pub(crate) type ProgressOfTables = BTreeMap<String, TableProgress>;
@@ -36,6 +36,9 @@ pub(crate) struct TableProgress {
     pub version: WriteVersion,
     pub lsn: Lsn,
     pub load: LoadState,
+    /// Whether the sink has continued without this table, which therefore has only the changes up to `lsn`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_behind: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -58,10 +61,16 @@ pub(crate) struct StoredTables {
 }
 
 impl TableProgress {
+    /// The LSN up to which the target has all changes of this table, if the sink has committed `sink_lsn`.
+    pub fn reached(&self, sink_lsn: Lsn) -> Lsn {
+        if self.is_behind { self.lsn } else { self.lsn.max(sink_lsn) }
+    }
+
     /// Takes over a commit that the target has, and that the log has announced but not confirmed. Returns false if the
     /// target lacks a confirmed commit.
     pub fn continue_at(&mut self, found: &SinkPosition) -> bool {
-        if found.version <= self.version {
+        // After other connections, the log can no longer tell whether it has announced that commit.
+        if found.version <= self.version || self.is_behind {
             return found.version == self.version;
         }
 
@@ -92,7 +101,10 @@ impl StoredTables {
 
         // The changelog of a view stores only these values.
         if let Some(SinkPosition { version, lsn, .. }) = committed.filter(|_| basis.is_some() && recent.is_empty()) {
-            recent.insert(ONLY_TABLE.to_owned(), TableProgress { basis, version, lsn, load: LoadState::Complete });
+            recent.insert(
+                ONLY_TABLE.to_owned(),
+                TableProgress { basis, version, lsn, load: LoadState::Complete, is_behind: false },
+            );
         }
         Ok(Self { settled, recent, settled_at: None })
     }

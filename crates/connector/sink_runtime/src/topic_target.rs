@@ -8,8 +8,8 @@ use bytes::{Buf, Bytes};
 use daybook_catalog::TopicSettings;
 use daybook_command::{AppendBatch, Derivation, DerivedFrom, NoteDerivation, SinkChange};
 use daybook_connector_api::sink::{
-    Contents, Delivery, Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target, TargetError,
-    TargetSpec, WriteVersion, check_owner,
+    BatchRefusals, Contents, Delivery, Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target,
+    TargetError, TargetSpec, WriteVersion, check_owner,
 };
 use daybook_handle::ShardClient;
 use daybook_record::{BatchBuilder, Compression, RecordHeader, partition_of_key};
@@ -349,7 +349,7 @@ impl Target for TopicTarget {
         let settings = &catalog.topic_by_id(self.stored.topic).ok_or_else(deleted)?.settings;
         self.record_bytes_max = settings.max_message_bytes;
 
-        let mut refused = Vec::new();
+        let mut refusals = BatchRefusals::new(&batch.order_keys);
         let bytes_max = self.record_bytes_max;
         for (row, record) in self.records(batch)?.into_iter().enumerate() {
             let checked = record.and_then(|record| match bytes_of(&record) {
@@ -363,6 +363,7 @@ impl Target for TopicTarget {
             });
 
             match checked {
+                Ok(_) if !refusals.admits(row) => {}
                 Ok(record) => {
                     // Records without a key stay in the order of their partition.
                     let origin = batch.origins.get(row).map_or(0, |origin| origin.partition.0 % self.stored.partitions);
@@ -371,10 +372,10 @@ impl Target for TopicTarget {
                 }
                 // A changelog must not omit a change.
                 Err(reason) if self.is_changelog => return Err(TargetError::Invalid(reason)),
-                Err(reason) => refused.push(RefusedRow { row, reason }),
+                Err(reason) => refusals.refuse(row, reason),
             }
         }
-        self.limit_pending().await.map(|()| refused)
+        self.limit_pending().await.map(|()| refusals.into_rows())
     }
 
     async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError> {

@@ -3,14 +3,15 @@
 //! Each round chooses one LSN, and sends for every table the rows of the keys that have changed up to it. A changelog does that
 //! for each step of its view. It parks nothing, and never sends the same state of a key twice.
 //!
-//! Invariant: at a commit, all tables that have been loaded are at the same LSN.
+//! Invariant: at a commit, all tables that have been loaded are at the same LSN, unless the progress says that they are behind.
 
 mod changes;
+mod check_target;
 mod load;
 mod send;
 mod verify;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -24,11 +25,12 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{mpsc, watch};
 
+use self::check_target::TableCheck;
 use self::load::Load;
 pub(crate) use self::verify::VerifyRequest;
 use crate::fault::Fault;
 use crate::incomplete_tables::CapturedTopics;
-use crate::progress::Basis;
+use crate::progress::{Basis, Losses};
 use crate::table_progress::LoadState;
 use crate::writer::{Connection, TargetWriter};
 
@@ -53,6 +55,10 @@ struct Upserts {
     sent_earlier: Option<[Lsn; 2]>,
     /// The rows of the input whose keys did not fit, and when they were counted.
     omitted_rows: Option<(u64, Instant)>,
+    /// The table whose target is checked next.
+    next_checked: usize,
+    /// What the report has.
+    losses: BTreeMap<String, Losses>,
 }
 
 struct Table {
@@ -66,6 +72,7 @@ struct Table {
     load: Option<Load>,
     /// For the lookups of one round.
     later_keys: LaterKeys,
+    check: TableCheck,
 }
 
 /// Waits until the view has reached `lsn`, and fails if it has failing rows.
@@ -86,6 +93,8 @@ pub(crate) async fn run(
         sink.tables.iter_mut().for_each(|table| table.progress.mark_unchanged());
         let has_read = sink.round().await?;
         sink.handle_erasures().await?;
+        sink.check_target().await?;
+        sink.retry_omitted_tables().await?;
 
         if let Some(request) = request.take().or_else(|| requests.try_recv().ok()) {
             sink.answer(request).await?;
@@ -107,7 +116,9 @@ pub(crate) async fn run(
 impl Upserts {
     async fn resume(connection: Connection, views: Vec<KeyedView>, scratch: PathBuf) -> Result<Self, Fault> {
         let bases = Vec::from_iter(views.iter().enumerate().map(|(table, view)| basis_of(view, &connection, table)));
-        let writer = TargetWriter::resume_upserts(connection, &views, &bases).await?;
+        let mut writer = TargetWriter::resume_upserts(connection, &views, &bases).await?;
+        // The first check follows a pause, like all others.
+        writer.checks.end_check(tokio::time::Instant::now());
         let TargetWriter { connection, progress, position, .. } = &writer;
 
         let mut tables = Vec::new();
@@ -125,9 +136,10 @@ impl Upserts {
                 captured: CapturedTopics::of(&view, connection.tables.len() > 1),
                 progress: view.view.lsn(),
                 view,
-                sent_up_to: stored.load.can_continue().then_some(stored.lsn.max(position.lsn)),
+                sent_up_to: stored.load.can_continue().then_some(stored.reached(position.lsn)),
                 load: None,
                 later_keys: LaterKeys::default(),
+                check: TableCheck::default(),
             });
         }
 
@@ -135,6 +147,8 @@ impl Upserts {
             shard: connection.log.shard.clone(),
             order: write_order(&*connection.target, tables.len()),
             sent_earlier: Some([progress.sent_before.unwrap_or(progress.sent), progress.sent]),
+            losses: Self::stored_losses(&connection.log.stored().report, connection.reloads)?,
+            next_checked: 0,
             writer,
             tables,
             unloaded,
@@ -149,25 +163,52 @@ impl Upserts {
         let lsn = self.next_lsn().await?;
         self.writer.read_requests().await?;
 
+        let is_first = self.sent_earlier.is_some();
         let changes = self.read_changes(lsn).await?;
         if changes.gaps.iter().any(|(table, _)| self.writer.has_uncommitted_writes(*table)) {
             self.writer.commit().await?;
         }
         let has_changes = self.send_changes(changes).await?;
+        if is_first {
+            self.note_returned_tables();
+        }
         let has_loaded = self.load_tables().await?;
 
         // A new connection can have found the end of a load, which the log does not know yet.
-        let lacks_commit = self.unloaded.is_empty() && self.writer.progress.committed.is_none();
+        let has_all_tables = self.unloaded.is_empty() && self.writer.connection.omitted.is_none();
+        let lacks_commit = has_all_tables && self.writer.progress.committed.is_none();
         let has_read = has_changes || has_loaded || lacks_commit;
         self.report_state().await?;
         self.writer.end_round(has_read).await?;
         Ok(has_read || self.writer.is_awaited())
     }
 
+    /// The tables that an earlier connection has omitted have got their changes now. The next commit records that.
+    fn note_returned_tables(&mut self) {
+        for table in 0..self.tables.len() {
+            if self.tables[table].sent_up_to.is_some() && self.writer.tables.get(self.id(table)).is_behind {
+                self.writer.note_written(table, 0);
+            }
+        }
+    }
+
+    /// Ends the connection if the next one should try the omitted tables.
+    async fn retry_omitted_tables(&mut self) -> Result<(), Fault> {
+        if self.writer.connection.omitted.as_ref().is_none_or(|omitted| Instant::now() < omitted.retry_at) {
+            return Ok(());
+        }
+        self.writer.commit().await?;
+        self.writer.save().await?;
+        Err(Fault::Incomplete)
+    }
+
     /// Confirms the erasures whose rows the target no longer has.
     ///
     /// An erasure gives a view a new state. That has already caused a load, which has corrected the target and the parked rows.
     async fn handle_erasures(&mut self) -> Result<(), Fault> {
+        if self.writer.connection.omitted.is_some() {
+            return Ok(());
+        }
         let Some(due) = self.writer.take_follow_ups() else { return Ok(()) };
         // Outside this cluster, a target can still have the earlier version of a parked row.
         if !self.writer.parking.is_empty() && due.rule(&self.shard).is_none() {
@@ -188,6 +229,12 @@ impl Upserts {
     }
 
     async fn report_state(&mut self) -> Result<(), Fault> {
+        let stopped = self.writer.connection.omitted.as_ref().map(|omitted| (omitted.state, omitted.reason.clone()));
+        let problems = stopped.into_iter().chain(self.repeated_loss().map(|reason| (SinkState::Failed, reason)));
+        if let Some((state, reason)) = problems.min_by_key(|(state, _)| *state != SinkState::Failed) {
+            return self.writer.report(state, Some(reason)).await;
+        }
+
         if let Some(table) = self.order.iter().find(|table| self.unloaded.contains(table)) {
             let reason = format!(
                 "\"{}\" does not have all its rows yet, and the other tables continue without it; daybook.source_tables or \

@@ -2,6 +2,7 @@
 //!
 //! In a busy sink, one entry both confirms a commit and announces the next write.
 
+mod check_target;
 mod resume;
 mod resume_batches;
 
@@ -13,7 +14,8 @@ use arrow::array::RecordBatch;
 use daybook_command::{DefinitionId, NeededRecords, SinkChange};
 use daybook_connector_api::lifecycle::{Connectors, DefinitionVersions};
 use daybook_connector_api::sink::{
-    Epoch, Origin, RefusedRow, RefusedRows, SinkBatch, SinkPosition, TargetError, TargetGroup, WriteVersion,
+    Epoch, Origin, RefusedRow, RefusedRows, SinkBatch, SinkPosition, SinkTableName, TargetError, TargetGroup,
+    WriteVersion,
 };
 use daybook_connector_statements::sink::{SinkOptions, SinkState};
 use daybook_handle::Definitions;
@@ -22,10 +24,12 @@ use daybook_view::{FollowUps, RowKeys};
 use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
+pub(crate) use self::check_target::{CHECK_OPTION, CheckSchedule};
 use crate::fault::{Fault, check_owner_rights};
 use crate::parking::{Parked, Parking, RowId};
 use crate::progress::{Progress, SinkLog, to_json};
 use crate::runner::Environment;
+use crate::stopped_tables::Omitted;
 use crate::table_progress::{LoadState, StoredTables};
 
 /// The least time between the starts of two rounds. It limits the entries that a sink adds to the log.
@@ -45,6 +49,8 @@ pub(crate) struct Connection {
     pub versions: DefinitionVersions,
     /// In the order in which the target knows them. A sink that appends has one.
     pub tables: Vec<ClaimedTable>,
+    /// The other tables of the sink.
+    pub omitted: Option<Omitted>,
     pub options: SinkOptions,
     pub epoch: Epoch,
 }
@@ -52,6 +58,8 @@ pub(crate) struct Connection {
 pub(crate) struct ClaimedTable {
     /// Identifies the table in the progress and in parked rows.
     pub id: String,
+    /// `None` if the sink has one input.
+    pub name: Option<SinkTableName>,
     pub keys: RowKeys,
     /// The ids and names by which the target knows the table and its columns. If they change, its rows need a load.
     pub labels: String,
@@ -69,7 +77,10 @@ pub(crate) struct TargetWriter {
     pub parking: Parking,
     /// How far the input was written or parked.
     pub position: SinkPosition,
+    pub checks: CheckSchedule,
     input: Input,
+    /// For appends, the first offset of each partition that no earlier connection can have sent.
+    first_unsent: Vec<i64>,
     /// What the log has.
     saved: Progress,
     version: WriteVersion,
@@ -152,6 +163,7 @@ impl TargetWriter {
             is_parked: Vec::new(),
             counts: Vec::new(),
             origins: Vec::new(),
+            order_keys: Vec::new(),
             generation: self.progress.generation,
             lsn,
             version: self.version,
@@ -201,18 +213,20 @@ impl TargetWriter {
         lsn: Lsn,
         is_retry: bool,
     ) -> Result<(), Fault> {
+        self.check_appends_if_due().await?;
         let rows_max = self.batch_rows_max();
         // The rows that are parked when a retry begins are later than those of the retry.
         let ignored = if is_retry { self.parking.blocked_keys() } else { Default::default() };
 
         for (number, origins) in origins.chunks(rows_max).enumerate() {
             let batch = self.batch(rows.slice(number * rows_max, origins.len()), lsn);
-            let batch = SinkBatch { origins: origins.to_vec(), ..batch };
+            let is_new = origins.iter().map(|origin| self.is_unsent(origin)).collect();
+            let batch = SinkBatch { origins: origins.to_vec(), order_keys: self.order_keys(&batch)?, is_new, ..batch };
 
             let blocked = &self.parking.blocked_keys() - &ignored;
-            let keys = if blocked.is_empty() { vec![None; origins.len()] } else { self.order_keys(&batch)? };
-            let (waiting, chosen): (Vec<_>, Vec<_>) =
-                (0..origins.len()).partition(|row| keys[*row].is_some_and(|key| blocked.contains(&key)));
+            let waits =
+                |row: &usize| batch.order_keys.get(*row).copied().flatten().is_some_and(|key| blocked.contains(&key));
+            let (waiting, chosen): (Vec<_>, Vec<_>) = (0..origins.len()).partition(waits);
             self.write(
                 0,
                 &batch,
@@ -260,10 +274,7 @@ impl TargetWriter {
     pub fn require_load(&mut self, table: usize) {
         assert!(!self.has_uncommitted_writes(table), "a load begins after a commit of its table");
         self.tables.change(&self.connection.tables[table].id).load = LoadState::Required;
-        if let Some(committed) = self.progress.committed.take() {
-            self.progress.begin_generation(self.connection.epoch);
-            self.progress.partial = Some(committed);
-        }
+        self.progress.mark_partial(self.connection.epoch);
     }
 
     fn writes_to(&mut self, table: usize) -> &mut Uncommitted {
@@ -296,14 +307,13 @@ impl TargetWriter {
 
         let batch = batch.select(&Vec::from_iter(refused.keys().copied()))?;
         let ids = self.row_ids(table, &batch)?;
-        let order_keys = self.order_keys(&batch)?;
         let json = batch.json().ok();
         let time = self.connection.log.shard.now();
 
         for (row, (id, reason)) in ids.into_iter().zip(refused.into_values()).enumerate() {
             let parked = Parked {
                 row: id,
-                order_key: order_keys[row],
+                order_key: batch.order_keys.get(row).copied().flatten(),
                 is_waiting: reason == RefusedRow::WAITING,
                 is_delete: batch.deletes[row],
                 lsn: batch.lsn,
@@ -311,7 +321,8 @@ impl TargetWriter {
                 shown: json.as_ref().and_then(|json| json.object(row).ok()).unwrap_or_else(|| "{}".to_owned()),
                 reason,
             };
-            self.parking.park(parked, &mut self.progress.last_parked_id)?;
+            let name = self.connection.tables[table].name.as_ref();
+            self.parking.park(parked, &mut self.progress.last_parked_id).map_err(|fault| fault.of_table(name))?;
         }
         Ok(())
     }
@@ -326,13 +337,17 @@ impl TargetWriter {
         })
     }
 
-    /// For each row, a hash of its key if it is an append and has one.
+    fn is_unsent(&self, origin: &Origin) -> bool {
+        self.first_unsent.get(origin.partition.0 as usize).is_none_or(|first| origin.offset.0 >= *first)
+    }
+
+    /// Computes [`SinkBatch::order_keys`] for appends.
     fn order_keys(&self, batch: &SinkBatch) -> Result<Vec<Option<u128>>, Fault> {
-        if self.input.is_upserts() {
-            return Ok(vec![None; batch.deletes.len()]);
+        let keys = &self.connection.tables[0].keys;
+        if keys.columns().is_empty() {
+            return Ok(Vec::new());
         }
 
-        let keys = &self.connection.tables[0].keys;
         let has_key = |row| keys.columns().iter().any(|column| batch.rows.column(*column).is_valid(row));
         let encoded = keys.of(&batch.rows)?.into_iter().enumerate();
         Ok(encoded.map(|(row, key)| has_key(row).then(|| xxhash_rust::xxh3::xxh3_128(&key))).collect())
@@ -370,8 +385,10 @@ impl TargetWriter {
             self.commit_writes(writes).await?;
         }
 
-        let is_loaded = |table: &ClaimedTable| self.tables.get(&table.id).load == LoadState::Complete;
-        let is_complete = self.progress.committed.is_some() || self.connection.tables.iter().all(is_loaded);
+        let mut tables = self.connection.tables.iter().map(|table| self.tables.get(&table.id));
+        let is_complete = self.progress.committed.is_some()
+            || self.connection.omitted.is_none()
+                && tables.all(|table| table.load == LoadState::Complete && !table.is_behind);
         self.parking.remove_delivered();
         self.progress.delivering = None;
         self.progress.committed = is_complete.then(|| self.position.clone());
@@ -382,6 +399,7 @@ impl TargetWriter {
     }
 
     async fn commit_writes(&mut self, mut writes: Uncommitted) -> Result<(), Fault> {
+        self.check_appends().await?;
         self.position.version = self.next_version()?;
         if self.parking.has_changes() {
             self.progress.delivering = Some((self.position.version, self.parking.delivered()));
@@ -401,10 +419,12 @@ impl TargetWriter {
         self.connection.target.commit(&positions).await?;
 
         self.progress.rows_written += writes.rows;
+        self.progress.has_appended |= writes.rows > 0 && !self.input.is_upserts();
         for table in writes.tables.into_iter().filter(|_| self.input.is_upserts()) {
             let stored = self.tables.change(&self.connection.tables[table].id);
             stored.version = self.position.version;
             stored.lsn = self.position.lsn;
+            stored.is_behind = false;
             if let Some(load) = writes.loads.remove(&table) {
                 stored.load = load;
             }
@@ -468,6 +488,7 @@ impl TargetWriter {
     }
 
     pub async fn report(&mut self, state: SinkState, remark: Option<String>) -> Result<(), Fault> {
+        let remark = remark.or_else(|| self.parking.reason_of(&RowId::EmptiedTarget).map(str::to_owned));
         let earlier = std::mem::replace(&mut self.reported, (state, remark.clone()));
         if earlier != self.reported && self.connection.log.report(state, remark).await? && earlier.0 != state {
             tracing::info!(sink = self.connection.log.name, state = state.name(), "sink has changed its state");
@@ -486,6 +507,7 @@ impl TargetWriter {
     pub async fn idle(&mut self, input: impl Future) -> Result<(), Fault> {
         if self.uncommitted.is_none() && self.checked_idle.elapsed() >= IDLE_INTERVAL {
             self.connection.target.check_idle().await?;
+            self.check_appends_if_due().await?;
             self.checked_idle = Instant::now();
         }
 

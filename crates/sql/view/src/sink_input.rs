@@ -13,7 +13,7 @@ mod unfit_rows;
 use std::sync::Arc;
 
 use daybook_command::{AlterDefinition, ChangeDefinitions};
-use daybook_connector_statements::sink::{SinkDefinition, SinkInput, SinkOptions, TableDescription};
+use daybook_connector_statements::sink::{SinkDefinition, SinkInput, SinkOptions, SinkTableName, TableDescription};
 use daybook_query::{SqlError, StoredQuery};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, query_of_sink};
 use daybook_text::sqlstate;
@@ -83,13 +83,25 @@ impl Views {
 
     /// Plans each table of a sink with several tables. The sink need not be in the log, and can have no tables yet.
     pub fn plan_sink_tables(&self, sink: &SinkDefinition) -> Result<Vec<SinkPlan>, SqlError> {
+        self.plan_sink_tables_or_omit(sink, &mut |_, _| false)
+    }
+
+    /// The same, but `omits` decides whether a table without stored rows is omitted or causes its error.
+    pub fn plan_sink_tables_or_omit(
+        &self,
+        sink: &SinkDefinition,
+        omits: &mut dyn FnMut(&SinkTableName, &SqlError) -> bool,
+    ) -> Result<Vec<SinkPlan>, SqlError> {
         let planner = self.planner(self.definitions());
         let definitions = &planner.definitions;
 
         let mut plans = Vec::new();
         for table in definitions.tables_of_sink(sink) {
-            definitions.check_sink_table(sink, &table)?;
             let name = definitions.name_in_sink(sink, &table);
+            match definitions.check_sink_table(sink, &table) {
+                Err(error) if omits(&name, &error) => continue,
+                checked => checked?,
+            }
             let with_name = |error: SqlError| SqlError { message: format!("table {name}: {}", error.message), ..error };
 
             let mut plan = self.plan_stored_rows(sink, &table, &planner).map_err(with_name)?;

@@ -22,12 +22,15 @@ pub struct SinkBatch {
     /// For each row of a changelog or a multiset, how many rows have its key. Otherwise empty.
     pub counts: Vec<usize>,
     /// For each row, true if the sink has not written its key, or has deleted it since. False if that is not known. A target
-    /// can rely on this only if it discards the writes that were not committed.
+    /// can rely on this only if it discards the writes that were not committed. For an append, it is true if no earlier
+    /// connection can have sent the row.
     pub is_new: Vec<bool>,
     /// For each row, whether it or an earlier row with its key is parked. It can be empty if none is.
     pub is_parked: Vec<bool>,
     /// For each row of appends, where it comes from. Empty for upserts.
     pub origins: Vec<Origin>,
+    /// For each row of appends, a hash of its key, unless that is NULL. Empty if the order of the rows does not matter.
+    pub order_keys: Vec<Option<u128>>,
     /// Increases with each load and after a restore, when LSNs and offsets can be used again.
     pub generation: u64,
     /// No row is from after this LSN.
@@ -73,6 +76,7 @@ impl SinkBatch {
             is_new: chosen.iter().map(|row| self.is_new[*row]).collect(),
             is_parked: chosen.iter().filter_map(|row| self.is_parked.get(*row).copied()).collect(),
             origins: chosen.iter().filter_map(|row| self.origins.get(*row).copied()).collect(),
+            order_keys: chosen.iter().filter_map(|row| self.order_keys.get(*row).copied()).collect(),
             ..*self
         })
     }

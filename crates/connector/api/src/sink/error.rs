@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use daybook_net::http::RequestError;
 
-use crate::sink::Epoch;
+use crate::sink::{Epoch, SinkTableName};
 
 /// Why a call to a target has failed, which decides how the sink retries. The texts are shown to users and must not
 /// contain secrets.
@@ -16,6 +16,9 @@ pub enum TargetError {
     /// Someone must correct an option, a right or a type. The sink is shown as failed, and retries slowly.
     #[error("{0}")]
     Invalid(String),
+    /// Like `Invalid`, but it concerns only one of several tables, so the others can continue.
+    #[error("table {0}: {1}")]
+    InvalidTable(SinkTableName, String),
     /// A newer writer has claimed the target. `claim` must report its epoch; other calls may report the default.
     #[error("a newer writer has claimed the target")]
     Fenced(Epoch),
@@ -28,6 +31,16 @@ impl TargetError {
 
     pub fn invalid(cause: impl Display) -> Self {
         Self::Invalid(cause.to_string())
+    }
+
+    /// Says which table has caused the error. `name` is `None` for a sink with one input.
+    #[must_use]
+    pub fn of_table(self, name: Option<&SinkTableName>) -> Self {
+        match (self, name) {
+            (Self::Unavailable(text), Some(name)) => Self::Unavailable(format!("table {name}: {text}")),
+            (Self::Invalid(text), Some(name)) => Self::InvalidTable(name.clone(), text),
+            (error, _) => error,
+        }
     }
 }
 

@@ -49,6 +49,10 @@ pub trait TargetGroup: Send {
 
     async fn check_idle(&mut self) -> Result<(), TargetError>;
 
+    async fn missing_rows(&mut self, table: usize, batch: &SinkBatch) -> Result<Option<Vec<usize>>, TargetError>;
+
+    async fn is_empty(&mut self, table: usize) -> Result<bool, TargetError>;
+
     fn contents(&mut self, table: usize) -> Option<&mut dyn Contents>;
 
     fn column_ids(&self, _table: usize) -> Option<ColumnIds> {

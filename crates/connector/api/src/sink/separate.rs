@@ -134,6 +134,14 @@ impl TargetGroup for SeparateTargets {
         concurrently(checks).await.map(drop)
     }
 
+    async fn missing_rows(&mut self, table: usize, batch: &SinkBatch) -> Result<Option<Vec<usize>>, TargetError> {
+        self.tables[table].call(|target| target.missing_rows(batch)).await
+    }
+
+    async fn is_empty(&mut self, table: usize) -> Result<bool, TargetError> {
+        self.tables[table].call(|target| target.is_empty()).await
+    }
+
     fn contents(&mut self, table: usize) -> Option<&mut dyn Contents> {
         self.tables[table].target.contents()
     }
@@ -167,12 +175,12 @@ impl Table {
         let name = spec.table.name.clone();
         let is_multiset = spec.is_multiset;
         if is_multiset {
-            multiset::add_key(&mut spec).map_err(|error| with_table(error, name.as_ref()))?;
+            multiset::add_key(&mut spec).map_err(|error| error.of_table(name.as_ref()))?;
         }
 
         let connecting = connect(spec);
         Ok(Box::pin(async move {
-            let mut target = connecting.await.map_err(|error| with_table(error, name.as_ref()))?;
+            let mut target = connecting.await.map_err(|error| error.of_table(name.as_ref()))?;
             if is_multiset {
                 target = Box::new(Multiset::new(target));
             }
@@ -183,19 +191,11 @@ impl Table {
     /// Calls a method of the target, and adds the name of the table to its error.
     fn call<'a, T: 'a>(&'a mut self, method: impl FnOnce(&'a mut Box<dyn Target>) -> Call<'a, T>) -> Call<'a, T> {
         let name = self.name.as_ref();
-        method(&mut self.target).map(move |result| result.map_err(|error| with_table(error, name))).boxed()
+        method(&mut self.target).map(move |result| result.map_err(|error| error.of_table(name))).boxed()
     }
 }
 
 /// Returns the results in the order of the calls.
 fn concurrently<'a, T: Send + 'a>(calls: Vec<Call<'a, T>>) -> Call<'a, Vec<T>> {
     stream::iter(calls).buffered(CONCURRENT_TABLES_MAX).try_collect().boxed()
-}
-
-fn with_table(error: TargetError, name: Option<&SinkTableName>) -> TargetError {
-    match (error, name) {
-        (TargetError::Unavailable(text), Some(name)) => TargetError::Unavailable(format!("table {name}: {text}")),
-        (TargetError::Invalid(text), Some(name)) => TargetError::Invalid(format!("table {name}: {text}")),
-        (error, _) => error,
-    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use daybook_connector_api::sink::{RefusedRow, TargetError};
+use daybook_connector_api::sink::{BatchRefusals, RefusedRow, TargetError};
 use daybook_record::{BatchBuilder, Compression, Record};
 use daybook_types::PartitionIndex;
 
@@ -22,16 +22,22 @@ struct Queue {
 }
 
 impl Kafka {
-    pub(super) async fn send(&mut self, records: Vec<OutgoingRecord>) -> Result<Vec<RefusedRow>, TargetError> {
+    pub(super) async fn send(
+        &mut self,
+        records: Vec<OutgoingRecord>,
+        order_keys: &[Option<u128>],
+    ) -> Result<Vec<RefusedRow>, TargetError> {
         let mut queues = BTreeMap::<PartitionIndex, Queue>::new();
-        let mut refused = Vec::new();
+        let mut refusals = BatchRefusals::new(order_keys);
         for (row, OutgoingRecord { partition, record }) in records.into_iter().enumerate() {
             match record.and_then(check_size) {
+                Ok(_) if !refusals.admits(row) => {}
                 Ok(record) => queues.entry(partition).or_insert_with(Queue::new).records.push_back((row, record)),
-                Err(reason) => refused.push(RefusedRow { row, reason }),
+                Err(reason) => refusals.refuse(row, reason),
             }
         }
 
+        let mut refused = refusals.into_rows();
         let mut session = self.session.lock().await;
         while !queues.is_empty() {
             let batches =

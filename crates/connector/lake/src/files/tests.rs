@@ -18,6 +18,7 @@ fn batch(id: i64) -> SinkBatch {
         is_new: vec![false],
         is_parked: Vec::new(),
         origins: Vec::new(),
+        order_keys: Vec::new(),
         generation: 1,
         lsn: Lsn(1),
         version: WriteVersion(1),

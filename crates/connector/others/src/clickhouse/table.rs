@@ -33,6 +33,8 @@ const POSITIONS_CLAUSES: &str = "(target String, uuid String, sink String, versi
 pub(super) struct Table {
     pub name: String,
     pub key: Vec<String>,
+    /// The names and types of those columns.
+    pub key_structure: String,
     pub positions: String,
     /// The key of its row in `positions`.
     pub target: String,
@@ -65,6 +67,12 @@ struct Column {
     is_in_partition_key: u8,
     comment: String,
     default_expression: String,
+}
+
+/// What ClickHouse knows about a table without reading it.
+pub(super) struct Summary {
+    pub has_ttl: bool,
+    pub is_empty: bool,
 }
 
 /// A table that may not exist yet.
@@ -146,8 +154,16 @@ impl Table {
         }
 
         let names: Vec<_> = columns.iter().map(|(name, _)| identifier(name)).collect();
+        let typed = |name: &&str| {
+            columns
+                .iter()
+                .find(|(other, _)| other == name)
+                .map(|(_, data_type)| format!("{} {data_type}", identifier(name)))
+        };
+        let key_structure = Vec::from_iter(key.iter().filter_map(typed)).join(", ");
         Ok(Self {
             name: table.quoted(),
+            key_structure,
             key: key.into_iter().map(identifier).collect(),
             positions: positions.quoted(),
             target,
@@ -158,7 +174,7 @@ impl Table {
             encodings,
             column_ids,
             lookup: format!(
-                "SELECT 1 FROM system.tables WHERE {} AND uuid = {}",
+                "SELECT engine_full, total_rows FROM system.tables WHERE {} AND uuid = {}",
                 table.condition("name"),
                 literal(&definition.uuid)
             ),
@@ -166,9 +182,11 @@ impl Table {
     }
 
     /// Fails if another table has taken the name.
-    pub(super) async fn check_exists(&self, client: &Client) -> Result<(), TargetError> {
-        let found = client.select::<(u8,)>(self.lookup.clone()).await?.pop();
-        found.map(drop).ok_or_else(|| TargetError::Unavailable(format!("the table {} was dropped", self.name)))
+    pub(super) async fn summary(&self, client: &Client) -> Result<Summary, TargetError> {
+        let found = client.select::<(String, Option<u64>)>(self.lookup.clone()).await?.pop();
+        let (engine, rows) =
+            found.ok_or_else(|| TargetError::Unavailable(format!("the table {} was dropped", self.name)))?;
+        Ok(Summary { has_ttl: engine.contains(" TTL "), is_empty: rows == Some(0) })
     }
 }
 

@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes};
 use daybook_connector_api::sink::row_text::RowText;
 use daybook_connector_api::sink::target_names::{fill_template, is_name_byte};
 use daybook_connector_api::sink::{
-    RefusedRow, SinkBatch, SinkMode, SinkTableName, StoredRow, TargetError, TargetOptions, TargetSpec,
+    BatchRefusals, RefusedRow, SinkBatch, SinkMode, SinkTableName, StoredRow, TargetError, TargetOptions, TargetSpec,
 };
 use daybook_value::JsonRows;
 
@@ -125,7 +125,7 @@ impl Layout {
     pub fn commands(&self, batch: &SinkBatch) -> Result<(Vec<Command>, Vec<RefusedRow>), TargetError> {
         let mut rows = Rows::new(self, batch)?;
         let mut commands = Vec::new();
-        let mut refused = Vec::new();
+        let mut refusals = BatchRefusals::new(&batch.order_keys);
         for (row, is_delete) in batch.deletes.iter().enumerate() {
             if *is_delete {
                 commands.extend(rows.key(row).map(|key| Command::new("DEL", key, Vec::new())));
@@ -133,7 +133,8 @@ impl Layout {
             }
 
             match (rows.key(row), rows.value(row)) {
-                (Err(reason), _) | (_, Err(reason)) => refused.push(RefusedRow { row, reason }),
+                (Err(reason), _) | (_, Err(reason)) => refusals.refuse(row, reason),
+                _ if !refusals.admits(row) => {}
                 (Ok(key), Ok(value)) if self.mode == SinkMode::Append => {
                     commands.push(Command::new("XADD", key, self.entry_head.iter().cloned().chain(value).collect()));
                 }
@@ -151,7 +152,7 @@ impl Layout {
                 }
             }
         }
-        Ok((commands, refused))
+        Ok((commands, refusals.into_rows()))
     }
 
     pub fn read(&self, key: &[u8]) -> Cmd {

@@ -63,6 +63,11 @@ impl Nodes {
 
     /// Sends each command to the node of its slot, and returns the answers in the order of the commands.
     pub async fn run<T: FromRedisValue>(&self, commands: Vec<(Slot, Cmd)>) -> Result<Vec<T>, TargetError> {
+        self.answers(commands).await?.into_iter().map(parsed).collect()
+    }
+
+    /// Like [`Self::run`], but an answer can be an error.
+    pub async fn answers(&self, commands: Vec<(Slot, Cmd)>) -> Result<Vec<Value>, TargetError> {
         let nodes = Vec::from_iter(commands.iter().map(|(slot, _)| self.node_of(*slot)));
         let mut by_node = vec![Vec::new(); self.connections.len()];
         for (node, (_, command)) in nodes.iter().zip(commands) {
@@ -71,7 +76,7 @@ impl Nodes {
 
         let sent = Vec::from_iter(by_node.into_iter().enumerate().map(|(node, commands)| self.send(node, commands)));
         let mut answers = Vec::from_iter(try_join_all(sent).await?.into_iter().map(Vec::into_iter));
-        nodes.into_iter().map(|node| parsed(answers[node].next().unwrap_or(Value::Nil))).collect()
+        Ok(nodes.into_iter().map(|node| answers[node].next().unwrap_or(Value::Nil)).collect())
     }
 
     /// Sends a pipeline. An answer can be an error.

@@ -2,6 +2,9 @@
 //!
 //! The status 500 can mean a fault of one row, or an outage. Such rows are parked while the receiver accepts others. If
 //! too many fail without an accepted row between them, it is an outage (decision 201).
+//!
+//! A row can also make the receiver crash or exceed the timeout. The sink then gets no answer, or a gateway's status such as
+//! 504. That counts like the status 500 if the receiver answers a ping between two attempts for the row (decision 275).
 
 use std::num::NonZeroU8;
 use std::sync::Arc;
@@ -28,7 +31,7 @@ const PAUSES_MS: [u64; 4] = [50, 250, 1000, 3000];
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// How much of a refusal is stored with the parked row.
 const REASON_BYTES_MAX: usize = 500;
-/// How many rows can be parked for the status 500 after an accepted row, besides those that were being sent with it.
+/// How many failed or unanswered rows can be parked after an accepted row, besides those that were being sent with it.
 const FAILED_ROWS_MAX: usize = 8;
 /// The same before the first accepted row. It is low because a sink connects repeatedly during an outage.
 const FIRST_FAILED_ROWS_MAX: usize = 1;
@@ -37,7 +40,7 @@ const FIRST_FAILED_ROWS_MAX: usize = 1;
 #[derive(Clone)]
 pub(super) struct Endpoint {
     pub concurrency: usize,
-    /// How many more rows can be parked for the status 500.
+    /// How many more failed or unanswered rows can be parked.
     failed_rows_left: Arc<AtomicUsize>,
     client: Client,
     url: Url,
@@ -45,6 +48,8 @@ pub(super) struct Endpoint {
     keys: Vec<hmac::Key>,
     authorization: Option<String>,
     timeout: Duration,
+    /// The name of the sink, for pings.
+    sink: String,
 }
 
 pub(super) struct Message {
@@ -58,6 +63,8 @@ enum Answer {
     Refused(String),
     /// The status 500, with the reason.
     Failed(String),
+    /// No answer, or a status that reports a timeout or a crash, with the reason.
+    Unanswered(String),
 }
 
 impl Message {
@@ -71,13 +78,17 @@ impl Message {
 
 impl Answer {
     /// For a message without a row. A receiver may refuse the types that it does not know.
-    fn check_available(self) -> Result<(), TargetError> {
-        if matches!(self, Self::Failed(_)) { Err(outage()) } else { Ok(()) }
+    fn check_available(&self) -> Result<(), TargetError> {
+        match self {
+            Self::Accepted | Self::Refused(_) => Ok(()),
+            Self::Failed(_) => Err(outage()),
+            Self::Unanswered(reason) => Err(TargetError::unavailable(reason)),
+        }
     }
 }
 
 impl Endpoint {
-    pub fn new(options: &TargetOptions) -> Result<Self, TargetError> {
+    pub fn new(sink: &str, options: &TargetOptions) -> Result<Self, TargetError> {
         let url = Url::parse(options.required("url")?).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
         let url = url
             .ok_or_else(|| TargetError::invalid("the option url must be a URL that starts with https:// or http://"))?;
@@ -99,6 +110,7 @@ impl Endpoint {
             keys,
             authorization: options.get("authorization").map(str::to_owned),
             timeout: options.duration("timeout")?.unwrap_or(DEFAULT_TIMEOUT),
+            sink: sink.to_owned(),
         })
     }
 
@@ -111,8 +123,9 @@ impl Endpoint {
         Ok(endpoint)
     }
 
-    pub async fn ping(&self, message: &Message) -> Result<(), TargetError> {
-        answer_in(self.post(message).await).await?.check_available()
+    pub async fn ping(&self) -> Result<(), TargetError> {
+        let message = Message::new(Uuid::new_v4(), "sink.ping", &self.sink, "");
+        answer_in(self.post(&message).await).await?.check_available()
     }
 
     /// Sends a message that has no row, and so cannot be parked.
@@ -122,16 +135,26 @@ impl Endpoint {
 
     /// Returns the reason if the row must be parked.
     pub async fn deliver_row(&self, message: &Message, is_parked: bool) -> Result<Option<String>, TargetError> {
-        match self.deliver(message, is_parked).await? {
+        let mut answer = self.deliver(message, is_parked).await?;
+        if matches!(answer, Answer::Unanswered(_)) && !is_parked {
+            // An outage can have ended just before the ping, so the row gets one more attempt.
+            self.ping().await?;
+            answer = answer_in(self.post(message).await).await?;
+        }
+
+        match &answer {
             Answer::Accepted => {
                 self.failed_rows_left.store(self.concurrency + FAILED_ROWS_MAX, Relaxed);
                 Ok(None)
             }
-            Answer::Refused(reason) => Ok(Some(reason)),
-            Answer::Failed(reason) if is_parked => Ok(Some(reason)),
-            Answer::Failed(reason) => {
-                let counted = self.failed_rows_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
-                if counted.is_ok() { Ok(Some(reason)) } else { Err(outage()) }
+            Answer::Refused(reason) => Ok(Some(reason.clone())),
+            Answer::Failed(reason) | Answer::Unanswered(reason) => {
+                let count = || self.failed_rows_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
+                if is_parked || count().is_ok() {
+                    Ok(Some(reason.clone()))
+                } else {
+                    answer.check_available().map(|()| None)
+                }
             }
         }
     }
@@ -143,7 +166,7 @@ impl Endpoint {
             let requested = response.as_ref().ok().and_then(retry_after).unwrap_or_default();
 
             match answer_in(response).await {
-                Ok(Answer::Failed(_)) if !is_parked => {}
+                Ok(Answer::Failed(_) | Answer::Unanswered(_)) if !is_parked => {}
                 Err(TargetError::Unavailable(_)) => {}
                 other => return other,
             }
@@ -195,8 +218,18 @@ fn outage() -> TargetError {
 }
 
 async fn answer_in(response: reqwest::Result<Response>) -> Result<Answer, TargetError> {
+    let mut response = match response {
+        Ok(response) => response,
+        Err(error) => {
+            let was_sent = !error.is_connect();
+            return match TargetError::from(error) {
+                TargetError::Unavailable(reason) if was_sent => Ok(Answer::Unanswered(reason)),
+                error => Err(error),
+            };
+        }
+    };
+
     // The connection is used again only if the body was read.
-    let mut response = response?;
     let mut body = Vec::new();
     while body.len() < REASON_BYTES_MAX
         && let Ok(Some(chunk)) = response.chunk().await
@@ -210,7 +243,8 @@ async fn answer_in(response: reqwest::Result<Response>) -> Result<Answer, Target
         200..300 => Ok(Answer::Accepted),
         400 | 413 | 422 => Ok(Answer::Refused(reason())),
         500 => Ok(Answer::Failed(reason())),
-        408 | 409 | 425 | 429 | 501.. => Err(TargetError::Unavailable(answered)),
+        409 | 425 | 429 | 503 => Err(TargetError::Unavailable(answered)),
+        408 | 501.. => Ok(Answer::Unanswered(answered)),
         401 | 403 => Err(TargetError::Invalid(format!("{answered}; check the options secret and authorization"))),
         _ => Err(TargetError::Invalid(format!("{answered}; check the option url"))),
     }

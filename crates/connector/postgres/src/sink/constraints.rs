@@ -60,8 +60,10 @@ impl Enforcement {
     /// Fails if the target could change or delete rows by itself, so that a table would differ from its input.
     pub fn check(self, tables: &[Table]) -> Result<(), TargetError> {
         let mut problems = BTreeSet::new();
+        let mut first_table = None;
         for table in tables.iter().filter(|table| table.spec.mode == SinkMode::Upsert) {
             problems.extend(problems_of(table)?);
+            first_table = first_table.or(table.spec.table.name.as_ref().filter(|_| !problems.is_empty()));
         }
         if problems.is_empty() {
             return Ok(());
@@ -73,7 +75,7 @@ impl Enforcement {
         if !self.is_replica {
             lines.push(format!("To bypass these instead, {GRANT}, and do not set constraints = 'enforce'"));
         }
-        Err(TargetError::Invalid(lines.join("\n")))
+        Err(TargetError::Invalid(lines.join("\n")).of_table(first_table))
     }
 
     pub fn notices(self, tables: &[Table]) -> Vec<String> {

@@ -23,7 +23,7 @@ pub(super) async fn prepare(
     specs: &[TargetSpec],
     enforcement: Enforcement,
 ) -> Result<Vec<Table>, TargetError> {
-    let names = pipeline(specs.iter().map(|spec| TableName::resolve(connection, spec)).collect()).await?;
+    let names = pipeline(specs, specs.iter().map(|spec| TableName::resolve(connection, spec)).collect()).await?;
     let inputs = input_columns(connection, specs).await?;
     let version = connection.one("SELECT current_setting('server_version_num')::int >= 150000", &[]).await?;
     let has_equal_nulls = field(&version, 0)?;
@@ -44,12 +44,13 @@ pub(super) async fn prepare(
         has_equal_nulls,
     }));
     let found = Definition::read_all(connection, &names, enforcement).await?;
-    pipeline((0..specs.len()).map(|at| create_or_check_owner(&migrations[at], found[at].is_some())).collect()).await?;
+    pipeline(specs, (0..specs.len()).map(|at| create_or_check_owner(&migrations[at], found[at].is_some())).collect())
+        .await?;
 
     let mut are_provisional = vec![false; specs.len()];
     for (at, definition) in found.into_iter().enumerate() {
         if let Some(definition) = definition {
-            are_provisional[at] = !migrations[at].migrate(definition).await?;
+            are_provisional[at] = !migrations[at].migrate(definition).await.map_err(of_table(&specs[at]))?;
         }
     }
 
@@ -57,8 +58,8 @@ pub(super) async fn prepare(
     for (at, definition) in Definition::read_all(connection, &names, enforcement).await?.into_iter().enumerate() {
         let definition =
             definition.ok_or_else(|| TargetError::Unavailable(format!("{} was just dropped", names[at])))?;
-        let table = Table::new(at, &specs[at], &names[at], &inputs[at], definition, are_provisional[at])?;
-        tables.push(table);
+        let table = Table::new(at, &specs[at], &names[at], &inputs[at], definition, are_provisional[at]);
+        tables.push(table.map_err(of_table(&specs[at]))?);
     }
     enforcement.check(&tables)?;
     refuse_overlap(&tables)?;
@@ -66,18 +67,26 @@ pub(super) async fn prepare(
 
     // The role decides which rules apply. It is set only now, because it also disables event triggers.
     connection.run(enforcement.setting()).await?;
-    pipeline(tables.iter().map(|table| check_rights(connection, table)).collect()).await?;
+    pipeline(specs, tables.iter().map(|table| check_rights(connection, table)).collect()).await?;
     connection.run("COMMIT").await?;
     Ok(tables)
 }
 
-/// Sends all requests at once. After a failure the others only report an aborted transaction, so it looks for the cause.
-async fn pipeline<T>(requests: Vec<impl Future<Output = Result<T, TargetError>>>) -> Result<Vec<T>, TargetError> {
+/// Sends one request for each table at once. After a failure the others only report an aborted transaction, so it looks for
+/// the cause.
+async fn pipeline<T>(
+    specs: &[TargetSpec],
+    requests: Vec<impl Future<Output = Result<T, TargetError>>>,
+) -> Result<Vec<T>, TargetError> {
     let results = join_all(requests).await;
-    match results.iter().find(|result| matches!(result, Err(TargetError::Invalid(_)))) {
-        Some(Err(cause)) => Err(cause.clone()),
+    match results.iter().zip(specs).find(|(result, _)| matches!(result, Err(TargetError::Invalid(_)))) {
+        Some((Err(cause), spec)) => Err(of_table(spec)(cause.clone())),
         _ => results.into_iter().collect(),
     }
+}
+
+fn of_table(spec: &TargetSpec) -> impl Fn(TargetError) -> TargetError {
+    move |error| error.of_table(spec.table.name.as_ref())
 }
 
 async fn create_or_check_owner(migration: &Migration<'_>, exists: bool) -> Result<(), TargetError> {

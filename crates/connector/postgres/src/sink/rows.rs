@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use daybook_connector_api::sink::row_text::RowText;
-use daybook_connector_api::sink::{RefusedRow, SinkBatch, TargetError};
+use daybook_connector_api::sink::{BatchRefusals, RefusedRow, SinkBatch, TargetError};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Error, Row};
 
@@ -21,6 +21,8 @@ pub(super) struct TextRows {
     cells: Vec<Option<Range<usize>>>,
     /// In the order of the batch.
     rows: Vec<TextRow>,
+    /// Those of the batch.
+    order_keys: Vec<Option<u128>>,
     pub refused: Vec<RefusedRow>,
 }
 
@@ -116,7 +118,7 @@ impl TextRows {
     }
 
     /// Runs `statement` inside a transaction. If a row makes it fail, both halves are tried in order, until that row is alone
-    /// and can be refused.
+    /// and can be refused. The later appends with its key are refused too.
     async fn execute(
         &mut self,
         connection: &Connection,
@@ -124,9 +126,18 @@ impl TextRows {
         can_delay: bool,
     ) -> Result<Outcome, TargetError> {
         let mut outcome = Outcome::default();
-        let mut parts = Vec::from_iter((!self.rows.is_empty()).then_some(&self.rows[..]));
-        while let Some(part) = parts.pop() {
-            match connection.attempt(self.send(connection, statement, part)).await? {
+        let mut refusals = BatchRefusals::new(&self.order_keys);
+        refusals.extend(std::mem::take(&mut self.refused));
+
+        let mut parts = vec![self.rows.clone()];
+        while let Some(mut part) = parts.pop() {
+            part.retain(|given| refusals.admits(given.row));
+            if part.is_empty() {
+                continue;
+            }
+
+            let attempt = connection.attempt(self.send(connection, statement, &part)).await?;
+            match attempt {
                 Ok(found) => {
                     for result in found {
                         let row = field::<i64>(&result, "ordinal")? as usize;
@@ -134,12 +145,15 @@ impl TextRows {
                     }
                 }
                 Err(error) if can_delay && depends_on_other_rows(&error) => outcome.blocked.extend(part),
-                Err(error) => match part {
-                    [only] => self.refused.push(RefusedRow { row: only.row, reason: message(&error) }),
-                    _ => parts.extend([&part[part.len() / 2..], &part[..part.len() / 2]]),
-                },
+                Err(error) if part.len() == 1 => refusals.refuse(part[0].row, message(&error)),
+                Err(_) => {
+                    let second_half = part.split_off(part.len() / 2);
+                    parts.extend([second_half, part]);
+                }
             }
         }
+
+        self.refused = refusals.into_rows();
         Ok(outcome)
     }
 
@@ -163,6 +177,7 @@ impl TextRows {
         }
 
         let mut source = RowText::of(batch)?;
+        all.order_keys.clone_from(&batch.order_keys);
         all.cells.reserve(rows.len() * all.width);
         for &row in rows {
             all.begin_row(row);

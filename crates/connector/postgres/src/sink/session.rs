@@ -10,7 +10,7 @@ use bytes::Bytes;
 use daybook_connector_api::sink::{Epoch, RefusedRows, SinkBatch, SinkPosition, TargetError, TargetSpec};
 use futures::future::join;
 
-use super::connection::Connection;
+use super::connection::{Connection, field};
 use super::constraints::Enforcement;
 use super::delayed::Delayed;
 use super::names::list;
@@ -86,7 +86,8 @@ impl Session {
     pub async fn remove(&mut self, number: usize, ids: &[Bytes]) -> Result<(), TargetError> {
         let table = &self.tables[number];
         self.transaction.lock(&self.connection, vec![table]).await?;
-        LockedTableWriter { connection: &self.connection, table, delayed: &mut self.delayed }.remove(ids).await
+        let writer = LockedTableWriter { connection: &self.connection, table, delayed: &mut self.delayed };
+        writer.remove(ids).await.map_err(|error| error.of_table(table.spec.table.name.as_ref()))
     }
 
     pub async fn flush(&mut self) -> Result<Vec<RefusedRows>, TargetError> {
@@ -128,6 +129,20 @@ impl Session {
         let end = self.tables.len().min(first + IDLE_TABLES_MAX);
         self.next_idle_table = end % self.tables.len();
         self.check(&self.tables[first..end]).await
+    }
+
+    /// False during a transaction, which would see its own rows. `TRUNCATE` makes the next write fail, so the runtime then
+    /// asks a new connection.
+    pub async fn is_empty(&mut self, number: usize) -> Result<bool, TargetError> {
+        if self.transaction.is_open {
+            return Ok(false);
+        }
+
+        // A user who only appends may be unable to see the rows.
+        let name = &self.tables[number].name;
+        let query = "SELECT has_table_privilege($1, 'SELECT') AND NOT row_security_active($1)";
+        let sees_rows: bool = field(&self.connection.one(query, &[&name.to_string()]).await?, 0)?;
+        Ok(sees_rows && !name.has_rows(&self.connection).await?)
     }
 
     pub async fn begin_reading(&mut self) -> Result<(), TargetError> {

@@ -15,7 +15,9 @@ use daybook_view::{RowKeys, SinkFeed, SinkPlan, changelog_of};
 
 use super::Environment;
 use crate::fault::Fault;
+use crate::stopped_tables::CONSISTENT_OPTION;
 use crate::topic_target;
+use crate::writer::{CHECK_OPTION, CheckSchedule};
 
 /// Connects to the targets of all tables. A sink without tables needs no connection.
 ///
@@ -96,12 +98,17 @@ impl Environment {
     ) -> Result<(Option<&'static TargetKind>, Vec<TargetSpec>), SqlError> {
         let kind = self.kind_of(sink)?;
         let known = kind.map_or(topic_target::OPTIONS.to_vec(), |kind| {
-            [kind.options, kind.connection_options().as_slice(), &[TAKE_OVER_OPTION]].concat()
+            [kind.options, kind.connection_options().as_slice(), &[TAKE_OVER_OPTION, CHECK_OPTION, CONSISTENT_OPTION]]
+                .concat()
         });
         if let Some(name) = options.values().keys().find(|name| !known.contains(&name.as_str())) {
             return Err(SqlError::invalid_parameter(format!("a sink into {} has no option \"{name}\"", sink.kind))
                 .with_hint(format!("the options are mode, key, {}", known.join(", "))));
         }
+
+        // The runner reads these, but the statement must report a wrong value.
+        options.flag(CONSISTENT_OPTION, false)?;
+        CheckSchedule::new(options, plans.len()).map_err(Fault::from)?;
 
         let options = TargetOptions(options.values().clone());
         let take_over = options.parsed(TAKE_OVER_OPTION).map_err(Fault::from)?.unwrap_or(0);

@@ -26,7 +26,13 @@ fn progress() -> Progress {
 #[test]
 fn upserts_continue_only_from_the_last_or_the_announced_commit() {
     let resume = |step| {
-        let mut table = TableProgress { basis: None, version: WriteVersion(5), lsn: Lsn(5), load: LoadState::Complete };
+        let mut table = TableProgress {
+            basis: None,
+            version: WriteVersion(5),
+            lsn: Lsn(5),
+            load: LoadState::Complete,
+            is_behind: false,
+        };
         (!progress().is_behind(&at(step)) && table.continue_at(&at(step))).then_some(table.lsn.0)
     };
     assert_eq!([4, 5, 6, 7].map(resume), [None, Some(5), Some(6), None]);
@@ -36,7 +42,13 @@ fn upserts_continue_only_from_the_last_or_the_announced_commit() {
 fn a_part_of_a_load_is_not_taken_for_its_end() {
     let running = LoadState::Running { version: WriteVersion(5), cursor: None };
     for (is_loading, expected) in [(true, running.clone()), (false, LoadState::Complete)] {
-        let mut table = TableProgress { basis: None, version: WriteVersion(0), lsn: Lsn(0), load: running.clone() };
+        let mut table = TableProgress {
+            basis: None,
+            version: WriteVersion(0),
+            lsn: Lsn(0),
+            load: running.clone(),
+            is_behind: false,
+        };
         assert!(table.continue_at(&SinkPosition { is_loading, ..at(6) }));
         assert_eq!(table.load, expected);
     }

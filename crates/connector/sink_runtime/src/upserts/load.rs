@@ -213,7 +213,8 @@ impl Upserts {
         let wanted = if view.is_changelog() { writer.connection.log.created } else { shard.applied() };
         let lsn_min = wanted.max(writer.progress.sent);
 
-        let scan = when_readable(&view.view, || view.scan(lsn_min, cursor, writer.batch_rows_max())).await?;
+        let scan = when_readable(&view.view, || view.scan(lsn_min, cursor, writer.batch_rows_max())).await;
+        let scan = scan.map_err(|fault| fault.of_table(writer.connection.tables[table].name.as_ref()))?;
         assert!(scan.lsn >= writer.progress.sent, "the target has no row from after the start of a load");
         Ok(scan)
     }

@@ -89,7 +89,9 @@ impl Upserts {
         if !keys.counts_rows() {
             refused.extend((0..counts.len()).filter(|row| counts[*row] > 1).map(|row| (row, SHARED_KEY.to_owned())));
         } else if counts.iter().any(|count| *count >= KeyRows::TOO_MANY) {
-            return Err(TargetError::invalid(TOO_MANY_ROWS).into());
+            return Err(TargetError::invalid(TOO_MANY_ROWS)
+                .of_table(self.writer.connection.tables[table].name.as_ref())
+                .into());
         } else {
             batch.counts = counts;
         }
@@ -109,6 +111,7 @@ impl Upserts {
             // If a step has several parts, each knows only some changes of its keys.
             knows_target &= step.is_empty();
             self.tables[table].note_sent(&keys);
+            self.tables[table].check.note_changed(&keys);
 
             let mut first = 0;
             while first < keys.len() {

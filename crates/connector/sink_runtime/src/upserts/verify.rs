@@ -38,7 +38,7 @@ impl Upserts {
     pub(super) async fn answer(&mut self, VerifyRequest { repairs, answer }: VerifyRequest) -> Result<(), Fault> {
         let result = if answer.is_closed() || (0..self.tables.len()).any(|table| self.contents(table).is_err()) {
             Err(SqlError::unsupported(UNREADABLE).with_hint("ALTER SINK … RELOAD sends all rows again"))
-        } else if !self.unloaded.is_empty() {
+        } else if !self.unloaded.is_empty() || self.writer.connection.omitted.is_some() {
             Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "the sink has not loaded all its tables")
                 .with_hint("try again when daybook.sinks shows it as running"))
         } else {
@@ -64,6 +64,10 @@ impl Upserts {
         if repairs && !different_tables.is_empty() {
             self.load_again(different_tables).await?;
             found.repaired = differences(&found).saturating_sub(self.writer.parking.rows().count() as u64);
+        }
+        if repairs && !std::mem::take(&mut self.losses).is_empty() {
+            self.save_losses().await?;
+            self.report_state().await?;
         }
         Ok(found)
     }

@@ -9,7 +9,7 @@ use daybook_types::{Lsn, TopicId};
 use daybook_view::KeyedView;
 use tokio::time::Instant;
 
-use super::{Connection, Input, Requests, TargetWriter};
+use super::{CheckSchedule, Connection, Input, Requests, TargetWriter};
 use crate::fault::Fault;
 use crate::parking::{Parked, Parking, RowId};
 use crate::progress::{Basis, Progress, from_json};
@@ -45,7 +45,7 @@ impl TargetWriter {
         } else {
             progress.begin_generation(connection.epoch);
             if progress.basis.is_none() && connection.reloads == 0 && connection.target.delivery().skips_load {
-                position.offsets = ends_at_creation(connection, topic);
+                position.offsets = ends_at(connection, topic, connection.log.created);
             }
         }
 
@@ -55,7 +55,9 @@ impl TargetWriter {
         progress.epoch = connection.epoch;
         progress.basis = basis;
         progress.committed = Some(position.clone());
+        progress.has_appended &= !position.offsets.is_empty();
 
+        writer.first_unsent = ends_at(&writer.connection, topic, writer.progress.sent);
         writer.position = position;
         writer.settle_parked(found.map(|found| found.version).unwrap_or_default());
         writer.park_lost_rows(lost_rows)?;
@@ -76,11 +78,13 @@ impl TargetWriter {
             let found = table.found.as_ref().filter(|found| !writer.progress.is_behind(found));
             let has_its_commits = !delivery.stores_position || found.is_some_and(|found| known.continue_at(found));
 
+            let reached = known.reached(writer.position.lsn);
+
             // If a migration has changed no row, the DDL of the target has done all that a load would do.
             if let Some(earlier) = &mut known.basis
                 && known.load == LoadState::Complete
                 && writer.connection.target.migrates_rows(index)
-                && views[index].has_same_rows_as(earlier.columns, known.lsn.max(writer.position.lsn))
+                && views[index].has_same_rows_as(earlier.columns, reached)
             {
                 earlier.columns = basis.columns;
             }
@@ -102,21 +106,29 @@ impl TargetWriter {
         }
         unloaded.into_iter().for_each(|table| writer.require_load(table));
         writer.progress.epoch = writer.connection.epoch;
+        writer.leave_omitted_tables_behind(stored.restored_ends.is_some());
         writer.forget_other_tables();
 
         // A commit can have reached only some tables. A row that stays parked is sent again soon.
         let versions = writer.connection.tables.iter().map(|table| writer.tables.get(&table.id).version);
-        writer.settle_parked(versions.min().unwrap_or_default());
+        writer.settle_parked(versions.min().filter(|_| writer.connection.omitted.is_none()).unwrap_or_default());
         writer.save().await?;
         Ok(writer)
     }
 
     pub(super) fn new(connection: Connection, stored: &StoredSink, input: Input) -> Result<Self, Fault> {
+        // A target that has lost commits, or is a new one, may be empty. The sink handles that by its position.
+        let mut progress: Progress = from_json(&stored.progress)?;
+        let found = connection.tables.first().and_then(|table| table.found.as_ref()).map(|found| found.version);
+        progress.has_appended &= found >= progress.committed.as_ref().map(|committed| committed.version);
+
         Ok(Self {
+            checks: CheckSchedule::new(&connection.options, connection.tables.len())?,
+            first_unsent: Vec::new(),
             parking: Parking::restore(connection.log.shard.parked_rows(connection.log.name.clone()))?,
             version: WriteVersion::start_of(connection.epoch),
             connection,
-            progress: from_json(&stored.progress)?,
+            progress,
             tables: if input.is_upserts() { StoredTables::read(stored)? } else { StoredTables::default() },
             position: SinkPosition::default(),
             input,
@@ -130,9 +142,26 @@ impl TargetWriter {
         })
     }
 
+    /// Records how far the omitted tables are, before the position of the sink passes that.
+    fn leave_omitted_tables_behind(&mut self, is_restored: bool) {
+        let Some(omitted) = &self.connection.omitted else { return };
+        for id in &omitted.ids {
+            let known = self.tables.change(id);
+            known.lsn = known.reached(self.position.lsn);
+            known.is_behind = true;
+            // A later connection no longer knows about the restore.
+            if is_restored {
+                known.load = LoadState::Required;
+            }
+        }
+        self.progress.mark_partial(self.connection.epoch);
+    }
+
     /// A table that has left the sink misses changes, so it needs a load if it returns.
     fn forget_other_tables(&mut self) {
-        let current = BTreeSet::from_iter(self.connection.tables.iter().map(|table| table.id.as_str()));
+        let omitted = self.connection.omitted.iter().flat_map(|omitted| &omitted.ids);
+        let claimed = self.connection.tables.iter().map(|table| &table.id);
+        let current = BTreeSet::from_iter(claimed.chain(omitted).map(String::as_str));
         self.tables.keep_only(&current);
         self.parking.deliver_where(|_, parked| parked.row.table().is_some_and(|table| !current.contains(table)));
     }
@@ -157,17 +186,22 @@ impl TargetWriter {
         let is_ahead =
             |origin: Origin| offsets.get(origin.partition.0 as usize).is_none_or(|next| origin.offset.0 >= *next);
 
-        self.parking.deliver_where(|id, parked| {
-            delivered.binary_search(&id).is_ok() || parked.origin().map_or(!self.input.is_upserts(), is_ahead)
+        self.parking.deliver_where(|id, parked| match parked.row {
+            RowId::EmptiedTarget => offsets.is_empty(),
+            _ => delivered.binary_search(&id).is_ok() || parked.origin().map_or(!self.input.is_upserts(), is_ahead),
         });
         self.parking.remove_delivered();
     }
 }
 
-/// The end offsets of `topic` when the sink was created, or the current ones if the log no longer knows those.
-fn ends_at_creation(connection: &Connection, topic: TopicId) -> Vec<i64> {
+/// The end offsets of `topic` at `lsn`, or the current ones if the log no longer knows those.
+fn ends_at(connection: &Connection, topic: TopicId, lsn: Lsn) -> Vec<i64> {
+    if lsn == Lsn(0) {
+        return Vec::new();
+    }
+
     let shard = &connection.log.shard;
-    let cut = shard.cut_at(connection.log.created).unwrap_or_else(|| shard.cut_of(&[topic]));
+    let cut = shard.cut_at(lsn).unwrap_or_else(|| shard.cut_of(&[topic]));
     cut.of_topic(topic).map(|(_, cut)| stable_end(cut).0).collect()
 }
 

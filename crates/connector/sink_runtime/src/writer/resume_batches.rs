@@ -36,6 +36,7 @@ impl TargetWriter {
         };
 
         let known_rows = writer.next_row();
+        writer.first_unsent = vec![writer.progress.batch.map_or(known_rows, |batch| batch.next().max(known_rows)).0];
         let mut notices = Vec::from_iter(writer.follow_target(&found, stored.restored_ends.and(stored.mark)));
         if has_lost_entries && found.parked.latest.iter().any(|row| row.origin.offset >= known_rows) {
             notices.push(LOST_PARKED_ROWS.to_owned());

@@ -18,11 +18,13 @@ const VIEW_PREFIX: &str = "(sink) ";
 /// Targets use the name in their own identifiers. This is PostgreSQL's limit.
 const NAME_BYTES_MAX: usize = 63;
 /// The options of any target that decide only how it is written. Every other one can direct a secret or rows to another location.
-const TUNING_OPTIONS: [&str; 18] = [
+const TUNING_OPTIONS: [&str; 20] = [
     "changes",
+    "check_interval",
     "commit_interval",
     "compression",
     "concurrency",
+    "consistent",
     "constraints",
     "format",
     "load",

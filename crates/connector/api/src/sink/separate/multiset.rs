@@ -86,6 +86,10 @@ impl Target for Multiset {
         self.target.check_idle().await
     }
 
+    async fn missing_rows(&mut self, batch: &SinkBatch) -> Result<Option<Vec<usize>>, TargetError> {
+        self.target.missing_rows(&keyed(batch)?).await
+    }
+
     fn contents(&mut self) -> Option<&mut dyn Contents> {
         if self.target.contents().is_some() { Some(self) } else { None }
     }

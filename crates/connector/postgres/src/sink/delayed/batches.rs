@@ -54,6 +54,7 @@ impl Batches {
             is_new: vec![false],
             is_parked: Vec::new(),
             origins: Vec::new(),
+            order_keys: Vec::new(),
             generation,
             lsn,
             version,

@@ -1,0 +1,94 @@
+//! Lets the other tables of a sink continue while some cannot be sent (decision 275).
+//!
+//! Suppose that a sink sends `orders` and `customers`, and its user loses the right to write `customers`. Each connection
+//! would then fail before it commits `orders`. So the next connection omits `customers`. From time to time, the sink
+//! connects with all tables again, and a table that works then continues from its own position.
+//!
+//! Invariant: while a table is omitted, the sink has no committed position, so `WAIT FOR SINK`, `FINISH` and erasures wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use daybook_connector_api::sink::SinkTableName;
+use daybook_connector_statements::sink::SinkState;
+
+/// The option that makes all tables wait for each other.
+pub(crate) const CONSISTENT_OPTION: &str = "consistent";
+/// Each stopped table costs one failed connection at each retry. If more fail, they probably have a common cause.
+const TABLES_MAX: usize = 16;
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// What one run of a sink knows about its stopped tables.
+#[derive(Default)]
+pub(crate) struct StoppedTables {
+    /// Whether no table may be omitted.
+    is_consistent: bool,
+    /// Each with the state that the sink has because of it, and the reason.
+    tables: BTreeMap<SinkTableName, (SinkState, String)>,
+    /// The tables that have failed before. A single failure can be temporary, so it stops no table.
+    failed: BTreeSet<SinkTableName>,
+    /// When the first table stopped, and when the last one did.
+    times: Option<(Instant, Instant)>,
+}
+
+/// The tables that one connection omits.
+pub(crate) struct Omitted {
+    /// The ids of those that can have a progress.
+    pub ids: Vec<String>,
+    pub state: SinkState,
+    pub reason: String,
+    pub retry_at: Instant,
+}
+
+impl StoppedTables {
+    /// Makes all tables wait for each other from now on.
+    pub fn require_consistency(&mut self) {
+        self.is_consistent = true;
+        self.tables.clear();
+    }
+
+    /// Call this before each connection. It ends all stops if their retry is due.
+    pub fn end_pause(&mut self) {
+        if self.retry_at().is_some_and(|time| time <= Instant::now()) {
+            self.tables.clear();
+        }
+    }
+
+    pub fn contains(&self, name: Option<&SinkTableName>) -> bool {
+        name.is_some_and(|name| self.tables.contains_key(name))
+    }
+
+    /// Records a failure of one table. Returns whether the next connection omits it.
+    pub fn note_failure(&mut self, name: &SinkTableName, reason: &str) -> bool {
+        !self.failed.insert(name.clone()) && self.stop(name, SinkState::Failed, reason)
+    }
+
+    /// Returns false if the other tables must wait for this one instead.
+    pub fn stop(&mut self, name: &SinkTableName, state: SinkState, reason: &str) -> bool {
+        if self.tables.contains_key(name) {
+            return true;
+        }
+        if self.is_consistent || self.tables.len() >= TABLES_MAX {
+            return false;
+        }
+
+        let now = Instant::now();
+        self.tables.insert(name.clone(), (state, reason.to_owned()));
+        self.times = Some((self.times.map_or(now, |(first, _)| first), now));
+        true
+    }
+
+    /// Describes the stopped tables for a connection, if there are any. A failure is named before a table that only waits.
+    pub fn omitted(&self, ids: Vec<String>) -> Option<Omitted> {
+        let (state, reason) = self.tables.values().min_by_key(|(state, _)| *state != SinkState::Failed)?;
+        let names = Vec::from_iter(self.tables.keys().map(ToString::to_string)).join(", ");
+        let reason = format!("{reason}. The other tables continue without {names}");
+        Some(Omitted { ids, state: *state, reason, retry_at: self.retry_at()? })
+    }
+
+    /// The pause grows with the duration of the problem, because each retry interrupts the other tables.
+    fn retry_at(&self) -> Option<Instant> {
+        self.times.map(|(first, last)| last + ((last - first) / 2).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX))
+    }
+}

@@ -1,0 +1,199 @@
+//! Notices that a target has lost rows, and repairs it (decision 274).
+//!
+//! A target can keep the position of a sink and still lose rows: Redis evicts a key, or a user truncates a table. Reading
+//! the whole target regularly would be too costly. So the tables take turns, and each check does this for one of them:
+//!
+//! 1. Take the next keys of the input, and look up their rows at the LSN that the target has committed. So it does not
+//!    matter how far the sink is behind.
+//! 2. Ask the target which of these keys it lacks. Values are not compared, because a target may transform them.
+//! 3. Write those rows, and ask again. A key that is still missing was never stored, for example because a user has skipped
+//!    its refused row. Any other key was lost.
+//! 4. After a loss, load the table, which also finds the other lost rows. If the loss repeats, stop repairing and fail.
+
+use std::collections::{BTreeMap, HashSet};
+
+use daybook_connector_api::sink::SinkBatch;
+use daybook_types::{Lsn, TimestampMs};
+use daybook_view::{LaterKeys, RowKey};
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::Upserts;
+use super::send::{CheckedRows, distinct};
+use crate::fault::Fault;
+use crate::parking::RowId;
+use crate::progress::{Losses, Report, from_json};
+
+const KEYS_MAX: usize = 1000;
+/// A table with more keys that its target does not store is no longer checked.
+const UNSTORED_KEYS_MAX: usize = 10_000;
+/// How many losses in succession are repaired.
+const REPAIRS_MAX: u32 = 3;
+/// A loss repeats the previous one if it follows within this time. The checks of a large table need hours to reach a key.
+const REPEAT_WINDOW_MS: i64 = 24 * 3600 * 1000;
+
+/// How far one connection has checked a table.
+#[derive(Default)]
+pub(super) struct TableCheck {
+    /// Where the next check continues in the input.
+    cursor: Vec<u8>,
+    /// The hashes of the keys that were missing even directly after a write.
+    unstored: HashSet<u128>,
+    /// Whether the target cannot say which keys it has.
+    is_impossible: bool,
+}
+
+impl TableCheck {
+    /// The new rows of these keys may be stored.
+    pub fn note_changed(&mut self, keys: &[RowKey]) {
+        if !self.unstored.is_empty() {
+            for key in keys {
+                self.unstored.remove(&xxh3_128(key));
+            }
+        }
+    }
+}
+
+impl Upserts {
+    /// Checks the next table if that is due. Call it between rounds.
+    pub(super) async fn check_target(&mut self) -> Result<(), Fault> {
+        if !self.writer.is_check_due() {
+            return Ok(());
+        }
+
+        let began = Instant::now();
+        let count = self.tables.len();
+        let Some(table) =
+            (0..count).map(|step| (self.next_checked + step) % count).find(|table| self.can_check(*table))
+        else {
+            self.writer.checks.end_check(began);
+            return Ok(());
+        };
+        self.next_checked = table + 1;
+
+        let has_lost_rows = self.check_table(table).await?;
+        // The number of repairs has its own limit, so their time does not delay the next check.
+        self.writer.checks.end_check(if has_lost_rows { Instant::now() } else { began });
+        if has_lost_rows { self.handle_loss(table).await } else { Ok(()) }
+    }
+
+    /// Why the sink has failed, if a table has lost rows too often.
+    pub(super) fn repeated_loss(&self) -> Option<String> {
+        if self.losses.is_empty() || self.writer.checks.is_off() {
+            return None;
+        }
+
+        let table = (0..self.tables.len()).find(|table| self.is_given_up(*table))?;
+        Some(format!(
+            "the target has lost rows of \"{}\" again after {REPAIRS_MAX} repairs, so the sink now sends only changes. VERIFY \
+             SINK shows the missing rows. Remove the cause, such as an eviction policy or a job that deletes rows, and run \
+             ALTER SINK … RELOAD. If the target may lack rows, set check_interval = 'off'",
+            self.tables[table].view.view.name()
+        ))
+    }
+
+    /// The losses since the last `RELOAD`, by the ids of their tables.
+    pub(super) fn stored_losses(report: &[u8], reloads: u64) -> Result<BTreeMap<String, Losses>, Fault> {
+        let Report { mut losses, .. } = from_json(report)?;
+        losses.retain(|_, losses| losses.reloads == reloads);
+        Ok(losses)
+    }
+
+    pub(super) async fn save_losses(&self) -> Result<(), Fault> {
+        let log = &self.writer.connection.log;
+        log.change_report(|report| report.losses.clone_from(&self.losses)).await.map(drop)
+    }
+
+    fn can_check(&self, table: usize) -> bool {
+        let check = &self.tables[table].check;
+        let is_possible = !check.is_impossible && check.unstored.len() < UNSTORED_KEYS_MAX;
+        is_possible
+            && !self.tables[table].view.is_changelog()
+            && !self.unloaded.contains(&table)
+            && !self.is_given_up(table)
+    }
+
+    fn is_given_up(&self, table: usize) -> bool {
+        self.losses.get(self.id(table)).is_some_and(|losses| losses.count > REPAIRS_MAX)
+    }
+
+    /// Returns whether the target had lost any of the next rows.
+    async fn check_table(&mut self, table: usize) -> Result<bool, Fault> {
+        let Some(lsn) = self.tables[table].sent_up_to else { return Ok(false) };
+        // If the input cannot be read now, the rounds report that.
+        let mut keys = self.next_keys(table, lsn).unwrap_or_default();
+
+        let mut later_keys = LaterKeys::default();
+        while !keys.is_empty() {
+            let Ok(found) = self.tables[table].view.rows(lsn, &keys, &mut later_keys) else { break };
+            keys.drain(..found.counts.len());
+            let Ok(CheckedRows { batch, refused }) = self.check_rows(table, found, lsn) else { break };
+
+            let is_sent = |row: &usize| !batch.deletes[*row] && !refused.contains_key(row);
+            let sent = batch.select(&Vec::from_iter((0..batch.deletes.len()).filter(is_sent)))?;
+            if self.has_lost_any(table, &sent).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Advances the cursor, and omits the keys that the target is known to lack.
+    fn next_keys(&mut self, table: usize, lsn: Lsn) -> Result<Vec<RowKey>, Fault> {
+        let rows_max = KEYS_MAX.min(self.writer.batch_rows_max());
+        let super::Table { view, check, .. } = &mut self.tables[table];
+        let mut batches = view.scan(lsn, &check.cursor, rows_max)?.batches;
+        let Some(scanned) = batches.next().transpose()? else {
+            check.cursor.clear();
+            return Ok(Vec::new());
+        };
+        check.cursor = if batches.next().is_some() { scanned.cursor } else { Vec::new() };
+
+        let claimed = &self.writer.connection.tables[table];
+        let is_parked = |key: &RowKey| self.writer.parking.contains(&RowId::upsert(&claimed.id, key.clone()));
+        let mut keys = distinct(claimed.keys.of(&scanned.rows)?);
+        keys.retain(|key| !check.unstored.contains(&xxh3_128(key)) && !is_parked(key));
+        Ok(keys)
+    }
+
+    async fn has_lost_any(&mut self, table: usize, sent: &SinkBatch) -> Result<bool, Fault> {
+        let Some(missing) = self.missing_rows(table, sent).await? else { return Ok(false) };
+        self.writer.write_again(table, missing.clone()).await?;
+
+        let Some(unstored) = self.missing_rows(table, &missing).await? else { return Ok(true) };
+        let keys = self.writer.connection.tables[table].keys.of(&unstored.rows)?;
+        self.tables[table].check.unstored.extend(keys.iter().map(|key| xxh3_128(key)));
+        Ok(unstored.deletes.len() < missing.deletes.len())
+    }
+
+    /// The rows of `batch` whose keys the target lacks, if it knows of any.
+    async fn missing_rows(&mut self, table: usize, batch: &SinkBatch) -> Result<Option<SinkBatch>, Fault> {
+        if batch.deletes.is_empty() {
+            return Ok(None);
+        }
+
+        let missing = self.writer.connection.target.missing_rows(table, batch).await?;
+        self.tables[table].check.is_impossible = missing.is_none();
+        Ok(missing.filter(|rows| !rows.is_empty()).map(|rows| batch.select(&rows)).transpose()?)
+    }
+
+    async fn handle_loss(&mut self, table: usize) -> Result<(), Fault> {
+        let now = self.shard.now();
+        let is_recent = |time: TimestampMs| now.0 - time.0 < REPEAT_WINDOW_MS;
+        self.losses.retain(|_, losses| losses.count > REPAIRS_MAX || is_recent(losses.last));
+
+        let id = self.id(table).to_owned();
+        let count = self.losses.get(&id).map_or(0, |losses| losses.count) + 1;
+        self.losses.insert(id, Losses { count, last: now, reloads: self.writer.connection.reloads });
+        self.save_losses().await?;
+
+        let sink = self.writer.connection.log.name.clone();
+        let input = self.tables[table].view.view.name();
+        if self.is_given_up(table) {
+            tracing::error!(sink, input, "the target of a sink has lost rows again, and is no longer repaired");
+            return self.report_state().await;
+        }
+        tracing::warn!(sink, input, "the target of a sink has lost rows, and is loaded again");
+        self.load_again(vec![table]).await
+    }
+}

@@ -1,0 +1,124 @@
+//! When a sink checks whether its target has lost rows, and the check for appends (decision 274).
+//!
+//! A target can keep the position of a sink and lose its rows, as after `TRUNCATE`. Appended rows have no key by which the
+//! sink could look for them, so it only notices that all of them are gone. It does not send them again, because the user
+//! may have removed them on purpose. Instead it parks one entry that says what is missing, until a user skips it.
+
+use std::time::Duration;
+
+use daybook_connector_api::sink::{SinkBatch, TargetError, TargetOptions};
+use daybook_connector_statements::sink::SinkOptions;
+use tokio::time::Instant;
+
+use super::{Input, TargetWriter};
+use crate::fault::Fault;
+use crate::parking::{Parked, RowId};
+
+pub(crate) const CHECK_OPTION: &str = "check_interval";
+const INTERVAL_DEFAULT: Duration = Duration::from_secs(10);
+/// With many tables, the checks of different tables are at least this far apart, unless the option is lower.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// A pause is at least this many times as long as the check before it, so a slow target is checked less often.
+const PAUSE_FACTOR: u32 = 20;
+
+/// The times of the checks of one connection.
+pub(crate) struct CheckSchedule {
+    /// `None` if the user has turned the checks off.
+    pause: Option<Duration>,
+    next: Instant,
+}
+
+impl CheckSchedule {
+    /// The first check is due at once.
+    pub fn new(options: &SinkOptions, tables: usize) -> Result<Self, TargetError> {
+        let is_off = options.text(CHECK_OPTION).is_some_and(|text| text.eq_ignore_ascii_case("off"));
+        if is_off {
+            return Ok(Self { pause: None, next: Instant::now() });
+        }
+
+        let given = TargetOptions::from_iter(options.text(CHECK_OPTION).map(|text| (CHECK_OPTION, text)));
+        let interval = given.duration(CHECK_OPTION)?.unwrap_or(INTERVAL_DEFAULT);
+        if interval.is_zero() {
+            return Err(TargetError::Invalid(format!("the option {CHECK_OPTION} must be above zero, or 'off'")));
+        }
+        let pause = (interval / tables.max(1) as u32).max(interval.min(PAUSE_MIN));
+        Ok(Self { pause: Some(pause), next: Instant::now() })
+    }
+
+    pub fn is_off(&self) -> bool {
+        self.pause.is_none()
+    }
+
+    /// Schedules the check after one that `began` at that time.
+    pub fn end_check(&mut self, began: Instant) {
+        self.next = Instant::now() + self.pause.unwrap_or_default().max(began.elapsed() * PAUSE_FACTOR);
+    }
+}
+
+impl TargetWriter {
+    /// A check waits for a commit, so that the target must have all rows that were sent.
+    pub fn is_check_due(&self) -> bool {
+        !self.checks.is_off() && self.checks.next <= Instant::now() && self.uncommitted.is_none()
+    }
+
+    /// Writes and commits upserts that the target should already have. Refused rows are not parked, because a user can
+    /// have skipped them. The batch must fit into one write.
+    pub async fn write_again(&mut self, table: usize, batch: SinkBatch) -> Result<(), Fault> {
+        self.announce(batch.lsn).await?;
+        let batch = SinkBatch { version: self.next_version()?, ..batch };
+        self.note_written(table, 0);
+
+        self.connection.target.write(table, &batch).await?;
+        self.connection.target.flush().await?;
+        self.commit().await
+    }
+
+    pub(super) async fn check_appends_if_due(&mut self) -> Result<(), Fault> {
+        if self.input.is_upserts() || !self.is_check_due() {
+            return Ok(());
+        }
+
+        let began = Instant::now();
+        self.check_appends().await?;
+        self.checks.end_check(began);
+        Ok(())
+    }
+
+    /// Parks an entry if the target has none of the rows that were committed. Call it also before a commit, whose rows would
+    /// hide the loss.
+    pub(super) async fn check_appends(&mut self) -> Result<(), Fault> {
+        if self.checks.is_off() || !self.progress.has_appended || !self.connection.target.is_empty(0).await? {
+            return Ok(());
+        }
+
+        let offsets = self.progress.committed.as_ref().map(|committed| committed.offsets.clone()).unwrap_or_default();
+        let (missing, remedy) = match self.input {
+            Input::Records(_) => (
+                format!("the rows of the records before the offsets {offsets:?}"),
+                "run ALTER SINK … RELOAD, which sends the records that the topic still has",
+            ),
+            _ => (
+                format!("the first {} rows of the result", offsets.iter().sum::<i64>()),
+                "drop the sink and create it again",
+            ),
+        };
+        let reason = format!(
+            "the target was emptied, so it lacks {missing}. To send them again, {remedy}. To accept the loss, remove its \
+             entry in daybook.parked_rows with ALTER SINK … SKIP"
+        );
+        tracing::error!(sink = self.connection.log.name, reason, "the target of a sink has lost rows");
+
+        self.progress.has_appended = false;
+        let entry = Parked {
+            row: RowId::EmptiedTarget,
+            order_key: None,
+            is_waiting: false,
+            is_delete: false,
+            lsn: self.position.lsn,
+            time: self.connection.log.shard.now(),
+            shown: "{}".to_owned(),
+            reason,
+        };
+        self.parking.park(entry, &mut self.progress.last_parked_id)
+    }
+}

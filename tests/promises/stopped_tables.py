@@ -1,0 +1,39 @@
+"""One table does not stop the other tables of a sink. ../sinks/lost_rows.py has the faults of targets."""
+
+from deployment import Deployment
+from harness import long_tier, wait_until
+
+STATUS = "SELECT state, last_error FROM daybook.sinks"
+
+
+def test_an_append_only_table_does_not_stop_its_schema():
+    with Deployment() as app:
+        app.sql("CREATE SCHEMA shop", "CREATE TABLE shop.orders (id int PRIMARY KEY)")
+        app.sql(f"CREATE SINK replica FROM SCHEMA shop INTO POSTGRES (connection = '{app.replica.url}')")
+        app.sql("CREATE TABLE shop.log (n int)", "INSERT INTO shop.orders VALUES (1)")
+
+        wait_until("the order", lambda: app.replica.sql("TABLE shop.orders"))
+        app.wait_for_rows("SELECT state, last_error LIKE '%continue without shop.log' FROM daybook.sinks", [("failed", True)])
+        app.sql("DROP TABLE shop.log", "WAIT FOR SINK replica")
+
+
+@long_tier
+def test_a_table_that_its_source_cannot_read_delays_the_others_only_for_a_minute():
+    with Deployment() as app, app.upstream.connect() as migration:
+        app.upstream.sql("CREATE TABLE orders (id int PRIMARY KEY); CREATE TABLE events (id int PRIMARY KEY, n int); INSERT INTO events VALUES (1, 1)")
+        app.capture(heartbeat_interval_ms=500)
+        app.replicate()
+        app.sql("ALTER SOURCE app PAUSE")
+        app.wait_for_rows("SELECT state FROM daybook.sources", [("paused",)])
+        app.upstream.sql("ALTER TABLE events ALTER n TYPE bigint USING n * 100")
+
+        with migration.transaction():
+            migration.execute("LOCK events")
+            app.sql("ALTER SOURCE app RESUME")
+            app.wait_for_rows("SELECT state FROM daybook.sinks", [("waiting",)])
+            app.upstream.sql("INSERT INTO orders VALUES (1)")
+            wait_until(lambda: app.sql(STATUS), lambda: app.replica.sql("TABLE orders"), seconds_max=300)
+            assert "continue without public.events" in app.sql(STATUS)[0][1]
+
+        app.wait()
+        app.expect_equal("orders", "events")
