@@ -112,7 +112,7 @@ def emptied_appends(test):
 def order_behind_a_refusal(test):
     """One batch has a refused row and a later row with its key. The later one waits until the first is skipped."""
     for target in test.targets:
-        if target.appends and target.kind != "OPENSEARCH":
+        if target.appends:
             refused = EXTREMES[next(iter(target.parks))]
             table = test.table(dict.fromkeys(["id", "n", "note", *refused]), upserts=False)
             table.put(1, **refused)

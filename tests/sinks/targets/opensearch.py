@@ -20,6 +20,8 @@ CREDENTIALS = ["Basic " + base64.b64encode(b"writer:pass word").decode(), "ApiKe
 class OpenSearch(Target):
     name, kind, verifies, kills_max = "opensearch", "OPENSEARCH", True, 30
     parks = ("nan", "numeric_nan", "infinite_time")
+    finds_lost_rows = True
+    long_scenarios = ("lost_rows", "repeated_loss", "emptied_appends", "stopped_table", "asynchronous_translog", "rollover")
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
@@ -81,6 +83,12 @@ class OpenSearch(Target):
         self.request("DELETE", f"/{table}/_doc/1")
         self.request("POST", f"/{table}/_update/2", {"doc": {"n": -1}})
         self.request("PUT", f"/{table}/_doc/-5", {"id": -5})
+
+    def remove(self, table, id):
+        self.forward("DELETE", f"/{table}/_doc/{id}?refresh=true")
+
+    def truncate(self, table):
+        self.request("POST", f"/{table}/_delete_by_query?refresh=true", {"query": {"match_all": {}}})
 
     def erase(self, table):
         self.request("DELETE", f"/{table}")
@@ -145,6 +153,50 @@ class OpenSearch(Target):
         self.request("POST", f"/{sink.name}/_close")
         self.request("POST", "/_snapshot/local/one/_restore?wait_for_completion=true")
         sink.wait_for_repair()
+
+    def check_asynchronous_translog(self, test):
+        """A crash loses confirmed updates and deletes, which no missing key reveals."""
+        self.request("PUT", "/unsynced", {"settings": {"index.translog.durability": "async", "index.translog.sync_interval": "1h"}})
+        table = test.table()
+        table.fill(range(5))
+        sink = test.sink(self, table, name="unsynced")
+        sink.compare()
+        self.request("POST", "/unsynced/_flush")
+        table.fill([1])
+        table.delete(2)
+        sink.compare()
+
+        sink.alter("PAUSE")
+        self.kill()
+        self.start()
+        assert sink.differences(), "the crash has lost nothing"
+        sink.alter("RESUME")
+        sink.compare()
+
+    def check_rollover(self, test):
+        """Rows that are sent again after a rollover do not appear twice. A data stream that is created again gets its rows again."""
+        template = {"index_patterns": ["rolling"], "data_stream": {"timestamp_field": {"name": "moment"}}}
+        self.request("PUT", "/_index_template/rolling", template | {"template": {"settings": {"index.translog.durability": "async"}}})
+        self.request("PUT", "/_data_stream/rolling")
+        table = test.table(["id", "moment"], upserts=False)
+        test.refused("index.translog.durability", self, table, name="rolling")
+
+        self.request("PUT", "/_index_template/rolling", template)
+        self.request("POST", "/rolling/_rollover")
+        sink, states = test.sink(self, table, name="rolling"), []
+        for id in range(3):
+            table.put(id, moment="2026-01-31T12:00:00Z")
+            sink.wait()
+            assert self.request("GET", "/rolling/_count")["count"] == id + 1
+            states.append(self.request("GET", "/daybook-sinks/_source/rolling"))
+            self.request("PUT", "/daybook-sinks/_doc/rolling", states[0])
+            self.request("POST", "/rolling/_rollover")
+
+        sink.alter("PAUSE")
+        self.request("DELETE", "/_data_stream/rolling")
+        self.request("PUT", "/_data_stream/rolling")
+        sink.alter("RESUME")
+        sink.compare()
 
     def check_data_stream(self, test):
         """Rows that are sent again neither stop the sink nor appear twice."""

@@ -5,22 +5,25 @@
 
 mod bulk;
 mod client;
+mod history;
 mod index_and_mapping;
 mod position;
+
+use std::collections::{HashMap, HashSet};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_connector_api::sink::row_text::RowText;
 use daybook_connector_api::sink::target_names::fill_template;
 use daybook_connector_api::sink::{
-    Contents, Delivery, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkMode, SinkPosition, SinkTableName,
-    StoredRow, Target, TargetError, TargetGroup, TargetKind, TargetOptions, TargetSpec, WriteVersion,
+    BatchRefusals, Contents, Delivery, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkMode, SinkPosition,
+    SinkTableName, StoredRow, Target, TargetError, TargetGroup, TargetKind, TargetOptions, TargetSpec, WriteVersion,
 };
 use daybook_value::JsonRows;
 use reqwest::Method;
 use serde::Deserialize;
-use serde_json::json;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
 use self::bulk::{Action, Bulk};
 use self::client::{Client, Shards};
@@ -64,6 +67,8 @@ struct OpenSearchTarget {
     document: PositionDocument,
     refreshes: bool,
     has_uncommitted_writes: bool,
+    /// Whether a search finds the documents of earlier connections.
+    sees_earlier_writes: bool,
     scroll_id: Option<String>,
 }
 
@@ -110,6 +115,7 @@ async fn connect_table(spec: TargetSpec, client: Client) -> Result<Box<dyn Targe
         document,
         refreshes,
         has_uncommitted_writes: false,
+        sees_earlier_writes: false,
         scroll_id: None,
     }))
 }
@@ -126,12 +132,11 @@ impl Target for OpenSearchTarget {
         }
 
         // The position does not describe an index that was created again or restored from a snapshot.
-        if state.history != self.index.history {
+        if !self.index.follow_history(&self.client, &mut state.history).await? {
             state.position = None;
         }
         state.sink = Some(self.spec.owner());
         state.epoch = epoch;
-        state.history = self.index.history.clone();
 
         // If two writers claim at once, both can add their alias. The second store ends one before it writes.
         self.document.store(&self.client).await?;
@@ -141,42 +146,69 @@ impl Target for OpenSearchTarget {
     }
 
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
+        let written = self.written_ids(batch).await?;
         let mut text = RowText::of(batch)?;
         let json = batch.json()?;
-        let mut bulk = Bulk::default();
-        let mut refused = Vec::new();
+        let mut refusals = BatchRefusals::new(&batch.order_keys);
         let action = if self.spec.mode == SinkMode::Upsert { Action::Index(batch.version) } else { Action::Create };
 
-        for (row, is_delete) in batch.deletes.iter().enumerate() {
-            let id = self.id(batch, &mut text, row);
-            if *is_delete {
-                // A key without a valid id was never written.
-                id.iter().for_each(|id| bulk.add(row, Action::Delete(batch.version), id, None));
-                continue;
+        for rows in self.requests_of(batch) {
+            let mut bulk = Bulk::default();
+            for row in rows {
+                let id = self.id(batch, &mut text, row);
+                if batch.deletes[row] {
+                    // A key without a valid id was never written.
+                    id.iter().for_each(|id| bulk.add(row, Action::Delete(batch.version), id, None));
+                    continue;
+                }
+                match (id, source(&json, row)) {
+                    (Ok(id), _) if written.contains(&id) || !refusals.admits(row) => {}
+                    (Ok(id), Ok(source)) => bulk.add(row, action, &id, Some(&source)),
+                    (Err(reason), _) | (_, Err(reason)) => refusals.refuse(row, reason),
+                }
             }
-            match (id, source(&json, row)) {
-                (Ok(id), Ok(source)) => bulk.add(row, action, &id, Some(&source)),
-                (Err(reason), _) | (_, Err(reason)) => refused.push(RefusedRow { row, reason }),
-            }
+            refusals.extend(self.send(bulk).await?);
         }
-
-        refused.extend(self.send(bulk).await?);
-        refused.sort_by_key(|refused| refused.row);
-        Ok(refused)
+        Ok(refusals.into_rows())
     }
 
     async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError> {
         if std::mem::take(&mut self.has_uncommitted_writes) && self.refreshes {
             self.index.refresh(&self.client).await?;
         }
-        self.index.check_history(&self.client).await?;
+        self.check_idle().await?;
 
         self.document.state.position = Some(position.encode());
         self.document.store(&self.client).await
     }
 
     async fn check_idle(&mut self) -> Result<(), TargetError> {
-        self.index.check_history(&self.client).await
+        match self.index.follow_history(&self.client, &mut self.document.state.history).await? {
+            true => Ok(()),
+            false => Err(TargetError::Unavailable(format!("{} was replaced, restored or restarted", self.index.name))),
+        }
+    }
+
+    async fn missing_rows(&mut self, batch: &SinkBatch) -> Result<Option<Vec<usize>>, TargetError> {
+        let (rows, ids): (Vec<_>, Vec<_>) = self.valid_ids(batch)?.into_iter().unzip();
+        if ids.is_empty() {
+            return Ok(Some(Vec::new()));
+        }
+
+        // Unlike a search, this needs no refresh. The answer for a shard that is unavailable has no field `found`.
+        let path = format!("{}/_mget?_source=false", self.index.name);
+        let request = json!({"ids": ids});
+        let answer: Value = self.client.send(Method::POST, &path, &request).await?.json()?;
+        let documents = rows.into_iter().zip(answer["docs"].as_array().into_iter().flatten());
+        Ok(Some(documents.filter(|(_, document)| document["found"] == false).map(|(row, _)| row).collect()))
+    }
+
+    /// The indexes of a data stream or an alias can expire.
+    async fn is_empty(&mut self) -> Result<bool, TargetError> {
+        if self.index.rolls_over || self.has_uncommitted_writes || self.index.has_visible_rows(&self.client).await? {
+            return Ok(false);
+        }
+        Ok(!self.index.has_rows(&self.client).await?)
     }
 
     fn contents(&mut self) -> Option<&mut dyn Contents> {
@@ -202,11 +234,8 @@ impl Contents for OpenSearchTarget {
         };
 
         let page: Page = self.client.send(Method::POST, &path, &request).await?.json()?;
-        self.scroll_id = page._scroll_id;
-        page._shards.check()?;
-        if page.timed_out {
-            return Err(TargetError::unavailable("reading the index timed out on the server"));
-        }
+        self.scroll_id.clone_from(&page._scroll_id);
+        page.check()?;
         if page.hits.hits.is_empty() {
             self.end_scroll().await;
             return Ok(None);
@@ -261,6 +290,46 @@ impl OpenSearchTarget {
         }
     }
 
+    /// The ids of the rows that have one, each with the index of its row.
+    fn valid_ids(&self, batch: &SinkBatch) -> Result<Vec<(usize, String)>, TargetError> {
+        let mut text = RowText::of(batch)?;
+        Ok((0..batch.rows.num_rows()).filter_map(|row| Some((row, self.id(batch, &mut text, row).ok()?))).collect())
+    }
+
+    /// The ids of the appends that an earlier connection has written. An index refuses a repeated id, but after a rollover
+    /// the document is in another index than the one that gets the writes.
+    async fn written_ids(&mut self, batch: &SinkBatch) -> Result<HashSet<String>, TargetError> {
+        if !self.index.rolls_over || !batch.is_new.contains(&false) {
+            return Ok(HashSet::new());
+        }
+        if !std::mem::replace(&mut self.sees_earlier_writes, true) {
+            self.index.refresh(&self.client).await?;
+        }
+
+        let ids = Vec::from_iter(self.valid_ids(batch)?.into_iter().map(|(_, id)| id));
+        let path = format!("{}/_search?allow_partial_search_results=false&ignore_unavailable=true", self.index.name);
+        let request = json!({"size": ids.len(), "_source": false, "query": {"ids": {"values": ids}}});
+        let page: Page = self.client.send(Method::POST, &path, &request).await?.json()?;
+        page.check()?;
+        Ok(page.hits.hits.into_iter().map(|hit| hit._id).collect())
+    }
+
+    /// Divides the rows into requests. The items of a request succeed or fail independently, so an append can be sent only
+    /// after the answer for the previous row with its key.
+    ///
+    /// The records of a topic all have the same fields, and their documents contain their offsets. They need only one request.
+    fn requests_of(&self, batch: &SinkBatch) -> Vec<Vec<usize>> {
+        let mut requests = vec![Vec::new()];
+        let mut last_requests = HashMap::<u128, usize>::new();
+        for row in 0..batch.rows.num_rows() {
+            let key = batch.order_keys.get(row).copied().flatten().filter(|_| !self.spec.is_records);
+            let request = key.map_or(0, |key| *last_requests.entry(key).and_modify(|last| *last += 1).or_insert(0));
+            requests.resize(requests.len().max(request + 1), Vec::new());
+            requests[request].push(row);
+        }
+        requests
+    }
+
     async fn send(&mut self, bulk: Bulk) -> Result<Vec<RefusedRow>, TargetError> {
         self.has_uncommitted_writes = true;
         bulk.send(&self.client, &self.index.bulk_path(self.document.state.epoch)).await
@@ -272,6 +341,14 @@ impl OpenSearchTarget {
             let request = json!({"scroll_id": id});
             let _ = self.client.send(Method::DELETE, "_search/scroll", &request).await;
         }
+    }
+}
+
+impl Page {
+    /// Fails if the page can lack documents.
+    fn check(&self) -> Result<(), TargetError> {
+        self._shards.check()?;
+        if self.timed_out { Err(TargetError::unavailable("reading the index timed out on the server")) } else { Ok(()) }
     }
 }
 

@@ -8,14 +8,15 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::client::{Client, Shards};
+use super::history::{Histories, History};
 
 const INTEGER_TYPES: [&str; 5] = ["byte", "short", "integer", "long", "unsigned_long"];
 
 pub(super) struct Index {
     pub name: String,
-    /// Changes when the index is created or restored. `None` for a data stream or an alias, whose indexes change. They
-    /// take only appends, which an earlier writer can repeat without harm.
-    pub history: Option<String>,
+    /// Whether it is a data stream or an alias, whose indexes change. They take only appends, which an earlier writer can
+    /// repeat without harm.
+    pub rolls_over: bool,
 }
 
 #[derive(Deserialize)]
@@ -33,7 +34,7 @@ impl Index {
         name: String,
         owner: Option<&str>,
     ) -> Result<Self, TargetError> {
-        let mut index = Self { name, history: None };
+        let mut index = Self { name, rolls_over: false };
         let name = &index.name;
         let mut properties =
             Map::from_iter(spec.schema.fields().iter().map(|field| (field.name().clone(), mapping(field))));
@@ -62,21 +63,24 @@ impl Index {
             client.send(Method::PUT, &path, &json!({"properties": properties})).await?.check()?;
         }
 
-        index.history = index.read_history(client).await?;
+        // This refuses settings with which a loss could not be repaired.
+        Histories::read(client, name).await?;
+        index.rolls_over = !indexes.contains_key(name);
         Ok(index)
     }
 
+    /// Replaces `history` with the present one. Returns whether the documents of the earlier one still exist.
+    ///
     /// A snapshot also restores the alias, so writes alone would not reveal the loss.
-    pub async fn check_history(&self, client: &Client) -> Result<(), TargetError> {
-        match self.history.is_none() || self.read_history(client).await? == self.history {
-            true => Ok(()),
-            false => Err(TargetError::Unavailable(format!("the index {} was replaced or restored", self.name))),
-        }
+    pub async fn follow_history(&self, client: &Client, history: &mut Option<History>) -> Result<bool, TargetError> {
+        let histories = Histories::read(client, &self.name).await?;
+        let earlier = std::mem::replace(history, histories.latest());
+        Ok(earlier.is_some_and(|earlier| histories.continues(&earlier)))
     }
 
     /// The epochs that have an alias.
     pub async fn writers(&self, client: &Client) -> Result<Vec<Epoch>, TargetError> {
-        if self.history.is_none() {
+        if self.rolls_over {
             return Ok(Vec::new());
         }
 
@@ -87,7 +91,7 @@ impl Index {
     }
 
     pub async fn replace_writers(&self, client: &Client, earlier: &[Epoch], epoch: Epoch) -> Result<(), TargetError> {
-        if self.history.is_none() {
+        if self.rolls_over {
             return Ok(());
         }
 
@@ -104,9 +108,9 @@ impl Index {
     }
 
     pub fn bulk_path(&self, epoch: Epoch) -> String {
-        match self.history {
-            Some(_) => format!("{}/_bulk?require_alias=true", self.alias(epoch.0)),
-            None => format!("{}/_bulk?require_alias=false", self.name),
+        match self.rolls_over {
+            false => format!("{}/_bulk?require_alias=true", self.alias(epoch.0)),
+            true => format!("{}/_bulk?require_alias=false", self.name),
         }
     }
 
@@ -120,19 +124,14 @@ impl Index {
         format!("daybook-{}-E{epoch}", self.name)
     }
 
-    async fn has_rows(&self, client: &Client) -> Result<bool, TargetError> {
+    pub async fn has_rows(&self, client: &Client) -> Result<bool, TargetError> {
         self.refresh(client).await?;
-        let summary: Summary = client.get(&format!("{}/_count", self.name)).await?.json()?;
-        summary._shards.check().map(|()| summary.count > 0)
+        self.has_visible_rows(client).await
     }
 
-    async fn read_history(&self, client: &Client) -> Result<Option<String>, TargetError> {
-        let path = format!("{}/_settings/index.uuid,index.history.uuid?flat_settings=true", self.name);
-        let found: Value = client.get(&path).await?.json()?;
-
-        let settings = &found[&self.name]["settings"];
-        let restore = settings["index.history.uuid"].as_str().unwrap_or_default();
-        Ok(settings["index.uuid"].as_str().map(|id| format!("{id}{restore}")))
+    pub async fn has_visible_rows(&self, client: &Client) -> Result<bool, TargetError> {
+        let summary: Summary = client.get(&format!("{}/_count", self.name)).await?.json()?;
+        summary._shards.check().map(|()| summary.count > 0)
     }
 }
 

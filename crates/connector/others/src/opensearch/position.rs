@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::client::Client;
+use super::history::History;
 use super::index_and_mapping::create;
 
 pub(super) struct PositionDocument {
@@ -20,8 +21,8 @@ pub(super) struct PositionDocument {
 pub(super) struct OpenSearchState {
     pub sink: Option<String>,
     pub epoch: Epoch,
-    /// The [`super::Index::history`] to which the position belongs.
-    pub history: Option<String>,
+    /// The history to which the position belongs.
+    pub history: Option<History>,
     pub position: Option<String>,
 }
 
