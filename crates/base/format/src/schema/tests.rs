@@ -126,7 +126,11 @@ fn a_json_keyword_whose_effect_is_unknown_must_not_change() {
     check(Json, "{'if':{'$ref':'#/d'},'then':false,'d':{'type':…}}", widened);
 
     let closed = "{'allOf':[{'properties':{…}}],'unevaluatedProperties':false}";
-    check(Json, closed, "'a':true | | NOT_COMPARED\n'a':{'type':'null'} | 'a':{'type':['null','string']} | NOT_COMPARED");
+    check(
+        Json,
+        closed,
+        "'a':true | | NOT_COMPARED\n'a':{'type':'null'} | 'a':{'type':['null','string']} | NOT_COMPARED",
+    );
 
     let one_anchor = "{'$dynamicRef':'#n','d':{'$dynamicAnchor':'n','type':…}}";
     check(Json, one_anchor, "'integer' | 'number' | ok\n'number' | 'integer' | TYPE_CHANGED");
