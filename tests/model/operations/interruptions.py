@@ -1,5 +1,12 @@
 """Kills, stops and pauses. They do not wait for the source, the views or the sinks, and so interrupt their work."""
 
+import random
+import signal
+
+import statements
+from harness import process_tree, send_signal
+from node import SETTINGS
+from schema import KEYS
 from steps import operation, require
 
 
@@ -19,6 +26,21 @@ def stop_server(world):
 @operation()
 def kill_sql_process(world):
     world.node.kill_sql_process()
+
+
+@operation(weight=0)
+def outrun_sql_process(world):
+    """Produces more than a table processes step by step. Other writes do that only by chance, so each run has this once."""
+    stock = world.tables["stock"]
+    world.in_daybook("SELECT count(*) FROM {stock}")
+    _, *children = process_tree(world.node.running().process.pid)
+
+    send_signal(children, signal.SIGSTOP)
+    try:
+        for seed in range(SETTINGS["sql.view_steps_behind_max"] + 3):
+            world.write(stock, [statements.insert(random.Random(seed), stock, KEYS[:3])])
+    finally:
+        send_signal(children, signal.SIGCONT)
 
 
 @operation()
