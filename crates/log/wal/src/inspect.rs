@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use daybook_types::{Lsn, Term};
 use daybook_world::Disk;
 
+use crate::compression::expand;
 use crate::directory::{Listing, find_segments};
-use crate::error::OpenError;
+use crate::error::{Damage, DamageReason, OpenError};
 use crate::find_log_end::{Step, Walk};
 use crate::format::RecordType;
 use crate::hard_state;
@@ -81,7 +82,10 @@ impl Scan {
         };
         let content = match (header.what, header.log_id) {
             (RecordType::Entry, Some((term, lsn))) => {
-                Content::Entry(Record { term, lsn, kind: header.kind, payload: walk.reader().payload(at, &header)? })
+                let stored = walk.reader().stored_payload(at, &header)?;
+                let damage = || Damage::new(&walk.segments()[segment].path, at, Some(lsn), DamageReason::Checksum);
+                let payload = expand(stored, header.expanded_kib).ok_or_else(damage)?;
+                Content::Entry(Record { term, lsn, kind: header.kind, payload })
             }
             (RecordType::Truncate, last) => Content::Truncated { last },
             (RecordType::Purge, Some(through)) => Content::Purged { through },
