@@ -100,6 +100,24 @@ def test_a_row_condition_follows_its_column():
         assert topics_with(app, "hidden") == []
 
 
+@long_tier
+def test_a_row_condition_is_not_lost_when_its_table_is_attached():
+    for mode in (following, behind):
+        with Deployment() as app:
+            app.upstream.sql("CREATE TABLE orders (id int PRIMARY KEY, note text) PARTITION BY RANGE (id)", "CREATE TABLE new PARTITION OF orders DEFAULT",
+                             "CREATE TABLE old (LIKE orders INCLUDING ALL)", "INSERT INTO old VALUES (1, 'hidden'), (11, 'a')", "INSERT INTO orders VALUES (100, 'b')")
+            app.capture(tables="orders, old WHERE (id > 10)")
+
+            with mode(app) as migrate:
+                migrate("ALTER TABLE orders ATTACH PARTITION old FOR VALUES FROM (0) TO (100); INSERT INTO orders VALUES (2, 'hidden'), (101, 'c')")
+            app.expect("SELECT state, reason LIKE '%condition of public.old%' FROM daybook.source_tables WHERE \"table\" = 'orders'", [("stopped", True)])
+
+            app.sql("ALTER SOURCE app SET (tables = 'orders WHERE (id > 10)')")
+            app.wait()
+            app.expect("SELECT id FROM orders", [(11,), (100,), (101,)])
+            assert topics_with(app, "hidden") == []
+
+
 def in_each_deployment(check):
     """Runs `check` for both kinds of databases, while the source follows and while it is behind."""
     for database in (PostgresDatabase, MariaDbDatabase):

@@ -126,6 +126,10 @@ impl Assembly {
         {
             self.observe_tables()?;
             self.is_catalog_stale = true;
+            // A table that has become a partition can make its parent wait.
+            for table in Vec::from_iter(self.described.values().flatten().cloned()) {
+                self.stop_if_withheld(&table)?;
+            }
         }
         Ok(())
     }

@@ -25,6 +25,16 @@ impl<'a> Catalog<'a> {
         }
     }
 
+    pub fn ancestors(&self, id: u32) -> BTreeSet<u32> {
+        let mut found = BTreeSet::new();
+        let mut pending = vec![id];
+        while let Some(child) = pending.pop() {
+            let parents = self.by_id.get(&child).into_iter().flat_map(|table| &table.parents);
+            pending.extend(parents.filter(|parent| found.insert(**parent)));
+        }
+        found
+    }
+
     pub fn descendants(&self, id: u32) -> BTreeSet<u32> {
         let mut found = BTreeSet::new();
         let mut pending = vec![id];

@@ -9,7 +9,9 @@ use crate::source::{ColumnName, DatabaseSource, SqlError, TableName};
 impl Lineage {
     /// Whether the table waits for a decision.
     pub fn waits(&self, id: u32, table: &TableName) -> bool {
-        self.of(id, table).any(Followed::waits) || self.row_rules.was_excluded(id, table)
+        self.of(id, table).any(Followed::waits)
+            || self.row_rules.was_excluded(id, table)
+            || self.row_rules.bypassed_condition(id).is_some()
     }
 
     /// Whether the source has applied this mask. The column can have been renamed or dropped since.
@@ -98,6 +100,15 @@ impl DatabaseSource {
             let what = format!("{name} waits for a decision: its rows were excluded under another name");
             let publish = format!("ALTER SOURCE {source} ADD TABLE {name};");
             let hint = format!("To omit the table: {exclude} To publish it as it is: {publish}");
+            return Some(SqlError::invalid_parameter(what).with_hint(hint));
+        }
+
+        if let Some(origin) = self.lineage.row_rules.bypassed_condition(table.id) {
+            let what = format!("{name} waits for a decision: it contains rows that the condition of {origin} hides");
+            let hint = format!(
+                "In the option tables, give {name} a condition. To publish all its rows, write {name} WHERE (true). \
+                 To omit the table: {exclude}"
+            );
             return Some(SqlError::invalid_parameter(what).with_hint(hint));
         }
 

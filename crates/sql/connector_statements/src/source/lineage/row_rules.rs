@@ -2,6 +2,9 @@
 //!
 //! Both options refer to tables by name. After a rename, a pattern in the option `tables` could select all rows under the
 //! new name. So a condition continues to apply to its table, and a table that was excluded waits for a decision.
+//!
+//! If a table with a condition is attached to a parent, its rows appear in that parent too. The condition could remove the
+//! other rows of the parent, so a parent without a condition of its own waits for a decision.
 
 use std::collections::BTreeSet;
 
@@ -35,6 +38,9 @@ struct FollowedRule {
     /// Their partitions and children that have no topic of their own. The rule applies to one that is detached.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     members: BTreeSet<u32>,
+    /// For a condition, the captured tables without a condition that contain one of `ids` as a partition or a child.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    open_parents: BTreeSet<u32>,
     /// The oldest is first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     aliases: Vec<Alias>,
@@ -94,6 +100,14 @@ impl RowRules {
         self.0.iter().any(|entry| matches!(entry.rule, Rule::Exclusion(_)) && entry.has_alias(id, table))
     }
 
+    /// The name in the option `tables` whose condition hides rows that the table `id` would publish.
+    pub fn bypassed_condition(&self, id: u32) -> Option<&TableName> {
+        self.0.iter().find_map(|entry| match &entry.rule {
+            Rule::Condition(origin) if entry.open_parents.contains(&id) => Some(origin),
+            _ => None,
+        })
+    }
+
     /// Whether the condition for `origin` has followed a table to another name.
     pub fn has_moved_condition(&self, origin: &TableName) -> bool {
         let rule = Rule::Condition(origin.clone());
@@ -127,6 +141,16 @@ impl RowRules {
             entry.follow_columns(source, catalog);
             entry.forget_oldest();
         }
+        self.find_open_parents(catalog);
+    }
+
+    fn find_open_parents(&mut self, catalog: &Catalog<'_>) {
+        let conditions = Vec::from_iter(self.0.iter_mut().filter(|entry| matches!(entry.rule, Rule::Condition(_))));
+        let filtered = BTreeSet::from_iter(conditions.iter().flat_map(|entry| entry.ids.iter().copied()));
+        let is_open = |id: &u32| !filtered.contains(id) && catalog.by_id.get(id).is_some_and(|table| table.is_selected);
+        for entry in conditions {
+            entry.open_parents = entry.ids.iter().flat_map(|id| catalog.ancestors(*id)).filter(is_open).collect();
+        }
     }
 
     /// Follows one statement of a database without ids.
@@ -142,6 +166,7 @@ impl RowRules {
         for entry in &mut self.0 {
             entry.ids.clear();
             entry.members.clear();
+            entry.open_parents.clear();
             entry.bound.iter_mut().for_each(|bound| bound.id = 0);
             entry.aliases.iter_mut().for_each(|alias| alias.id = 0);
         }
@@ -163,6 +188,7 @@ impl RowRules {
                     rule,
                     ids: BTreeSet::new(),
                     members: BTreeSet::new(),
+                    open_parents: BTreeSet::new(),
                     aliases: Vec::new(),
                     bound: Vec::new(),
                 });
