@@ -139,7 +139,7 @@ def test_an_erasure_does_not_miss_the_records_of_an_earlier_primary_key():
 def test_an_erasure_is_refused_while_the_database_has_the_data():
     with captured_people() as app:
         for table in ("people", "without_key"):
-            error = app.refusal(f"ERASE FROM {table} WHERE name = '{PERSON}' AND id = 1")
+            error = app.refusal(f"ERASE FROM {table} WHERE name = '{PERSON}' AND id = 1 WITH (assume_deleted)")
             assert error.sqlstate == "55000" and STILL_THERE in str(error) and PERSON not in str(error), error
         by_key = ["erase", "--topic", "app.public.people", "--key", '{"id":2}']
         fields = [*by_key, "--fields", "$.before.name,$.after.name", "--wait"]
@@ -158,6 +158,17 @@ def test_an_erasure_is_refused_while_the_database_has_the_data():
             assert differences == [0] * 5 and not problem, (table, differences, problem)
         app.expect_equal("people", "without_key")
         assert_gone(app)
+
+
+@long_tier
+def test_a_source_that_skips_deletions_needs_the_word_of_the_user():
+    with captured_people(skip="delete") as app:
+        app.migrate("DELETE FROM people WHERE id < 3")
+        statement = f"ERASE FROM people WHERE name = '{PERSON}'"
+        assert "assume_deleted" in app.refusal(statement).diag.message_hint
+        assert erase(app, f"{statement} WITH (assume_deleted)")[0] == 4
+        app.sql("VERIFY SOURCE app REPAIR")
+        app.expect_equal("people")
 
 
 @long_tier

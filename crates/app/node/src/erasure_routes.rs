@@ -36,6 +36,7 @@ struct Choices {
     rebuild: Vec<String>,
     keep: Vec<String>,
     now: bool,
+    assume_deleted: bool,
     dry_run: bool,
 }
 
@@ -67,6 +68,9 @@ pub struct EraseRequest {
     /// Deletes the earlier restore points in the bucket as soon as a clean one exists.
     #[serde(default)]
     pub now: bool,
+    /// States that the database no longer has the data, although its source has the option `skip` for such changes.
+    #[serde(default)]
+    pub assume_deleted: bool,
     /// Only counts and checks.
     #[serde(default)]
     pub dry_run: bool,
@@ -193,7 +197,7 @@ impl ErasureApi {
 
     async fn erase(&self, user: &str, request: EraseRequest) -> Result<EraseAnswer, Problem> {
         let selectors = request.selectors()?;
-        let EraseRequest { topic, fields, rebuild, keep, now, dry_run, .. } = request;
+        let EraseRequest { topic, fields, rebuild, keep, now, assume_deleted, dry_run, .. } = request;
         let mut request = Request { topic, selectors, fields, is_from_search: false };
         self.translate_columns(&mut request);
         let respelled = self.add_key_spellings(&mut request).await?;
@@ -201,12 +205,13 @@ impl ErasureApi {
         let used = respelled.iter().filter_map(|key| plan.erasure.rules.first()?.position_of(key)).collect();
         plan.add_stored(0, used, BTreeSet::new(), None).map_err(problem)?;
 
-        self.carry_out(user, plan, Choices { rebuild, keep, now, dry_run }).await
+        self.carry_out(user, plan, Choices { rebuild, keep, now, assume_deleted, dry_run }).await
     }
 
     /// Erases the records that the statement `ERASE` has found. Its session has checked the rights, and writes the audit record.
     pub async fn erase_found(&self, found: RecordsToErase) -> Result<ErasedRecords, SqlError> {
-        let RecordsToErase { user, topic, topic_id, keys, offsets, rebuild, keep, now, dry_run } = found;
+        let RecordsToErase { user, topic, topic_id, keys, offsets, rebuild, keep, now, assume_deleted, dry_run } =
+            found;
         let mut selectors = Vec::from_iter(keys.into_iter().map(|key| Selector::Key(key.into())));
         selectors.extend(offsets.into_iter().map(|(index, offset)| Selector::Offset(index, offset)));
         let request = Request { topic, selectors, fields: Vec::new(), is_from_search: true };
@@ -216,7 +221,7 @@ impl ErasureApi {
             if !plan.erasure.concerns(topic_id) {
                 return Err(Problem::change_refused("the table was replaced during the search; try again"));
             }
-            self.carry_out(&user, plan, Choices { rebuild, keep, now, dry_run }).await
+            self.carry_out(&user, plan, Choices { rebuild, keep, now, assume_deleted, dry_run }).await
         };
         let EraseAnswer { found, effects, warnings, erasure } =
             erased.await.map_err(|problem| ErasedRecords::refusal(problem.detail()))?;
@@ -230,7 +235,7 @@ impl ErasureApi {
 
     /// Checks `plan` against the tables, views and sinks, and then commits it.
     async fn carry_out(&self, user: &str, mut plan: Plan, choices: Choices) -> Result<EraseAnswer, Problem> {
-        let Choices { rebuild, keep, now, dry_run } = choices;
+        let Choices { rebuild, keep, now, assume_deleted, dry_run } = choices;
         let topics = plan.erasure.rules.iter().map(|rule| rule.topic).collect();
         let fields = plan.erasure.rules.iter().flat_map(|rule| rule.fields.clone()).collect();
         let parts_of_keys = Vec::from_iter(
@@ -251,7 +256,7 @@ impl ErasureApi {
         let daybook_view::StoredMatches { records, used_selectors, used_fields, not_json, current_row, .. } =
             views.stored;
         plan.add_stored(records, used_selectors, used_fields, not_json).map_err(problem)?;
-        self.check_captured_rows(&mut plan, current_row)?;
+        self.check_captured_rows(&plan, current_row, assume_deleted)?;
 
         let effects = views.steps.iter().map(|(place, effect)| format!("{place}: {effect}")).collect();
         let found = Vec::from_iter(plan.found.iter().map(|found| MatchingRecords {
@@ -274,8 +279,14 @@ impl ErasureApi {
     }
 
     /// A source writes a row again whenever it compares or copies its table, so it would undo the erasure of data that its
-    /// database still has. `stored` is a record of a present row that only a table has.
-    fn check_captured_rows(&self, plan: &mut Plan, stored: Option<(PartitionIndex, Offset)>) -> Result<(), Problem> {
+    /// database still has. `stored` is a record of a present row that only a table has. If the source skips changes, the
+    /// records do not show what the database has, so only the user can say that.
+    fn check_captured_rows(
+        &self,
+        plan: &Plan,
+        stored: Option<(PartitionIndex, Offset)>,
+        assume_deleted: bool,
+    ) -> Result<(), Problem> {
         let (Some(found), Some(rule)) = (plan.found.first(), plan.erasure.rules.first()) else { return Ok(()) };
         let topic = &found.topic;
         let Some(source) = self.shard.capturing_source(topic) else { return Ok(()) };
@@ -285,14 +296,19 @@ impl ErasureApi {
         let options =
             definitions.get(&source).and_then(|item| DatabaseSource::of(item.source(&source_kinds()).ok()?).ok());
         let skip = options.map(|options| options.skip).unwrap_or_default();
+        let change = if rule.fields.is_empty() { "delete the row" } else { "set these columns to NULL" };
         if skip.delete || skip.truncate || skip.update && !rule.fields.is_empty() {
-            plan.warnings.push(format!(
-                "source {source}: it skips changes, so its database may still have the data; if so, the source writes it again"
-            ));
-            return Ok(());
+            if assume_deleted {
+                return Ok(());
+            }
+            return Err(Problem::change_refused(format!(
+                "source {source} skips changes, so its database may still have the data of the record at {}:{offset} of \
+                 topic {topic}, and the source would write it again; {change} in the database, and then erase with \
+                 --assume-deleted",
+                index.0
+            )));
         }
 
-        let change = if rule.fields.is_empty() { "delete the row" } else { "set these columns to NULL" };
         Err(Problem::change_refused(format!(
             "the database of source {source} still has the data of the record at {}:{offset} of topic {topic}, and the \
              source would write it again; {change} in the database, run WAIT FOR SOURCE {source}, and then erase; if the \

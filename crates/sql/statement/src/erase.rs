@@ -8,8 +8,7 @@ use daybook_text::{Token, TokenCursor};
 
 use crate::write::{TableName, parsed, take};
 
-const SYNTAX: &str =
-    "write ERASE FROM table WHERE condition [WITH (dry_run, now, rebuild = 'view, …', keep = 'view, …')]";
+const SYNTAX: &str = "write ERASE FROM table WHERE condition [WITH (dry_run, now, assume_deleted, rebuild = 'view, …', keep = 'view, …')]";
 
 pub struct Erase {
     pub table: TableName,
@@ -23,6 +22,8 @@ pub struct EraseOptions {
     pub is_dry_run: bool,
     /// Whether the earlier restore points in the bucket end as soon as possible.
     pub is_now: bool,
+    /// Whether the user states that the database of a source with the option `skip` no longer has the rows.
+    pub assumes_deleted: bool,
     /// The views that are built again although a part of their input is gone.
     pub rebuild: Vec<String>,
     /// The views that keep the erased data.
@@ -65,6 +66,7 @@ impl EraseOptions {
             match (name.as_str(), value.to_ascii_lowercase().parse::<bool>()) {
                 ("dry_run", Ok(is_set)) => options.is_dry_run = is_set,
                 ("now", Ok(is_set)) => options.is_now = is_set,
+                ("assume_deleted", Ok(is_set)) => options.assumes_deleted = is_set,
                 ("rebuild", _) => options.rebuild = names(&value),
                 ("keep", _) => options.keep = names(&value),
                 _ => return Err(invalid),

@@ -75,6 +75,9 @@ struct Choices {
     /// Delete all earlier restore points in the bucket, instead of waiting until they expire.
     #[arg(long)]
     now: bool,
+    /// State that the database no longer has the data, although the source skips such changes.
+    #[arg(long)]
+    assume_deleted: bool,
     /// Only count the records, and show what would happen.
     #[arg(long)]
     dry_run: bool,
@@ -138,8 +141,21 @@ fn request(topic: String, selectors: Selectors, choices: Choices) -> anyhow::Res
         keys.extend(lines.filter(|line| !line.is_empty()).map(str::to_owned));
     }
 
-    let Choices { fields, rebuild, keep, now, dry_run } = choices;
-    Ok(EraseRequest { topic, keys, keys_base64, headers, tags, offsets, fields, rebuild, keep, now, dry_run })
+    let Choices { fields, rebuild, keep, now, assume_deleted, dry_run } = choices;
+    Ok(EraseRequest {
+        topic,
+        keys,
+        keys_base64,
+        headers,
+        tags,
+        offsets,
+        fields,
+        rebuild,
+        keep,
+        now,
+        assume_deleted,
+        dry_run,
+    })
 }
 
 fn erase(session: &Session, client: &Client, request: &EraseRequest, waits: bool) -> anyhow::Result<()> {

@@ -24,6 +24,7 @@ pub struct RecordsToErase {
     pub rebuild: Vec<String>,
     pub keep: Vec<String>,
     pub now: bool,
+    pub assume_deleted: bool,
     pub dry_run: bool,
 }
 
@@ -44,6 +45,8 @@ impl ErasedRecords {
         let error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, cause);
         if cause.contains("--rebuild") {
             error.with_hint("in ERASE, write WITH (rebuild = 'view') or WITH (keep = 'view')")
+        } else if cause.contains("--assume-deleted") {
+            error.with_hint("in ERASE, write WITH (assume_deleted)")
         } else if cause.contains("erase fields") {
             error.with_hint("use daybook erase with --key or --fields, or a table that has the key of the records")
         } else {

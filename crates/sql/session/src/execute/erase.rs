@@ -97,7 +97,7 @@ async fn erase_found(
     found: Result<FoundRecords, SqlError>,
     options: EraseOptions,
 ) -> Result<ErasedRecords, SqlError> {
-    let EraseOptions { is_dry_run: dry_run, is_now: now, rebuild, keep } = options;
+    let EraseOptions { is_dry_run: dry_run, is_now: now, assumes_deleted: assume_deleted, rebuild, keep } = options;
     let erased = async {
         let found = found?;
         if is_empty(&found) {
@@ -113,7 +113,9 @@ async fn erase_found(
         let user = privileges.identity.name().to_owned();
         let topic_id = topic.id;
         let topic = topic.name.to_string();
-        control.erase(RecordsToErase { user, topic, topic_id, keys, offsets, rebuild, keep, now, dry_run }).await
+        control
+            .erase(RecordsToErase { user, topic, topic_id, keys, offsets, rebuild, keep, now, assume_deleted, dry_run })
+            .await
     };
     let erased: Result<ErasedRecords, SqlError> = erased.await;
 
