@@ -1,5 +1,6 @@
 """The primary key identifies a row, whatever the spelling, the schema or the partition of its record's key."""
 
+import base64
 import itertools
 import json
 
@@ -147,6 +148,20 @@ def test_a_deletion_outranks_an_earlier_record_that_commits_later():
         slow.commit_transaction(WAIT_SECONDS_MAX)
         for relation in "t", new_table(app):
             app.expect(f"SELECT * FROM {relation}", [])
+
+
+@long_tier
+def test_an_erasure_finds_a_key_that_arrived_before_its_schema():
+    with Deployment() as app:
+        topic = Topic(app)
+        app.sql(f"CREATE TABLE t {TABLE}")
+        key = bytes([0, 0, 0, 0, 1, 2])
+        topic.send(key, {"id": 1, "n": 10})
+        app.expect("SELECT * FROM t", [(1, 10)])
+
+        assert register_key(app, "late")(1) == key
+        app.run("erase", "--topic", "t", "--key-base64", base64.b64encode(key).decode(), "--wait")
+        app.expect("SELECT * FROM t", [])
 
 
 class Topic:

@@ -87,8 +87,14 @@ struct PrimaryKeyReader {
 
 impl TableDefinition {
     /// Whether its `KEY FORMAT` uses the registry. The identity of a record then also depends on its headers.
-    pub fn has_registered_keys(&self) -> bool {
+    fn has_registered_keys(&self) -> bool {
         matches!(self.key_format.as_deref(), Some(Format::Registry(_)))
+    }
+
+    /// Whether a stored record with this `key` can have another identity than a new one would get. Its schema can have been
+    /// in a header, or can have been registered after the record.
+    pub fn identity_can_vary(&self, key: &[u8]) -> bool {
+        self.has_registered_keys() || split_prefix(key).is_some()
     }
 
     /// Whether each key is the value of the primary key. SQL writes a text as it is, also one that looks like an object.

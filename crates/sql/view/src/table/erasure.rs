@@ -65,8 +65,8 @@ impl RunContext {
             }
         }
 
-        // If the schema of a key was in a header, or was not registered yet, its bytes do not give the key of its row.
-        let keys = match !table.has_registered_keys() && rules.iter().all(|rule| has_all_keys(rule, &known)) {
+        let can_look_up = !known.iter().any(|key| table.identity_can_vary(key));
+        let keys = match can_look_up && rules.iter().all(|rule| has_all_keys(rule, &known)) {
             true => records.lock().stored_keys_of(&Vec::from_iter(known)).map_err(relation_failed)?,
             false => self.search_keys(records, &is_selected)?,
         };
