@@ -164,6 +164,22 @@ def test_an_erasure_finds_a_key_that_arrived_before_its_schema():
         app.expect("SELECT * FROM t", [])
 
 
+@long_tier
+def test_a_wider_key_does_not_bring_back_a_deleted_row():
+    with Deployment() as app:
+        topic = Topic(app)
+        app.sql(f"CREATE TABLE t {TABLE}")
+        deleted, kept = 5_000_000_000, 5_000_000_001
+        for id in deleted, kept:
+            topic.send(str(id), {"id": id, "n": 1})
+        topic.grow(2)
+        topic.send(str(deleted), None, partition=1)
+        app.expect("SELECT * FROM t", [])
+
+        app.sql("ALTER TABLE t ALTER id TYPE bigint")
+        app.expect("SELECT * FROM t", [(kept, 1)])
+
+
 class Topic:
     """The topic `t`, which has one partition at first."""
 

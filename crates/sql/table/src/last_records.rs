@@ -62,7 +62,7 @@ use crate::definition::TableDefinition;
 use crate::error::RelationError;
 use crate::relation::Relation;
 use crate::scan_report::RecordCounts;
-use crate::table::LocatedValues;
+use crate::table::{LocatedValues, NOT_PRIMARY};
 use crate::unfit_rows::UnfitRows;
 
 /// The keys of one part of a truncation, and of one batch of rows.
@@ -319,7 +319,10 @@ impl LastRecords {
             // With another type, the bytes of a deleted key can be those of a live one: 100.00 has the digits of 1.0000. So
             // the deletion is not copied, and neither are the records that it hides.
             let deletion = versions.iter().rposition(|(_, records)| is_retyped && records.is_none());
-            for (version, records) in versions.into_iter().skip(deletion.map_or(0, |at| at + 1)) {
+            // A key that had no primary key can have one now, so its deletion would no longer hide its earlier records.
+            let can_move = self.primary_key.is_some() && key.first() == Some(&NOT_PRIMARY);
+            let hidden = versions.iter().rposition(|(_, records)| can_move && records.is_none()).unwrap_or(0);
+            for (version, records) in versions.into_iter().skip(deletion.map_or(hidden, |at| at + 1)) {
                 let Some(KeyRecords { partition, records, .. }) = records else {
                     deletions.push((key.clone(), version));
                     continue;

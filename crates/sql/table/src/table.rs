@@ -26,6 +26,7 @@ use daybook_record::Record;
 use daybook_text::SqlError;
 use daybook_types::{Lsn, Offset, PartitionId};
 
+pub(crate) use self::identity::NOT_PRIMARY;
 pub use self::identity::{KeyDecoder, KeySearch, KeySpellings, comparable};
 pub use self::removals::{REMOVAL_HEADER, is_removal};
 pub use self::row_search::{FoundRecords, RowCondition, RowSearch};

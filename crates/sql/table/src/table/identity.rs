@@ -40,7 +40,7 @@ use crate::subject::Part;
 use crate::{PrimaryKeyFormat, UNCOMMITTED_OFFSET};
 
 /// Precedes a canonical form in a table with a primary key. No encoded primary key begins with it.
-const NOT_PRIMARY: u8 = 0xfe;
+pub(crate) const NOT_PRIMARY: u8 = 0xfe;
 /// The schema ids that one decoder remembers.
 const SCHEMAS_MAX: usize = 256;
 
