@@ -93,6 +93,16 @@ def test_only_the_readers_of_an_unfit_value_fail():
 
 
 @long_tier
+def test_a_wider_key_does_not_make_other_rows_unreadable():
+    with accounts() as app:
+        produce(app, account(1, "bob", LARGE))
+        expect_unfit(app, "SELECT balance FROM accounts")
+        app.sql("ALTER TABLE accounts ALTER id TYPE bigint")
+        app.expect("SELECT balance FROM accounts WHERE id = 2", [(20,)])
+        expect_unfit(app, "SELECT balance FROM accounts WHERE id = 1")
+
+
+@long_tier
 def test_a_real_can_become_double_precision_under_a_view():
     with Deployment() as app:
         app.sql("CREATE TOPIC accounts", "CREATE TABLE accounts (id int PRIMARY KEY, balance real) FROM TOPIC accounts ENVELOPE UPSERT",

@@ -14,12 +14,14 @@ pub struct ColumnChanges {
     /// For each column, its index in the earlier version. `None` if it was added.
     pub earlier_positions: Vec<Option<usize>>,
     pub dropped: Vec<ColumnId>,
+    /// Whether any column has got a wider type.
+    pub widens_columns: bool,
 }
 
 impl ColumnChanges {
     /// `None` if the rows of `old` must be written again for `new`.
     pub fn between(old: &TableDefinition, new: &TableDefinition) -> Option<Self> {
-        let mut changes = Self { earlier_positions: Vec::new(), dropped: Vec::new() };
+        let mut changes = Self { earlier_positions: Vec::new(), dropped: Vec::new(), widens_columns: false };
         for (at, column) in new.columns.iter().enumerate() {
             let position = old.columns.iter().position(|earlier| earlier.id == column.id);
             changes.earlier_positions.push(position);
@@ -29,7 +31,7 @@ impl ColumnChanges {
                 }
                 Some(earlier) if column.has_type_of(earlier) => {}
                 Some(earlier) if new.primary_key.contains(&at) && !has_same_key_bytes(earlier, column) => return None,
-                Some(_) => {}
+                Some(_) => changes.widens_columns = true,
                 None if has_own_field(column, old) && has_older_value(new, at) => {}
                 None => return None,
             }

@@ -18,8 +18,13 @@ impl LastRecords {
         changes: &ColumnChanges,
         is_stopping: &dyn Fn() -> bool,
     ) -> Result<bool, RelationError> {
-        if !changes.adds_columns() && self.omitted.rejected.count() == 0 {
+        let has_rejected = self.omitted.rejected.count() > 0;
+        if !changes.adds_columns() && !has_rejected {
             return Ok(true);
+        }
+        // The description of an unfit row would lose its value in the widened column, and then cover healthy rows too.
+        if changes.widens_columns && has_rejected {
+            return Ok(false);
         }
 
         let mut keys = self.packing.unread.keys();
