@@ -2,6 +2,7 @@
 
 import random
 
+import psycopg
 import statements
 import topics
 from harness import wait_until
@@ -77,7 +78,7 @@ def erase(world, table, key):
         options = "WITH (rebuild = 'visits')"
         world.in_model("DELETE FROM expired_clicks")
 
-    (erasure, *_), *_ = result = world.node.sql(f"ERASE FROM {table.name} WHERE {label} = '{person}' {options}")
+    (erasure, *_), *_ = result = erase_where(world, table, f"{label} = '{person}' {options}", key)
     if erasure is None:
         raise Failure(f"ERASE does not find a row of {table.id}", result)
     world.node.command("erasure", "describe", erasure, "--wait")
@@ -95,6 +96,16 @@ def erase(world, table, key):
     world.snapshots.clear()
     world.snapshots[table.id] = kept
     world.backup = None
+
+
+def erase_where(world, table, condition, key):
+    """A label in `stock` can once have been unfit. Daybook then cannot compare it, and tells the user to name another column."""
+    try:
+        return world.node.sql(f"ERASE FROM {table.name} WHERE {condition}")
+    except psycopg.errors.ObjectNotInPrerequisiteState as error:
+        if table.id != "stock" or "does not fit" not in str(error):
+            raise
+        return world.node.sql(f"ERASE FROM {table.name} WHERE {table.key} = {key}")
 
 
 def record_key(world, table, topic, key):
