@@ -153,8 +153,6 @@ pub(crate) struct RecordHeader {
     pub what: RecordType,
     /// For an entry, the kind that the caller supplied.
     pub kind: u8,
-    /// For a compressed entry, the length of its original payload, rounded up. Otherwise 0.
-    pub expanded_kib: u16,
     pub seq: Seq,
     /// The highest sequence number known to be durable when this was written.
     pub synced: Seq,
@@ -170,7 +168,6 @@ impl RecordHeader {
         bytes[8..12].copy_from_slice(&self.prev.to_le_bytes());
         bytes[12] = self.what as u8;
         bytes[13] = self.kind;
-        bytes[14..16].copy_from_slice(&self.expanded_kib.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.seq.0.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.synced.0.to_le_bytes());
         bytes[32..40].copy_from_slice(&term.to_le_bytes());
@@ -196,8 +193,8 @@ impl RecordHeader {
             _ => return None,
         };
         let payload_bytes = u32_at(bytes, 4);
-        let expanded_kib = u16::from_le_bytes([bytes[14], bytes[15]]);
-        if (expanded_kib != 0 && what != RecordType::Entry) || payload_bytes as usize > PAYLOAD_BYTES_MAX {
+        let reserved = u16::from_le_bytes([bytes[14], bytes[15]]);
+        if reserved != 0 || payload_bytes as usize > PAYLOAD_BYTES_MAX {
             return None;
         }
         Some(Self {
@@ -206,7 +203,6 @@ impl RecordHeader {
             prev: u32_at(bytes, 8),
             what,
             kind: bytes[13],
-            expanded_kib,
             seq: Seq(u64_at(bytes, 16)),
             synced: Seq(u64_at(bytes, 24)),
             log_id: decode_log_id(u64_at(bytes, 32), u64_at(bytes, 40)),
@@ -216,11 +212,6 @@ impl RecordHeader {
     /// With header and padding.
     pub(crate) fn record_bytes(&self) -> u64 {
         record_bytes(u64::from(self.payload_bytes))
-    }
-
-    /// About how many bytes compression has saved.
-    pub(crate) fn saved_bytes(&self) -> u64 {
-        (u64::from(self.expanded_kib) * 1024).saturating_sub(u64::from(self.payload_bytes))
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use daybook_types::Lsn;
 use daybook_world::DiskFile;
 
-use crate::format::{LogId, RecordHeader, SEGMENT_HEADER_BYTES, Seed, Seq};
+use crate::format::{LogId, SEGMENT_HEADER_BYTES, Seed, Seq};
 
 /// The immutable properties of a segment in use.
 #[derive(Debug)]
@@ -31,22 +31,9 @@ struct Segment {
     positions: Vec<u32>,
     /// End of the last record.
     end: u64,
-    /// For each compressed entry, its position and the bytes that compression has saved in it and in the earlier ones.
-    savings: Vec<(u64, u64)>,
 }
 
 impl Segment {
-    /// The size that the records from the byte `start` to `end` would have without compression. Limits use this size,
-    /// because it is what the entries need in memory and in a checkpoint.
-    fn expanded_bytes(&self, start: u64, end: u64) -> u64 {
-        end - start + self.saved_before(end) - self.saved_before(start)
-    }
-
-    fn saved_before(&self, at: u64) -> u64 {
-        let count = self.savings.partition_point(|(position, _)| *position < at);
-        self.savings[..count].last().map_or(0, |(_, saved)| *saved)
-    }
-
     fn last(&self) -> Option<Lsn> {
         let count = self.positions.len() as u64;
         (count > 0).then(|| Lsn(self.base.0 + count - 1))
@@ -61,8 +48,6 @@ pub(crate) struct Run {
     pub positions: Vec<u32>,
     /// Upper bound for the end of the last entry.
     pub end: u64,
-    /// The size up to `end`, without compression.
-    pub expanded_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -115,21 +100,17 @@ impl Index {
 
     pub(crate) fn add_segment(&mut self, file: Arc<SegmentFile>) {
         let base = self.next().unwrap_or_default();
-        let segment = Segment { file, base, positions: Vec::new(), end: SEGMENT_HEADER_BYTES, savings: Vec::new() };
-        self.segments.push_back(segment);
+        self.segments.push_back(Segment { file, base, positions: Vec::new(), end: SEGMENT_HEADER_BYTES });
     }
 
     /// An entry at `at` of the newest segment.
-    pub(crate) fn add_entry(&mut self, log_id: LogId, at: u64, header: &RecordHeader) {
+    pub(crate) fn add_entry(&mut self, log_id: LogId, at: u64, end: u64) {
         let segment = self.newest();
         if segment.positions.is_empty() {
             segment.base = log_id.1;
         }
         segment.positions.push(u32::try_from(at).expect("segments are shorter than 4 GiB"));
-        segment.end = at + header.record_bytes();
-        if header.saved_bytes() > 0 {
-            segment.savings.push((at, segment.saved_before(at) + header.saved_bytes()));
-        }
+        segment.end = end;
         self.last = Some(log_id);
     }
 
@@ -186,14 +167,13 @@ impl Index {
         free
     }
 
-    /// Size in bytes of the log after `lsn`, without compression.
+    /// Size in bytes of the log after `lsn`.
     pub(crate) fn bytes_after(&self, lsn: Lsn) -> u64 {
         let Some(first) = self.first() else { return 0 };
         let Some((number, offset)) = self.locate(lsn.next().max(first)) else { return 0 };
         let segment = &self.segments[number];
-        let whole_bytes = |later: &Segment| later.expanded_bytes(SEGMENT_HEADER_BYTES, later.end);
-        let later: u64 = self.segments.range(number + 1..).map(whole_bytes).sum();
-        segment.expanded_bytes(u64::from(segment.positions[offset]), segment.end) + later
+        let later: u64 = self.segments.range(number + 1..).map(|later| later.end - SEGMENT_HEADER_BYTES).sum();
+        segment.end - u64::from(segment.positions[offset]) + later
     }
 
     /// Entries from `from` to at most `to` (exclusive) that lie in one segment within `bytes_max`, or one that is
@@ -208,15 +188,14 @@ impl Index {
         let mut end = start;
         while count < asked.min(available.len()) {
             let next_end = available.get(count + 1).map_or(segment.end, |at| u64::from(*at));
-            if count > 0 && segment.expanded_bytes(start, next_end) > bytes_max as u64 {
+            if count > 0 && next_end - start > bytes_max as u64 {
                 break;
             }
             end = next_end;
             count += 1;
         }
         let positions = available[..count].to_vec();
-        let expanded_bytes = segment.expanded_bytes(start, end);
-        (count > 0).then(|| Run { segment: segment.file.clone(), first: from, positions, end, expanded_bytes })
+        (count > 0).then(|| Run { segment: segment.file.clone(), first: from, positions, end })
     }
 
     /// Segment and index in its positions.

@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 use daybook_types::{Lsn, Term};
 use daybook_world::Disk;
 
-use crate::compression::expand;
 use crate::directory::{Listing, find_segments};
-use crate::error::{Damage, DamageReason, OpenError};
+use crate::error::OpenError;
 use crate::find_log_end::{Step, Walk};
 use crate::format::RecordType;
 use crate::hard_state;
@@ -82,10 +81,7 @@ impl Scan {
         };
         let content = match (header.what, header.log_id) {
             (RecordType::Entry, Some((term, lsn))) => {
-                let stored = walk.reader().stored_payload(at, &header)?;
-                let damage = || Damage::new(&walk.segments()[segment].path, at, Some(lsn), DamageReason::Checksum);
-                let payload = expand(stored, header.expanded_kib).ok_or_else(damage)?;
-                Content::Entry(Record { term, lsn, kind: header.kind, payload })
+                Content::Entry(Record { term, lsn, kind: header.kind, payload: walk.reader().payload(at, &header)? })
             }
             (RecordType::Truncate, last) => Content::Truncated { last },
             (RecordType::Purge, Some(through)) => Content::Purged { through },

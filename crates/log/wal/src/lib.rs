@@ -15,7 +15,6 @@
 //! - `wal.rs`, `options.rs`: the interface.
 //! - `format.rs`, `directory.rs`: the bytes and the names of segments.
 //! - `writer.rs`, `sync.rs`: appending, and one fdatasync for all waiting appends.
-//! - `compression.rs`: LZ4 for large entries.
 //! - `preallocate_and_recycle.rs`, `provisional.rs`: preparing the next segment.
 //! - `index.rs`, `read_entries.rs`, `segment_reader.rs`: finding and reading entries.
 //! - `find_log_end.rs`, `recovery.rs`: opening the log after a crash.
@@ -23,7 +22,6 @@
 //! - `inspect.rs`, `salvage.rs`: verifying and repairing the log of a stopped node.
 
 mod background;
-mod compression;
 mod directory;
 mod error;
 mod find_log_end;
@@ -44,7 +42,6 @@ mod witness;
 mod writer;
 
 pub use background::Background;
-pub use compression::{BLOCK_MAGIC, STORED_BLOCK_BYTES_MAX, expand_block};
 pub use directory::SPARE_SUFFIX;
 pub use error::{Damage, DamageReason, Failure, FailureCause, OpenError, ReadError};
 pub use format::PAYLOAD_BYTES_MAX;

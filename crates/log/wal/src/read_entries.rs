@@ -8,7 +8,6 @@ use daybook_types::codec::Codec;
 use daybook_types::{Lsn, Term};
 use parking_lot::RwLock;
 
-use crate::compression::expand;
 use crate::error::{Damage, DamageReason, ReadError};
 use crate::format::{RECORD_HEADER_BYTES, RecordHeader, RecordType};
 use crate::index::{Index, Run};
@@ -38,7 +37,7 @@ pub(crate) fn read(index: &RwLock<Index>, from: Lsn, to: Lsn, bytes_max: usize) 
             index.run(next, to, bytes_left)
         };
         let Some(run) = run else { break };
-        let bytes = usize::try_from(run.expanded_bytes).unwrap_or(usize::MAX);
+        let bytes = usize::try_from(run.end - u64::from(run.positions[0])).unwrap_or(usize::MAX);
         if !records.is_empty() && bytes > bytes_left {
             break;
         }
@@ -84,12 +83,12 @@ pub(crate) fn read_run(run: &Run, bytes_max: usize, records: &mut Vec<Record>) -
         let expected = record
             .filter(|header| header.what == RecordType::Entry && header.seq >= run.segment.first_seq)
             .and_then(|header| header.log_id.filter(|(_, found)| *found == lsn).map(|(term, _)| (term, header)));
-        let damage = || Damage::new(&run.segment.path, u64::from(*position), Some(lsn), DamageReason::Checksum);
-        let (term, header) = expected.ok_or_else(damage)?;
-
+        let Some((term, header)) = expected else {
+            let byte = u64::from(*position);
+            return Err(Damage::new(&run.segment.path, byte, Some(lsn), DamageReason::Checksum).into());
+        };
         let payload_start = offset + RECORD_HEADER_BYTES as usize;
-        let stored = buffer.slice(payload_start..payload_start + header.payload_bytes as usize);
-        let payload = expand(stored, header.expanded_kib).ok_or_else(damage)?;
+        let payload = buffer.slice(payload_start..payload_start + header.payload_bytes as usize);
         records.push(Record { term, lsn, kind: header.kind, payload });
     }
     Ok(())

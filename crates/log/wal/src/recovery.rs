@@ -193,7 +193,7 @@ fn gather(walk: &mut Walk<'static>, files: &[Arc<SegmentFile>]) -> Result<WalkSu
                 let end = at + header.record_bytes();
                 match (header.what, header.log_id) {
                     (RecordType::Entry, Some(log_id)) => {
-                        gathered.index.add_entry(log_id, at, &header);
+                        gathered.index.add_entry(log_id, at, end);
                         gathered.entries += 1;
                     }
                     (what, log_id) => apply_control(&mut gathered.index, what, log_id, end),

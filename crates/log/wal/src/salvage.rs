@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 use daybook_types::{Lsn, Term};
 use daybook_world::{Disk, DiskError, Verb};
 
-use crate::compression::expand;
 use crate::directory::{HARD_STATE, inspect, is_segment, named_lsn, spare_path};
 use crate::error::OpenError;
 use crate::format::{
@@ -147,14 +146,8 @@ impl Salvage {
     }
 
     fn read(&self, entry: &IntactEntry) -> Result<Record, DiskError> {
-        let invalid =
-            || DiskError { verb: Verb::Read, path: self.dir.clone(), source: std::io::ErrorKind::InvalidData.into() };
-        let payload = expand(self.stored_payload(entry)?, entry.header.expanded_kib).ok_or_else(invalid)?;
+        let payload = self.segments[entry.segment].reader().payload(entry.at, &entry.header)?;
         Ok(Record { term: entry.id.0, lsn: entry.id.1, kind: entry.header.kind, payload })
-    }
-
-    fn stored_payload(&self, entry: &IntactEntry) -> Result<bytes::Bytes, DiskError> {
-        self.segments[entry.segment].reader().stored_payload(entry.at, &entry.header)
     }
 
     /// Replaces the log, which must not be open, with [`Self::entries`]. Durable on return.
@@ -178,20 +171,11 @@ impl Salvage {
         let mut at = SEGMENT_HEADER_BYTES;
         let mut seq = first_seq;
         let mut prev = 0;
-        let mut write = |what, kind, expanded_kib, log_id, payload: bytes::Bytes| {
+        let mut write = |what, kind, log_id, payload: bytes::Bytes| {
             let payload_bytes = payload.len() as u32;
             // The file is named only when all of it is durable, so each record can confirm the previous one.
-            let mut header = RecordHeader {
-                crc: 0,
-                payload_bytes,
-                prev,
-                what,
-                kind,
-                expanded_kib,
-                seq,
-                synced: seq.before(),
-                log_id,
-            };
+            let mut header =
+                RecordHeader { crc: 0, payload_bytes, prev, what, kind, seq, synced: seq.before(), log_id };
             let bytes = header.encode(&seed, std::slice::from_ref(&payload));
             file.write_all_at(&[&bytes[..], &payload, padding(payload_bytes)].map(IoSlice::new), at)?;
             at += header.record_bytes();
@@ -199,11 +183,11 @@ impl Salvage {
             prev = header.crc;
             Ok::<_, DiskError>(())
         };
-        for entry in &self.kept {
-            let RecordHeader { kind, expanded_kib, .. } = entry.header;
-            write(RecordType::Entry, kind, expanded_kib, Some(entry.id), self.stored_payload(entry)?)?;
+        for entry in self.entries() {
+            let entry = entry?;
+            write(RecordType::Entry, entry.kind, Some((entry.term, entry.lsn)), entry.payload)?;
         }
-        write(RecordType::Mark, 0, 0, None, bytes::Bytes::new())?;
+        write(RecordType::Mark, 0, None, bytes::Bytes::new())?;
         file.sync_data()?;
         disk.rename(&path, &unused_path(disk, &self.dir, first_lsn, first_seq)?)?;
         disk.sync_dir(&self.dir)?;

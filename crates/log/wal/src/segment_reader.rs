@@ -104,8 +104,8 @@ impl<'a> Reader<'a> {
         Ok(finish(&digest) == header.crc)
     }
 
-    /// The payload of a verified record, as it is stored.
-    pub(crate) fn stored_payload(&self, at: u64, header: &RecordHeader) -> Result<Bytes, DiskError> {
+    /// The payload of a verified record.
+    pub(crate) fn payload(&self, at: u64, header: &RecordHeader) -> Result<Bytes, DiskError> {
         let mut payload = vec![0; header.payload_bytes as usize];
         let count = self.source.read_at(&mut payload, at + RECORD_HEADER_BYTES)?;
         payload.truncate(count);

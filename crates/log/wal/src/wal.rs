@@ -357,7 +357,7 @@ impl Wal {
         self.index.read().purged()
     }
 
-    /// Size in bytes of the log after `lsn`, without compression.
+    /// Size in bytes of the log after `lsn`.
     pub fn bytes_after(&self, lsn: Lsn) -> u64 {
         self.index.read().bytes_after(lsn)
     }

@@ -13,7 +13,6 @@ use daybook_types::{Lsn, Term};
 use daybook_world::{Disk, DiskError, DiskFile};
 use parking_lot::RwLock;
 
-use crate::compression::{Compressed, Compressor};
 use crate::directory::segment_path;
 use crate::error::Failure;
 use crate::format::{
@@ -36,23 +35,9 @@ pub struct RecordRef<'a> {
     pub parts: &'a [Bytes],
 }
 
-/// An entry in the form in which it is written.
-struct StoredEntry<'a> {
-    record: RecordRef<'a>,
-    compressed: Option<Compressed>,
-}
-
-impl StoredEntry<'_> {
-    fn parts(&self) -> &[Bytes] {
-        self.compressed.as_ref().map_or(self.record.parts, |compressed| std::slice::from_ref(&compressed.blocks))
-    }
-
+impl RecordRef<'_> {
     fn payload_bytes(&self) -> usize {
-        self.parts().iter().map(Bytes::len).sum()
-    }
-
-    fn expanded_kib(&self) -> u16 {
-        self.compressed.as_ref().map_or(0, |compressed| compressed.expanded_kib)
+        self.parts.iter().map(Bytes::len).sum()
     }
 }
 
@@ -94,10 +79,9 @@ pub(crate) struct WalWriter {
     is_new_file: bool,
     /// Writes since the last large one.
     small_writes: u32,
-    compressor: Compressor,
     /// Reused between appends to avoid allocations.
     headers: Vec<[u8; RECORD_HEADER_BYTES as usize]>,
-    spans: Vec<(LogId, u64, RecordHeader)>,
+    spans: Vec<(LogId, u64, u64)>,
 }
 
 impl WalWriter {
@@ -119,7 +103,6 @@ impl WalWriter {
             asked_for_next: false,
             is_new_file: false,
             small_writes: RECENT_WRITES,
-            compressor: Compressor::default(),
             headers: Vec::new(),
             spans: Vec::new(),
         }
@@ -127,21 +110,20 @@ impl WalWriter {
 
     /// Writes entries; the caller has checked that the log hasn't failed.
     pub(crate) fn entries(&mut self, records: &[RecordRef<'_>]) -> Result<(), Failure> {
-        let entries: Vec<_> = records.iter().map(|record| self.stored_form(*record)).collect();
         let mut next = self.shared.index.read().next();
-        for entry @ StoredEntry { record, .. } in &entries {
+        for record in records {
             assert!(
                 next.is_none_or(|next| next == record.lsn) && record.lsn.0 != u64::MAX,
                 "append of LSN {}, expected {next:?}",
                 record.lsn
             );
-            assert!(entry.payload_bytes() <= PAYLOAD_BYTES_MAX, "a payload of {} bytes", entry.payload_bytes());
+            assert!(record.payload_bytes() <= PAYLOAD_BYTES_MAX, "a payload of {} bytes", record.payload_bytes());
             next = Some(record.lsn.next());
         }
         if self.is_new_file && self.wants_zeros() && self.shared.spares.is_ready() {
             self.next_segment(0)?;
         }
-        let mut rest = &entries[..];
+        let mut rest = records;
         while let Some(first) = rest.first() {
             let fitting = self.fitting(rest);
             if fitting == 0 {
@@ -157,14 +139,6 @@ impl WalWriter {
             self.shared.spares.ask();
         }
         Ok(())
-    }
-
-    /// Without an fsync for each write, a checkpoint often removes a file of the log before it reaches the disk. Compression
-    /// would then only cost time.
-    fn stored_form<'a>(&mut self, record: RecordRef<'a>) -> StoredEntry<'a> {
-        let reaches_disk = self.shared.policy == SyncPolicy::Always;
-        let compressed = if reaches_disk { self.compressor.compress(record.parts) } else { None };
-        StoredEntry { record, compressed }
     }
 
     /// Continues in a new segment, if the active one is the one that begins with record `first_seq`.
@@ -207,7 +181,7 @@ impl WalWriter {
         if self.at + record_bytes(0) > self.active.capacity {
             self.next_segment(record_bytes(0))?;
         }
-        let (bytes, header) = self.encode(what, 0, 0, log_id, &[]);
+        let (bytes, header) = self.encode(what, 0, log_id, &[]);
         let end = self.at + header.record_bytes();
         let parts = [IoSlice::new(&bytes), IoSlice::new(self.rest_of_page(end))];
         let written = self.active.file.write_all_at(&parts, self.at);
@@ -219,9 +193,9 @@ impl WalWriter {
     }
 
     /// How many leading records fit in the current segment.
-    fn fitting(&self, records: &[StoredEntry<'_>]) -> usize {
+    fn fitting(&self, records: &[RecordRef<'_>]) -> usize {
         let mut room = self.active.capacity - self.at;
-        let fits = |record: &&StoredEntry<'_>| match room.checked_sub(record_bytes(record.payload_bytes() as u64)) {
+        let fits = |record: &&RecordRef<'_>| match room.checked_sub(record_bytes(record.payload_bytes() as u64)) {
             Some(left) => {
                 room = left;
                 true
@@ -231,41 +205,37 @@ impl WalWriter {
         records.iter().take_while(fits).count()
     }
 
-    fn write(&mut self, entries: &[StoredEntry<'_>]) -> Result<(), DiskError> {
+    fn write(&mut self, records: &[RecordRef<'_>]) -> Result<(), DiskError> {
         self.headers.clear();
         self.spans.clear();
         let start = self.at;
         let mut at = start;
         assert!(self.shared.index.read().ends_at(&self.active, start), "a record follows the one before it");
 
-        for entry in entries {
-            let RecordRef { term, lsn, kind, .. } = entry.record;
-            let (bytes, header) =
-                self.encode(RecordType::Entry, kind, entry.expanded_kib(), Some((term, lsn)), entry.parts());
+        for record in records {
+            let log_id = (record.term, record.lsn);
+            let (bytes, header) = self.encode(RecordType::Entry, record.kind, Some(log_id), record.parts);
+            let end = at + header.record_bytes();
             self.headers.push(bytes);
-            self.spans.push(((term, lsn), at, header));
-            at += header.record_bytes();
+            self.spans.push((log_id, at, end));
+            at = end;
         }
-        let parts: usize = entries.iter().map(|entry| entry.parts().len() + 2).sum();
+        let parts: usize = records.iter().map(|record| record.parts.len() + 2).sum();
         let mut slices = Vec::with_capacity(parts + 1);
-        for (entry, header) in entries.iter().zip(&self.headers) {
+        for (record, header) in records.iter().zip(&self.headers) {
             slices.push(IoSlice::new(header));
-            slices.extend(entry.parts().iter().map(|part| IoSlice::new(part)));
-            slices.push(IoSlice::new(padding(entry.payload_bytes() as u32)));
+            slices.extend(record.parts.iter().map(|part| IoSlice::new(part)));
+            slices.push(IoSlice::new(padding(record.payload_bytes() as u32)));
         }
         slices.push(IoSlice::new(self.rest_of_page(at)));
         self.active.file.write_all_at(&slices, start)?;
 
         let mut index = self.shared.index.write();
-        for (log_id, at, header) in &self.spans {
-            index.add_entry(*log_id, *at, header);
+        for (log_id, at, end) in &self.spans {
+            index.add_entry(*log_id, *at, *end);
         }
         drop(index);
         self.advance(at);
-        if entries.iter().any(|entry| entry.compressed.is_some()) {
-            // Files of zeros would cost the bytes that compression has saved.
-            self.small_writes = 0;
-        }
         Ok(())
     }
 
@@ -281,7 +251,6 @@ impl WalWriter {
         &mut self,
         what: RecordType,
         kind: u8,
-        expanded_kib: u16,
         log_id: Option<LogId>,
         parts: &[Bytes],
     ) -> ([u8; RECORD_HEADER_BYTES as usize], RecordHeader) {
@@ -292,7 +261,6 @@ impl WalWriter {
             prev: self.prev,
             what,
             kind,
-            expanded_kib,
             seq: self.next_seq,
             synced: self.shared.syncer.durable_seq(),
             log_id,

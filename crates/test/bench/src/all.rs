@@ -2,7 +2,7 @@
 
 use daybook_client::session::Session;
 
-use crate::arguments::{AllBench, ConsumeBench, Content, LatencyBench, Load, Span, SyncBench};
+use crate::arguments::{AllBench, ConsumeBench, LatencyBench, Load, Span, SyncBench};
 use crate::lanes::BenchTopic;
 use crate::process::UsageMonitor;
 use crate::report::Report;
@@ -65,7 +65,6 @@ async fn write_and_read(
 
 fn load(bench: &AllBench, record_bytes: u32, partitions: u16, connections: u16) -> Load {
     Load {
-        content: Content::Letters,
         schema_id: None,
         record_bytes,
         partitions,

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand};
 use daybook_client::session::GlobalFlags;
 use daybook_client::values;
 use daybook_kafka_client::Acks;
@@ -53,26 +53,12 @@ impl BenchCommand {
     }
 }
 
-/// What the values of records consist of. This decides how well they can be compressed.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum Content {
-    /// Random letters from A to Z, as in Kafka's benchmark.
-    Letters,
-    /// Random bytes.
-    Random,
-    /// The orders of a shop, with random uuids, times, names and prices. Each has as many items as fit.
-    Json,
-}
-
 /// Workload parameters.
 #[derive(Clone, Debug, Args)]
 pub struct Load {
     /// Bytes of a record's value; it has no key.
     #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(16..=1_000_000))]
     pub record_bytes: u32,
-    /// What the values consist of.
-    #[arg(long, value_enum, default_value_t = Content::Letters)]
-    pub content: Content,
 
     /// Begin each value with the registry prefix for this schema.
     #[arg(long, value_name = "ID")]

@@ -12,7 +12,7 @@ use daybook_record::event::{NewEvent, header, push};
 use daybook_record::{BatchBuilder, Compression};
 use rand::RngExt;
 
-use crate::arguments::{Content, EventsBench, EventsCommand, Load};
+use crate::arguments::{EventsBench, EventsCommand, Load};
 use crate::payload;
 use crate::report::Report;
 
@@ -80,7 +80,6 @@ fn batch() -> BatchBuilder {
 /// Describes the workload for the report.
 fn load(bench: &EventsBench, connections: u16, events: u32, batch_bytes: usize) -> Load {
     Load {
-        content: Content::Random,
         schema_id: None,
         record_bytes: bench.event_bytes,
         partitions: 1,

@@ -19,8 +19,6 @@ use crate::report::{Latencies, Report, RunCounters};
 
 /// Bytes of a request, batches of several partitions together; Kafka's own default for producers.
 const REQUEST_BYTES_MAX: usize = 1024 * 1024;
-/// Connections send different values. Otherwise one entry of the log would have equal batches, and compress too well.
-const POOLS_MAX: u16 = 32;
 pub(crate) const ANSWER_TIMEOUT_MS: i32 = 30_000;
 
 pub async fn run(session: &Session, bench: &ProduceBench) -> anyhow::Result<Report> {
@@ -67,14 +65,13 @@ impl Plan {
 
 /// Writes as planned over all connections at once.
 pub async fn drive(bench_topic: &mut BenchTopic, load: &Load, plan: Plan) -> anyhow::Result<RunCounters> {
-    let pools = (0..load.connections.min(POOLS_MAX)).map(|number| Pool::build(load, number).map(Arc::new));
-    let pools = pools.collect::<anyhow::Result<Vec<_>>>()?;
+    let pool = Arc::new(Pool::build(load)?);
     let mut progress = ProgressDisplay::new(Unit::Records, plan.records.map(|each| each * u64::from(load.connections)));
     let (sender, mut counts) = tokio::sync::mpsc::channel(64);
     let mut tasks = JoinSet::new();
     let lanes = bench_topic.lanes(load.connections).await?;
     let started = Instant::now();
-    for (lane, pool) in lanes.into_iter().zip(pools.iter().cycle()) {
+    for lane in lanes {
         let writer = ProducingConnection {
             topic: bench_topic.topic.name.clone(),
             topic_id: bench_topic.topic.id,

@@ -21,7 +21,7 @@ pub async fn run(session: &Session, bench: &SyncBench) -> anyhow::Result<Report>
     if load.acks == Acks::None {
         anyhow::bail!("--acks 0 gets no response to wait for; use 1 or all");
     }
-    let pool = Pool::of(&load, 1, 0)?;
+    let pool = Pool::of(&load, 1)?;
     load.batch_bytes = pool.batch(0).len() as u64;
     let mut bench_topic = BenchTopic::open(session, &load).await?;
     let report = measure(session, bench, &load, &pool, &mut bench_topic).await;

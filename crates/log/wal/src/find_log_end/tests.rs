@@ -77,7 +77,6 @@ fn entry(seq: u64, prev: u32, lsn: u64) -> RecordHeader {
         prev,
         what: RecordType::Entry,
         kind: 0,
-        expanded_kib: 0,
         seq: Seq(seq),
         synced: Seq(0),
         log_id: Some((Term(1), Lsn(lsn))),

@@ -29,7 +29,7 @@ prop_compose! {
         synced in any::<u64>(),
         log_id in log_id(),
     ) -> RecordHeader {
-        RecordHeader { crc: 0, payload_bytes: 0, prev, what, kind, expanded_kib: 0, seq: Seq(seq), synced: Seq(synced), log_id }
+        RecordHeader { crc: 0, payload_bytes: 0, prev, what, kind, seq: Seq(seq), synced: Seq(synced), log_id }
     }
 }
 
@@ -109,7 +109,6 @@ fn version_1_stays_as_it_is() {
         prev: 0x0102_0304,
         what: RecordType::Entry,
         kind: 9,
-        expanded_kib: 0,
         seq: Seq(8),
         synced: Seq(7),
         log_id: Some((Term(3), Lsn(42))),

@@ -2,7 +2,6 @@
 
 #![allow(clippy::unwrap_used)]
 
-mod compression;
 mod damage;
 mod failure;
 mod fixture;

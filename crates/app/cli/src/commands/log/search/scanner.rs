@@ -57,13 +57,7 @@ impl Scanner {
     }
 
     pub fn scan(&self, content: &dyn Content, bytes: u64) -> io::Result<Found> {
-        self.scan_forms(content, bytes, true)
-    }
-
-    /// A compressed entry of the WAL can contain all other forms, but no second such entry.
-    fn scan_forms(&self, content: &dyn Content, bytes: u64, can_have_entries: bool) -> io::Result<Found> {
         let mut found = Found::new();
-        let mut entry_end = 0;
         for start in (0..bytes).step_by(WINDOW_BYTES).take_while(|start| !content.is_hole_from(*start)) {
             let window = content.part(start, WINDOW_BYTES + OVERLAP_BYTES)?;
             self.search(&window, &mut found, |at, form| (start + at as u64, form));
@@ -85,15 +79,6 @@ impl Scanner {
                 daybook_kv::visit_block(&whole(at, length)?, &mut |part| {
                     self.search(part, &mut found, |_, _| (start + at as u64, "block of a store"));
                 });
-            }
-            for at in memmem::find_iter(&window, &daybook_wal::BLOCK_MAGIC).map(|at| start + at as u64) {
-                if can_have_entries && at >= entry_end {
-                    let entry;
-                    (entry, entry_end) = expand_entry(content, at)?;
-                    for text in self.scan_forms(&entry, entry.len() as u64, false)?.into_keys() {
-                        found.entry(text).or_insert((at, "compressed entry"));
-                    }
-                }
             }
         }
         Ok(found)
@@ -136,19 +121,6 @@ fn spellings_of(text: &str) -> BTreeSet<String> {
     let lower = ascii(|unit| format!("\\u{unit:04x}"));
     let upper = ascii(|unit| format!("\\u{unit:04X}"));
     BTreeSet::from([text.to_owned(), json.to_owned(), lower, upper])
-}
-
-/// Decompresses the consecutive blocks of a WAL entry, from the one at `start` on. Also returns where they end.
-fn expand_entry(content: &dyn Content, start: u64) -> io::Result<(Bytes, u64)> {
-    let mut entry = Vec::new();
-    let mut at = start;
-    while entry.len() < EXPANDED_BYTES_MAX {
-        let stored = content.part(at, daybook_wal::STORED_BLOCK_BYTES_MAX)?;
-        let Some((block, stored_bytes)) = daybook_wal::expand_block(&stored) else { break };
-        entry.extend(block);
-        at += stored_bytes as u64;
-    }
-    Ok((entry.into(), at))
 }
 
 /// The position and the length of everything that looks like a compressed batch.

@@ -9,8 +9,7 @@ use arrow::row::{RowConverter, SortField};
 use bytes::Bytes;
 use daybook_kv::{Tables, TablesBatch, TablesOptions};
 use daybook_record::{BatchBuilder, Compression};
-use daybook_types::{Lsn, Term, TimestampMs};
-use daybook_wal::{RecordRef, Wal};
+use daybook_types::TimestampMs;
 
 use super::scanner::{Scanner, WINDOW_BYTES};
 use super::{Report, Search};
@@ -91,21 +90,4 @@ fn a_deleted_key_is_found_although_a_table_omits_its_beginning() {
 
     let in_tables = search.report.matches.iter().filter(|found| found.form == "block of a store");
     assert_eq!(Vec::from_iter(in_tables.map(|found| found.text.clone())), texts[..2]);
-}
-
-#[test]
-fn text_is_found_in_a_compressed_entry_of_the_wal() {
-    // LZ4 stores the repeated parts of the text as references, and the text spans two blocks.
-    let payload = format!("ada@ @example.org {}ada@example.org{}", " ".repeat(65_510), " ".repeat(100_000));
-    let directory = tempfile::tempdir().unwrap();
-    let disk = Arc::new(daybook_world::RealDisk::open(directory.path()).unwrap());
-    let (wal, _) = Wal::open(disk, "wal".as_ref(), daybook_wal::Options::default()).unwrap();
-    wal.append(&[RecordRef { term: Term(1), lsn: Lsn(0), kind: 0, parts: &[payload.into()] }], drop).unwrap();
-    wal.close().unwrap();
-
-    let files = std::fs::read_dir(directory.path().join("wal")).unwrap().map(|file| file.unwrap().path());
-    let segments = files.filter(|path| path.extension().is_some_and(|extension| extension == "wal"));
-    let content: Vec<u8> = segments.flat_map(|path| std::fs::read(path).unwrap()).collect();
-    assert_eq!(form_in(&content, "ada@example.org"), Some("compressed entry"));
-    assert_eq!(form_in(&content, "ada@example.com"), None);
 }
