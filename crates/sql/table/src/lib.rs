@@ -89,7 +89,7 @@ pub use table::{
 pub use time_unit::TimeUnit;
 pub use type_change::{REPLACE_COLUMN, TypeChange};
 pub use uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
-pub use unfit_rows::{ColumnTags, NeedsRows, UnfitColumn, UnfitRows, is_unfit_error, unfit_error, unfit_remedy};
+pub use unfit_rows::{ColumnTags, NeedsRows, UnfitColumn, UnfitRows, unfit_error, unfit_remedy};
 pub use watermark::watermark_id;
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_dataflow::{AffectedRows, type_digest};
-use daybook_text::{SqlError, sqlstate};
+use daybook_text::{ErrorCause, SqlError, sqlstate};
 use daybook_types::ColumnId;
 
 use crate::definition::{Column, TableDefinition};
@@ -22,8 +22,6 @@ use crate::write::type_name;
 pub(crate) const WHOLE_ROW: ColumnId = ColumnId(u32::MAX);
 /// The end of the reason for such rows.
 const DUPLICATE_KEY: &str = "has several records with the same primary key";
-const UNFIT_VALUE_REMEDY: &str =
-    "daybook.table_errors lists the records; correct them, or give the column a wider type";
 
 /// Returns false if a reader discards all of these rows.
 pub type NeedsRows = Arc<dyn Fn(&AffectedRows) -> bool + Send + Sync>;
@@ -94,12 +92,8 @@ impl UnfitColumn {
 
 /// The error for a statement that reads an unfit value. `reason` is that of an [`UnfitColumn`].
 pub fn unfit_error(reason: &str) -> SqlError {
-    SqlError::new(sqlstate::SYSTEM_ERROR, reason).with_hint(unfit_remedy(reason))
-}
-
-/// Whether [`unfit_error`] has made this error for a value that does not fit its type.
-pub fn is_unfit_error(error: &SqlError) -> bool {
-    error.hint.as_deref() == Some(UNFIT_VALUE_REMEDY)
+    let error = SqlError::new(sqlstate::SYSTEM_ERROR, reason).with_hint(unfit_remedy(reason));
+    SqlError { cause: Some(ErrorCause::UnfitRow), ..error }
 }
 
 /// What a user can do about the `reason` of an [`UnfitColumn`].
@@ -107,7 +101,7 @@ pub fn unfit_remedy(reason: &str) -> &'static str {
     if reason.ends_with(DUPLICATE_KEY) {
         "daybook.table_errors lists one of the records; correct the wrong one, or delete it with a tombstone for its key"
     } else {
-        UNFIT_VALUE_REMEDY
+        "daybook.table_errors lists the records with their reasons; correct them, or widen the type if a value is too large"
     }
 }
 

@@ -16,6 +16,15 @@ pub struct SqlError {
     pub hint: Option<String>,
     /// The character position of the error in the text, starting at 1.
     pub position: Option<usize>,
+    /// Clients do not receive it.
+    pub cause: Option<ErrorCause>,
+}
+
+/// A cause that callers must recognize, and that shares its SQLSTATE with other causes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ErrorCause {
+    /// The statement reads a row that does not fit its table.
+    UnfitRow,
 }
 
 impl fmt::Display for SqlError {
@@ -35,7 +44,7 @@ impl std::error::Error for SqlError {}
 
 impl SqlError {
     pub fn new(sqlstate: &'static str, message: impl Into<String>) -> Self {
-        Self { sqlstate, message: message.into(), detail: None, hint: None, position: None }
+        Self { sqlstate, message: message.into(), detail: None, hint: None, position: None, cause: None }
     }
 
     pub fn syntax(message: impl Into<String>) -> Self {

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use daybook_query::{SqlError, to_sql_error};
 use daybook_sql_catalog::CatalogItem;
 use daybook_table::write::{assign, assigned_text};
-use daybook_table::{Column, TableDefinition, TypeChange, is_unfit_error};
+use daybook_table::{Column, TableDefinition, TypeChange};
+use daybook_text::ErrorCause;
 use daybook_value::Zone;
 use daybook_view::IndexKey;
 use futures::TryStreamExt;
@@ -54,7 +55,7 @@ pub(super) async fn set_type(
     if let Some(expected) = expected {
         // A cast rounds 1.25 to an integer, but the record of that value cannot be read as one.
         let found = match checksum(session, new, at, None, &hasher).await {
-            Err(error) if is_unfit_error(&error) => None,
+            Err(error) if error.cause == Some(ErrorCause::UnfitRow) => None,
             result => Some(result?),
         };
         if found != Some(expected) {
