@@ -27,8 +27,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use daybook_connector_api::sink::{
-    ColumnIds, Contents, Epoch, LOAD_COMMIT_INTERVAL, RefusedRow, RefusedRows, SinkBatch, SinkMode, SinkPosition,
-    TargetError, TargetGroup, TargetKind, TargetSpec, WriteVersion,
+    BatchRefusals, ColumnIds, Contents, Epoch, LOAD_COMMIT_INTERVAL, RefusedRow, RefusedRows, SinkBatch, SinkMode,
+    SinkPosition, TargetError, TargetGroup, TargetKind, TargetSpec, WriteVersion,
 };
 use futures::future::try_join_all;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -121,14 +121,13 @@ impl TargetGroup for PostgresTarget {
 
     async fn write(&mut self, table: usize, batch: &SinkBatch) -> Result<Vec<RefusedRows>, TargetError> {
         let all = Vec::from_iter(0..batch.rows.num_rows());
+        let mut refusals = BatchRefusals::new(&batch.order_keys);
         for rows in all.chunks(write::rows_per_statement(batch)) {
-            let mut part = batch.select(rows)?;
-            if rows[0] > 0 && !batch.order_keys.is_empty() {
-                part = self.without_waiting_rows(table, part).await?;
-            }
-            if part.deletes.is_empty() {
+            let rows = Vec::from_iter(rows.iter().copied().filter(|row| refusals.admits(*row)));
+            if rows.is_empty() {
                 continue;
             }
+            let part = batch.select(&rows)?;
             let encoded = Encoded::new(&self.tables[table], &part)?;
 
             let mut session = self.session().await?;
@@ -138,7 +137,15 @@ impl TargetGroup for PostgresTarget {
                 let written = session.write(table, part, encoded).await;
                 written.map_err(|error| error.of_table(session.tables[table].spec.table.name.as_ref()))
             });
+
+            // The next part must not have an append that follows a refused row with its key.
+            if !batch.order_keys.is_empty() {
+                let refused = self.end_write().await?.into_iter().flat_map(|refused| refused.rows);
+                refusals.extend(refused.map(|refused| RefusedRow { row: rows[refused.row], ..refused }));
+            }
         }
+        let rows = refusals.into_rows();
+        self.refused.extend((!rows.is_empty()).then(|| RefusedRows { table, batch: batch.clone(), rows }));
 
         // Whether the load can commit depends on the result.
         if self.refers_to_loading_table(table) {
@@ -231,31 +238,15 @@ impl TargetGroup for PostgresTarget {
 impl PostgresTarget {
     /// Waits until the last batch is written.
     async fn session(&mut self) -> Result<OwnedMutexGuard<Session>, TargetError> {
-        if let Some(ended) = self.writing.join_next().await {
-            let refused = ended.map_err(TargetError::unavailable)??;
-            if !refused.rows.is_empty() {
-                self.refused.push(refused);
-            }
-        }
+        let refused = self.end_write().await?;
+        self.refused.extend(refused);
         Ok(self.session.clone().lock_owned().await)
     }
 
-    /// Waits for the earlier parts of a batch of appends. Refuses the rows of `part` whose keys have a refused row there, and
-    /// returns the others.
-    async fn without_waiting_rows(&mut self, table: usize, part: SinkBatch) -> Result<SinkBatch, TargetError> {
-        drop(self.session().await?);
-        let earlier = self.refused.iter().flat_map(|RefusedRows { batch, rows, .. }| {
-            rows.iter().filter_map(move |refused| batch.order_keys.get(refused.row).copied().flatten())
-        });
-        let blocked = BTreeSet::from_iter(earlier);
-
-        let waits = |row: &usize| part.order_keys[*row].is_some_and(|key| blocked.contains(&key));
-        let (waiting, others): (Vec<_>, Vec<_>) = (0..part.deletes.len()).partition(waits);
-        let remaining = part.select(&others)?;
-        let rows =
-            Vec::from_iter(waiting.into_iter().map(|row| RefusedRow { row, reason: RefusedRow::WAITING.to_owned() }));
-        self.refused.push(RefusedRows { table, batch: part, rows });
-        Ok(remaining)
+    /// Waits for the task that writes, and returns its refusals if it has any.
+    async fn end_write(&mut self) -> Result<Option<RefusedRows>, TargetError> {
+        let Some(ended) = self.writing.join_next().await else { return Ok(None) };
+        Ok(Some(ended.map_err(TargetError::unavailable)??).filter(|refused| !refused.rows.is_empty()))
     }
 
     fn refers_to_loading_table(&self, table: usize) -> bool {
