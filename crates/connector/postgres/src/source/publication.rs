@@ -140,6 +140,13 @@ pub(crate) fn keep_up(
     warnings.extend(missing(source, &tables));
     let with_rows = tables.values().filter(|table| !is_outbox(source, table));
     warnings.extend(with_rows.clone().filter_map(|table| table.identity_warning(source)));
+    warnings.extend(with_rows.clone().filter(|table| table.columns.is_empty()).map(|table| {
+        format!(
+            "{} has no columns that can be captured, so queries and sinks get none of its changes: add a column, drop the \
+             table, or add it to the option exclude_tables",
+            table.name
+        )
+    }));
     let lacks_changes =
         |table: &&CatalogTable| !wants_only_inserts(source) && (omits_changes || table.identity_problem().is_some());
     let inserts_only = with_rows.filter(lacks_changes).map(|table| source.topic_of(&table.name)).collect();
