@@ -10,6 +10,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from deployment import PASSWORD, WAIT_MS_MAX, Deployment
 from harness import WAIT_SECONDS_MAX, long_tier, process_tree, send_signal, wait_until
+from harness.later_clock import restart_after
 
 SETTINGS = {
     "checkpoint.interval_ms": 100,
@@ -22,6 +23,7 @@ SETTINGS = {
 COMPACTED = ("cleanup.policy=compact", "segment.ms=1", "delete.retention.ms=0", "min.cleanable.dirty.ratio=0")
 WAIT = f"WAIT FOR SINK out TIMEOUT {WAIT_MS_MAX}"
 IS_LOST = "SELECT status = 'lost' FROM daybook.readers WHERE name = '{}'"
+DAYS_UNTIL_LOSS = "SELECT name, loss_cause, round(until_loss_seconds / 86400)::int FROM daybook.readers WHERE kind = 'sink'"
 HEALTHY = [("running", 0, None)]
 STATUS = "SELECT state, parked_rows, last_error FROM daybook.sinks"
 
@@ -182,6 +184,51 @@ def test_a_scavenge_keeps_the_events_that_a_sink_has_not_read():
         # The server can be repeating the first run by itself.
         wait_until("another scavenge", lambda: app.run("stream", "scavenge", status=None).returncode == 0)
         app.expect("SELECT count(*) FROM records('user')", [(1,)])
+
+
+@long_tier
+def test_a_scavenge_passes_a_sink_at_the_limit_of_its_hold():
+    with Deployment(settings=SETTINGS) as app:
+        app.run("stream", "append", "user-1", "--type", "created", "--data", "{}")
+        app.sql("CREATE SINK out FROM TOPIC 'user' INTO TOPIC (topic = 'copy', partitions = 1)", WAIT)
+        pause(app)
+        app.run("stream", "append", "user-1", "--type", "renamed", "--data", "{}")
+        app.run("stream", "delete", "user-1", "--tombstone")
+        assert "has not read" in app.run("stream", "scavenge").stdout
+        app.wait_for_rows(DAYS_UNTIL_LOSS, [("out", "daybook.sink.hold.ms", 7)])
+
+        # The server repeats the incomplete scavenge by itself.
+        restart_after(app, days=8)
+        app.wait_for_rows("SELECT count(*) FROM records('user')", [(1,)])
+        app.wait_for_rows(IS_LOST.format("out"), [(True,)])
+        app.sql("ALTER SINK out RESUME", WAIT)
+        app.expect("SELECT reason LIKE '%from offset 1 to %scavenged%' FROM daybook.parked_rows", [(True,)])
+
+        # A new sink begins with the remaining events.
+        app.sql("CREATE SINK later FROM TOPIC 'user' INTO TOPIC (topic = 'later')", "WAIT FOR SINK later")
+        app.expect("SELECT parked_rows, last_error FROM daybook.sinks WHERE name = 'later'", [(0, None)])
+
+
+@long_tier
+def test_holds_end_by_default_a_week_after_the_write():
+    with Deployment(settings=SETTINGS) as app:
+        people = paused_copy(app)
+        clicks = Topic(app, "clicks", "segment.ms=1", "retention.ms=1")
+        app.sql("CREATE SINK archive FROM TOPIC clicks INTO TOPIC (topic = 'archive')", "WAIT FOR SINK archive", "ALTER SINK archive PAUSE")
+        # An old timestamp does not shorten the hold.
+        for topic in (people, clicks):
+            topic.producer.produce(topic.name, None, "ann", timestamp=1000)
+            topic.fill()
+        app.wait_for_rows(DAYS_UNTIL_LOSS, [(sink, "daybook.sink.hold.ms", 7) for sink in ("out", "archive")])
+
+        restart_after(app, days=6)
+        pass_tombstone_of_control(app, people)
+        app.expect("SELECT count(*) FROM records('people') WHERE key = 'ann'", [(2,)])
+        app.expect("SELECT count(*) FROM records('clicks')", [(2,)])
+        app.wait_for_rows(DAYS_UNTIL_LOSS, [(sink, "daybook.sink.hold.ms", 1) for sink in ("out", "archive")])
+
+        restart_after(app, days=8)
+        app.wait_for_rows("SELECT name FROM daybook.readers WHERE status = 'lost'", [("out",), ("archive",)])
 
 
 def test_truncate_is_refused_while_a_reader_would_not_notice_it():

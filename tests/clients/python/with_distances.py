@@ -170,7 +170,7 @@ def views_sinks_keys_and_history(server):
     equal(5, node.get("graph", limit=2)["omitted"], "omitted nodes")
 
     node.produce("t", 5)
-    node.wait_for("readers", name="appends", status="stopped", lag_records=5, until_loss_seconds=None)
+    node.wait_for("readers", name="appends", status="stopped", lag_records=5, loss_cause="daybook.sink.hold.ms")
     node.wait_for("readers", name="parts", status="stalled", catch_up_seconds=None)
     node.shell(node.wait_for("stuck", kind="failed_reader", name="parts")["command"])
     eventually("the view skips its failing row", lambda: node.get("stuck", search="parts")["total"] == 0)

@@ -84,7 +84,7 @@ pub enum LossCause {
     #[serde(rename = "delete.retention.ms")]
     Tombstones,
     #[serde(rename = "daybook.sink.hold.ms")]
-    CompactionHold,
+    Hold,
     #[serde(rename = "sql.held_changes_bytes_max")]
     HeldChanges,
 }
@@ -215,7 +215,7 @@ impl LossCause {
             Self::Age => "retention.ms",
             Self::Size => "retention.bytes",
             Self::Tombstones => "delete.retention.ms",
-            Self::CompactionHold => "daybook.sink.hold.ms",
+            Self::Hold => "daybook.sink.hold.ms",
             Self::HeldChanges => "sql.held_changes_bytes_max",
         }
     }

@@ -35,9 +35,9 @@ impl Holds for ClusterHolds {
         if self.sql.holds.own()?.is_kept() {
             copies.members.retain(|(node, _)| *node == self.shard.node());
         }
-        // This includes the tables, but not the placed relations that only other members keep.
-        let for_views = self.sql.holds.held(&copies, &self.shard.definitions())?.for_all;
-        Some(HeldRecords { for_views, ..HeldRecords::default() })
+        // This omits the placed relations that only other members keep.
+        let held = self.sql.holds.held(&copies, &self.shard.definitions())?;
+        Some(HeldRecords { for_tables: held.for_tables, for_views: held.for_all })
     }
 
     fn has_relation(&self, topic: &Topic) -> bool {

@@ -2,7 +2,7 @@
 //!
 //! Suppose that a sink is paused at offset 5 for longer than `daybook.sink.hold.ms`, and compaction passes it up to offset
 //! 20. A missing offset can now have been a tombstone. Appends cannot repair a target, so the sink parks an entry for the
-//! loss, and counts as lost until a user skips that entry.
+//! loss, and counts as lost until a user skips that entry. A scavenge that passes the sink is recorded like a compaction.
 //!
 //! A new sink begins with the records that remain. What was removed before its creation is therefore not a loss.
 
@@ -57,7 +57,7 @@ pub(crate) fn loss_in(chunk: &Chunk, partition: PartitionId, from: Offset, known
     } else if chunk.has_gaps && chunk.compacted_to > from.max(known) {
         format!(
             "the records from offset {from} to {} exceeded daybook.sink.hold.ms or max.compaction.lag.ms, and were \
-             compacted before the sink read them, so the target can lack changes and keep deleted keys",
+             compacted or scavenged before the sink read them, so the target can lack changes and keep deleted keys",
             chunk.compacted_to.0 - 1
         )
     } else {

@@ -9,6 +9,7 @@
 mod erasure;
 mod filter;
 mod members;
+mod overdue_holds;
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -369,7 +370,7 @@ impl Run {
         for topic in topics {
             for partition in topic.partition_ids() {
                 if self.is_ready(topic.id) {
-                    self.partition(partition, topic.settings.index_interval_bytes.into())?;
+                    self.partition_up_to_limit(partition, topic.settings.index_interval_bytes.into())?;
                 }
                 self.report(|report| report.partitions_done += 1);
             }

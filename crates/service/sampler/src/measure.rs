@@ -188,10 +188,18 @@ impl Measurement<'_> {
         track.cursor.note(Reading { activity, position: offset, reached, total: track.total, age }, timing);
 
         let mut retention = self.schedule.retention(&topic.settings);
-        let mut compaction_hold = None;
+        let mut hold = None;
         if seen.kind.holds_retention() {
-            compaction_hold = topic.settings.compaction_hold_ms_limit(self.has_access_rules).map(seconds);
-            retention.age = topic.settings.sink_retention_ms_limit(self.has_access_rules).map(seconds);
+            let settings = &topic.settings;
+            let by_timestamps = settings.sink_retention_ms_limit(self.has_access_rules);
+            let limits = [
+                settings.compaction_hold_ms_limit(),
+                settings.hold_ms_limit().filter(|_| settings.is_compacted() || settings.streams),
+                // The other limit of retention is predicted by segments, which is more exact.
+                settings.retention_hold_ms_limit().filter(|limit| by_timestamps.is_none_or(|other| *limit < other)),
+            ];
+            hold = limits.into_iter().flatten().min().map(seconds);
+            retention.age = by_timestamps.map(seconds);
         }
         let read_rate = track.cursor.read_rate(timing);
         let write_rate = log.shape.write_rate;
@@ -204,10 +212,10 @@ impl Measurement<'_> {
             let rate = if continues { read_rate? } else { 0.0 };
             let offset = needed.0 as f64 + rate * (now - track.cursor.moved);
             let of_tombstones = log.tombstone_loss(&topic.settings, now, needed.max(track.needed_from), rate);
-            let of_compaction = compaction_hold.zip(age).and_then(|(limit, age)| {
-                Some(Loss { after: until_loss_by_age(limit, age, rate, write_rate)?, cause: LossCause::CompactionHold })
+            let of_hold = hold.zip(age).and_then(|(limit, age)| {
+                Some(Loss { after: until_loss_by_age(limit, age, rate, write_rate)?, cause: LossCause::Hold })
             });
-            Loss::earliest([log.shape.loss(&retention, now, offset, rate), of_tombstones, of_compaction])
+            Loss::earliest([log.shape.loss(&retention, now, offset, rate), of_tombstones, of_hold])
         };
 
         let catch_up = read_rate.and_then(|rate| catch_up(bounds.stable.0 as f64 - first.0 as f64, rate, write_rate));

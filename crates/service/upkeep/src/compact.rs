@@ -174,9 +174,9 @@ impl Worker {
 
     /// The first offset that compaction must leave to the readers of a partition.
     fn first_held(&self, holds: &HoldList, topic: &Topic, files: &PartitionFiles) -> Option<Offset> {
-        let mut held = holds.of(topic, files.id());
+        let mut held = holds.limits.apply(holds.of(topic, files.id()), files.id(), topic.settings.hold_ms_limit());
         if let Some(from) = held.limited
-            && let Some(age_ms) = topic.settings.compaction_hold_ms_limit(self.shard.has_access_rules())
+            && let Some(age_ms) = topic.settings.compaction_hold_ms_limit()
         {
             let limits = Limits { age_ms: Some(age_ms), bytes: None };
             let now = self.time_for_age(age_ms);

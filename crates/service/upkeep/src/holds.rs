@@ -14,6 +14,8 @@
 //! A tombstone expires only after a compaction has passed it, so its expiry needs no check of its own. An erasure asks
 //! no reader. A reader that was passed notices the missing offsets, and reports the loss itself.
 //!
+//! By default, `daybook.sink.hold.ms` ends each hold of a view or a sink, also for a scavenge (`hold_limits.rs`).
+//!
 //! Invariant: a reader that is defined, but whose position is not known, holds its topic from offset 0.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +26,7 @@ use daybook_catalog::Topic;
 use daybook_handle::{Definitions, ShardHandle};
 use daybook_types::{Offset, PartitionId, TopicId};
 
+use crate::hold_limits::HoldLimits;
 use crate::removal_guard::Removal;
 
 /// Knows the tables, views and sinks of the cluster. The node implements it, because it needs the SQL parser and the
@@ -80,6 +83,7 @@ pub(crate) struct HoldList {
     /// The reports include all readers of these definitions.
     definitions: Arc<Definitions>,
     reported: Option<HeldRecords>,
+    pub limits: HoldLimits,
 }
 
 /// The first offsets that the readers of one partition need. `None` if it has no such reader.
@@ -106,14 +110,28 @@ impl HoldList {
     ) -> Self {
         let definitions = shard.definitions();
         let reported = holds.held();
-        Self { shard: shard.clone(), holds: Arc::clone(holds), has_keyed_table, definitions, reported }
+        Self {
+            shard: shard.clone(),
+            holds: Arc::clone(holds),
+            has_keyed_table,
+            definitions,
+            reported,
+            limits: HoldLimits::new(shard),
+        }
     }
 
     /// The list for a request, which cannot wait for the next checkpoints of other members or for a restore point.
     pub fn of_member(shard: &ShardHandle, holds: &Arc<dyn Holds>) -> Self {
         let definitions = shard.definitions();
         let reported = holds.held_here();
-        Self { shard: shard.clone(), holds: Arc::clone(holds), has_keyed_table: |_, _| false, definitions, reported }
+        Self {
+            shard: shard.clone(),
+            holds: Arc::clone(holds),
+            has_keyed_table: |_, _| false,
+            definitions,
+            reported,
+            limits: HoldLimits::new(shard),
+        }
     }
 
     /// Whether the positions of the tables and views are known.

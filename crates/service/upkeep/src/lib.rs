@@ -14,7 +14,7 @@
 //! - Retention: `retention.rs`, `propose_trims.rs`.
 //! - Compaction: `compaction_plan.rs`, `compaction_filter.rs`, `compact.rs`, `key_ranges.rs`, `forget_appends.rs`.
 //! - Keeping the topics of tables small: `early_compaction.rs`, `small_batches.rs`.
-//! - Records that tables, views and sinks still need: `holds.rs`, `needed_tombstones.rs`, `removal_guard.rs`.
+//! - Records that tables, views and sinks still need: `holds.rs`, `hold_limits.rs`, `needed_tombstones.rs`, `removal_guard.rs`.
 //! - Rewriting segments, also for scavenges and erasures: `rewrite/`.
 //! - Transaction timeouts: `transaction_timeout.rs`.
 //! - Erasing records or their fields on request: `erasure/`.
@@ -28,6 +28,7 @@ mod compaction_plan;
 mod early_compaction;
 mod error;
 mod forget_appends;
+mod hold_limits;
 mod holds;
 mod key_map;
 mod key_ranges;

@@ -57,7 +57,8 @@ impl Worker {
             for id in topic.partition_ids().filter(|id| shards.contains(&shard_of(*id))) {
                 // Asking for the tables of a topic can be slow, so that is done only if retention would remove records.
                 let Some(expired) = self.start_kept(id, limits, for_sinks, PartitionHolds::default()) else { continue };
-                let start = self.start_kept(id, limits, for_sinks, holds.of(topic, id));
+                let held = holds.limits.apply(holds.of(topic, id), id, topic.settings.retention_hold_ms_limit());
+                let start = self.start_kept(id, limits, for_sinks, held);
 
                 checked.held += usize::from(start < Some(expired));
                 trims.extend(start.map(|start| (id, start)));

@@ -47,6 +47,18 @@ impl RemovalGuard {
         self.0.get_or_init(|| holds);
     }
 
+    /// The offset up to which a scavenge may pass the sinks and views of a partition, if that ends any hold.
+    pub fn end_of_overdue_holds(&self, main: &ShardHandle, id: PartitionId) -> Option<Offset> {
+        let catalog = main.catalog();
+        let topic = catalog.topic_by_id(id.topic)?;
+        let list = HoldList::of_member(main, self.0.get()?);
+        let holds = list.of(topic, id);
+
+        let end = list.limits.apply(holds, id, topic.settings.hold_ms_limit()).first()?;
+        let end = end.min(main.partition(id)?.stable_offset);
+        (end > holds.first()?.max(passed_by_scavenges(main, id))).then_some(end)
+    }
+
     /// Waits a short time until `removal` is safe for all `topics`, and returns those for which it is not.
     pub async fn refused(&self, main: &ShardHandle, removal: Removal, topics: &[TopicId]) -> BTreeSet<TopicId> {
         let Some(holds) = self.0.get().filter(|_| !topics.is_empty() && has_placement(main)) else {
@@ -83,7 +95,9 @@ impl RemovalGuard {
     /// The first offset of a partition that a sink, or a table or view of this member, still needs.
     pub fn first_held(&self, main: &ShardHandle, id: PartitionId) -> Option<Offset> {
         let catalog = main.catalog();
-        HoldList::of_member(main, self.0.get()?).of(catalog.topic_by_id(id.topic)?, id).first()
+        let mut holds = HoldList::of_member(main, self.0.get()?).of(catalog.topic_by_id(id.topic)?, id);
+        holds.limited = holds.limited.map(|from| from.max(passed_by_scavenges(main, id)));
+        holds.first()
     }
 }
 
@@ -98,6 +112,11 @@ fn needed_topics(main: &ShardHandle, holds: &Arc<dyn Holds>, ends: &[(PartitionI
         (held.max(ends.start_offset) < ends.stable_offset.min(*end)).then_some(id.topic)
     };
     ends.iter().filter_map(needed_topic).collect()
+}
+
+/// The offset before which sinks and views no longer hold the deleted events of a partition.
+fn passed_by_scavenges(main: &ShardHandle, id: PartitionId) -> Offset {
+    main.log(id).map_or(Offset(0), |log| log.look(|tail| tail.compaction.to))
 }
 
 /// Whether a voter can lack a relation. In other clusters, a removal does not depend on the reports of SQL processes.

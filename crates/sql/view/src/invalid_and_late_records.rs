@@ -9,7 +9,7 @@ use daybook_types::{Offset, PartitionId, TimestampMs};
 /// The reasons for records that were removed although a table or a view held them.
 pub(crate) const REMOVED_UNSTORED: &str = "the records were removed before the table had stored them; restore a backup, \
     or drop the table and create it again from the remaining records";
-pub(crate) const COMPACTED_UNREAD: &str = "records near this offset were compacted before the query read them, so the \
+pub(crate) const COMPACTED_UNREAD: &str = "records near this offset were compacted or scavenged before the query read them, so the \
     result can lack their rows, or have values of other versions; raise daybook.sink.hold.ms or max.compaction.lag.ms of \
     the topic, and create the view or the sink again to accept the remaining records";
 

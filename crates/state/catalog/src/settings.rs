@@ -108,7 +108,7 @@ pub struct TopicSettings {
     pub retention_bytes: i64,
     /// Whether they were set for this topic itself.
     pub retention_is_own: RetentionIsOwn,
-    /// See [`Self::sink_retention_ms_limit`].
+    /// See [`Self::hold_ms_limit`].
     pub sink_hold_ms: i64,
     /// How long a tombstone is kept after its first compaction.
     pub delete_retention_ms: i64,
@@ -253,9 +253,28 @@ impl TopicSettings {
         Some(self.retention_ms).filter(|limit| applies && *limit >= 0)
     }
 
-    /// The age at which records are deleted although a sink has not delivered them, if any.
+    /// How long after its write compaction and scavenges keep a record for a sink or a view that has not read it.
     ///
-    /// Without access rules, only users who may alter the topic can have a sink of it. So the default is then no limit.
+    /// This limit ignores the timestamps of records, so that the readers of imported old records get the same time.
+    pub fn hold_ms_limit(&self) -> Option<i64> {
+        /// Kafka's default of `retention.ms`.
+        const DEFAULT_MS: i64 = 7 * 24 * 60 * 60 * 1000;
+
+        match self.sink_hold_ms {
+            -2 => Some(DEFAULT_MS),
+            ..0 => None,
+            hold_ms => Some(hold_ms),
+        }
+    }
+
+    /// Like [`Self::hold_ms_limit`], for retention.
+    pub fn retention_hold_ms_limit(&self) -> Option<i64> {
+        Some(self.retention_ms_limit()?.saturating_add(self.hold_ms_limit()?))
+    }
+
+    /// The age by their timestamps at which records are deleted although a sink has not delivered them, if any.
+    ///
+    /// With access rules, a user who may not alter the topic can have a sink of it. So the default is then lower.
     pub fn sink_retention_ms_limit(&self, has_access_rules: bool) -> Option<i64> {
         let retention_ms = self.retention_ms_limit()?;
         let hold_ms = match self.sink_hold_ms {
@@ -266,16 +285,9 @@ impl TopicSettings {
         Some(retention_ms.saturating_add(hold_ms))
     }
 
-    /// The age at which records are compacted although a sink or a view has not read them, if any.
-    pub fn compaction_hold_ms_limit(&self, has_access_rules: bool) -> Option<i64> {
-        /// Kafka's default of `retention.ms`. Most compacted topics have no retention from which to take a limit.
-        const DEFAULT_MS: i64 = 7 * 24 * 60 * 60 * 1000;
-
-        let hold_ms = match self.sink_hold_ms {
-            -2 if has_access_rules => DEFAULT_MS,
-            ..0 => i64::MAX,
-            hold_ms => hold_ms,
-        };
+    /// The age by their timestamps at which records are compacted although a sink or a view has not read them, if any.
+    pub fn compaction_hold_ms_limit(&self) -> Option<i64> {
+        let hold_ms = if self.sink_hold_ms < 0 { i64::MAX } else { self.sink_hold_ms };
         Some(hold_ms.min(self.max_compaction_lag_ms)).filter(|limit| self.is_compacted() && *limit < i64::MAX)
     }
 

@@ -203,8 +203,8 @@ definitions! {
     "daybook.ldes.context" = "", String, Accepts::AnyText, "daybook.ldes.context", true,
         "The JSON-LD context that converts the data of published events into RDF, as a JSON object or a URL.";
     "daybook.sink.hold.ms" = "-2", Long, Accepts::Whole(-2, i64::MAX), "daybook.sink.hold.ms", true,
-        "How long retention and compaction wait for a sink or a view that has not read a record; -1 for no limit. If the \
-         server has access rules, -2 means retention.ms for retention and 7 days for compaction, and otherwise no limit.";
+        "How long retention, compaction and scavenges wait for a sink or a view that has not read a record; -1 for no limit. \
+         -2 means 7 days, but retention waits at most retention.ms if the server has access rules.";
     "daybook.spread" = "false", Boolean, Accepts::Boolean, "daybook.spread", true,
         "Whether new records are stored in data shards instead of on every member. It cannot be turned off again.";
     "daybook.streams" = "false", Boolean, Accepts::Boolean, "daybook.streams", true,

@@ -49,7 +49,9 @@ impl<'a> Window<'a> {
         let mut limits = self.limits.clone();
         if kind.holds_retention() {
             limits.retain(|limit| limit.config != "retention.ms");
-            let held_ms = self.topic.settings.sink_retention_ms_limit(has_access_rules);
+            let settings = self.topic.settings;
+            let held_ms = [settings.sink_retention_ms_limit(has_access_rules), settings.retention_hold_ms_limit()];
+            let held_ms = held_ms.into_iter().flatten().min();
             limits.extend(held_ms.map(|ms| by_time("daybook.sink.hold.ms", ms)));
             limits.sort_by(|left, right| left.seconds.total_cmp(&right.seconds));
         }

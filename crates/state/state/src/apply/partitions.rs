@@ -129,6 +129,10 @@ impl ShardState {
         else {
             return Err(CompactionRefusal::UnknownPartition { partition: id });
         };
+        // A scavenge records in this way that it passes a reader. It removes no tombstones, so they never expire.
+        if topic.settings.streams {
+            return self.advance_compaction(lsn, time, compacted, i64::MAX);
+        }
         // A data shard would remove tombstones whose older values remain in the main shard.
         if !topic.settings.is_compacted() || partition.has_unspread_records() {
             return Err(CompactionRefusal::Policy { partition: id });

@@ -1,0 +1,44 @@
+//! Ends the holds of sinks and views a fixed time after a record was written (decision 278).
+//!
+//! The timestamp of a record cannot show that time, because an import writes records that are already old. The history
+//! of cuts can: it has the end that each partition had at an earlier time.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use daybook_handle::{Cut, NearestCut, PastPosition, ShardHandle};
+use daybook_types::{PartitionId, TimestampMs};
+
+use crate::holds::PartitionHolds;
+
+/// Applies limits as of one moment.
+#[derive(Debug)]
+pub(crate) struct HoldLimits {
+    shard: ShardHandle,
+    /// By their ages. Finding one can decode the whole history.
+    past_cuts: RefCell<BTreeMap<i64, Cut>>,
+}
+
+impl HoldLimits {
+    pub fn new(shard: &ShardHandle) -> Self {
+        Self { shard: shard.clone(), past_cuts: RefCell::default() }
+    }
+
+    /// Ends the limited holds of the records that were written more than `hold_ms` ago.
+    pub fn apply(&self, holds: PartitionHolds, id: PartitionId, hold_ms: Option<i64>) -> PartitionHolds {
+        let Some((from, hold_ms)) = holds.limited.zip(hold_ms) else { return holds };
+        let mut past_cuts = self.past_cuts.borrow_mut();
+        let cut = past_cuts.entry(hold_ms).or_insert_with(|| self.cut_before(hold_ms));
+        PartitionHolds { limited: Some(cut.partition(id).map_or(from, |cut| cut.end.max(from))), ..holds }
+    }
+
+    /// A cut that is at least `age_ms` old. While the clock is in doubt, no record is that old.
+    fn cut_before(&self, age_ms: i64) -> Cut {
+        let Some(now_ms) = self.shard.clock().trusted_ms() else { return Cut::empty() };
+        let time = self.shard.expired_before(TimestampMs(now_ms.saturating_sub(age_ms)));
+        match self.shard.nearest_cut(PastPosition::Time(time)) {
+            NearestCut::Exact(cut) | NearestCut::Earlier(cut) => cut,
+            NearestCut::BeforeHistory { .. } => Cut::empty(),
+        }
+    }
+}
