@@ -17,6 +17,37 @@ def test_an_append_only_table_does_not_stop_its_schema():
         app.sql("DROP TABLE shop.log", "WAIT FOR SINK replica")
 
 
+def test_a_stopped_table_delays_only_its_own_erasures():
+    def erase(table):
+        return app.sql(f"ERASE FROM {table} WHERE id = 1")[0][0]
+
+    with Deployment() as app:
+        for table in ("people", "notes"):
+            app.sql(f"CREATE TABLE {table} (id int PRIMARY KEY)", f"INSERT INTO {table} VALUES (1), (2)")
+        app.sql(f"CREATE SINK replica FROM (people, notes) INTO POSTGRES (connection = '{app.replica.url}')", "WAIT FOR SINK replica")
+        app.replica.sql("CREATE RULE keep AS ON DELETE TO notes DO INSTEAD NOTHING; ALTER TABLE notes ENABLE ALWAYS RULE keep")
+        app.sql("ALTER SINK replica RESUME", "INSERT INTO notes VALUES (3)")
+        app.wait_for_rows("SELECT last_error LIKE '%continue without public.notes' FROM daybook.sinks", [(True,)])
+
+        of_notes = erase("notes")
+        app.run("erasure", "describe", erase("people"), "--wait")
+        assert app.replica.sql("TABLE people") == [(2,)]
+        app.expect("SELECT DISTINCT place FROM daybook.erasures WHERE state = 'waiting' AND place LIKE 'sink%'", [("sink replica, table public.notes",)])
+
+        app.replica.sql("DROP RULE keep ON notes")
+        app.run("erasure", "describe", of_notes, "--wait")
+        assert app.replica.sql("TABLE notes ORDER BY id") == [(2,), (3,)]
+
+
+@long_tier
+def test_a_source_names_a_table_without_columns():
+    with Deployment() as app:
+        app.upstream.sql("CREATE TABLE empty (n int); ALTER TABLE empty REPLICA IDENTITY FULL")
+        app.capture()
+        app.upstream.sql("ALTER TABLE empty DROP n; INSERT INTO empty DEFAULT VALUES")
+        app.wait_for_rows("SELECT warnings LIKE '%public.empty has no columns%' FROM daybook.sources", [(True,)])
+
+
 @long_tier
 def test_a_table_that_its_source_cannot_read_delays_the_others_only_for_a_minute():
     with Deployment() as app, app.upstream.connect() as migration:

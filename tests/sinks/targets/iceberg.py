@@ -163,6 +163,19 @@ class Iceberg(Catalog):
                 disturb(self.load(sink.name), sink)
             change([id, id + 20])
 
+    def check_emptied_table(self, test):
+        """Another program deletes all rows. Upserts are written again, and a sink that appends reports the loss."""
+        tables = [test.table(), test.table(upserts=False)]
+        for table in tables:
+            table.fill(range(3))
+        upserts, appends = [test.sink(self, table, check_interval="100 ms") for table in tables]
+        test.compare()
+
+        for sink in (upserts, appends):
+            self.load(sink.name).delete()
+        upserts.wait_for_repair()
+        wait_until(appends.status, lambda: "emptied the table" in (appends.status()["last_error"] or ""))
+
     def check_partitions(self, test):
         """Rows move between partitions, and each is in the partition that PyIceberg computes for it."""
         table = test.table(["id", "n", "note", "flag", "big", "born", "price", "moment", "raw", "ratio"])

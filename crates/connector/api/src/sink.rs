@@ -186,6 +186,12 @@ pub trait Target: Send {
         Ok(false)
     }
 
+    /// Says why committed rows are missing, if a target that cannot look for rows has noticed that. It is a clause, such as
+    /// "the file x was deleted". The target keeps it with its position until a commit follows this call, or a load begins.
+    fn take_loss(&mut self) -> Option<String> {
+        None
+    }
+
     /// Returns the interface that reads the target's rows, for loads and verifications, or `None` if the rows cannot be
     /// read back.
     fn contents(&mut self) -> Option<&mut dyn Contents> {

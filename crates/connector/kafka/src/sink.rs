@@ -4,6 +4,7 @@
 //! The transactional id stops the previous writer. The epoch in the position keeps an old leader from taking the id back.
 
 mod connect;
+mod end_offsets;
 mod position;
 mod records;
 mod schema;
@@ -26,6 +27,7 @@ use daybook_table::RecordEncoder;
 use daybook_types::{FaultKind, Offset, PartitionIndex};
 use tokio::sync::Mutex;
 
+use self::end_offsets::EndOffsets;
 use self::position::StoredPosition;
 use self::records::{OutgoingRecord, now, records_of};
 use self::session::Session;
@@ -70,6 +72,7 @@ struct Kafka {
     encoder: RecordEncoder,
     /// Set by `claim`.
     epoch: Epoch,
+    written: EndOffsets,
     unscanned: Vec<(TopicPartition, Range<Offset>)>,
 }
 
@@ -93,6 +96,9 @@ impl Target for Kafka {
             self.partitions = stored.partitions.clamp(1, self.partitions);
         }
 
+        self.written = stored.as_ref().map(|stored| stored.written.clone()).unwrap_or_default();
+        self.written.check(&mut session.cluster, &self.topic).await?;
+
         let position = stored.and_then(|stored| stored.position);
         self.send_position(&mut session, position.clone()).await?;
         session.commit().await?;
@@ -105,23 +111,25 @@ impl Target for Kafka {
 
     /// The transaction ends after all tables have added their positions.
     async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError> {
-        self.check_idle().await?;
         let mut session = self.session.lock().await;
+        self.check_topic_id(&mut session.cluster).await?;
         self.send_position(&mut session, Some(position.clone())).await
     }
 
     async fn begin_load(&mut self, _version: WriteVersion) -> Result<(), TargetError> {
+        self.written.loss = None;
         let mut session = self.session.lock().await;
         self.send_position(&mut session, None).await
     }
 
     async fn check_idle(&mut self) -> Result<(), TargetError> {
-        let TopicView { name, id, .. } = &self.topic;
         let mut session = self.session.lock().await;
-        if session.cluster.topic(name, false).await.map_err(failure)?.id != *id {
-            return Err(TargetError::Unavailable(format!("topic {name} was created again")));
-        }
-        Ok(())
+        self.check_topic_id(&mut session.cluster).await?;
+        self.written.check(&mut session.cluster, &self.topic).await
+    }
+
+    fn take_loss(&mut self) -> Option<String> {
+        self.written.loss.take()
     }
 
     fn contents(&mut self) -> Option<&mut dyn Contents> {
@@ -170,6 +178,14 @@ impl Contents for Kafka {
 }
 
 impl Kafka {
+    async fn check_topic_id(&self, cluster: &mut Cluster) -> Result<(), TargetError> {
+        let TopicView { name, id, .. } = &self.topic;
+        if cluster.topic(name, false).await.map_err(failure)?.id != *id {
+            return Err(TargetError::Unavailable(format!("topic {name} was created again")));
+        }
+        Ok(())
+    }
+
     /// Reads the position, and fails unless this epoch of this sink may write the topic.
     async fn claimable_position(&self, cluster: &mut Cluster) -> Result<Option<StoredPosition>, TargetError> {
         let stored = StoredPosition::read(cluster, &self.positions, &self.topic.name).await?;
@@ -219,6 +235,7 @@ impl Kafka {
             topic_id,
             partitions: self.partitions,
             position,
+            written: self.written.clone(),
         };
         let value = serde_json::to_vec(&stored).map_err(TargetError::invalid)?;
         let mut batch = BatchBuilder::new(Compression::None);

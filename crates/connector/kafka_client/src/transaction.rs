@@ -6,10 +6,11 @@
 //! It has no abort: after an error, drop it and start a new one with the same id. That aborts the open transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 use daybook_record::{BatchBuilder, sequence_plus};
-use daybook_types::{NodeId, PartitionIndex, ProducerEpoch, ProducerId};
+use daybook_types::{NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId};
 
 use crate::cluster::{Cluster, CoordinatorOf};
 use crate::connection::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -31,8 +32,8 @@ const BUMPING_END_VERSION: i16 = 5;
 const PRODUCE_VERSION_MAX: i16 = 11;
 const COORDINATOR_VERSION_MAX: i16 = 3;
 
-/// For each batch, whether it was written.
-type Outcomes = BTreeMap<PartitionIndex, Result<(), ClientError>>;
+/// For each batch, its first offset if it was written.
+type Outcomes = BTreeMap<PartitionIndex, Result<Offset, ClientError>>;
 
 /// The only producer that may use a transactional id. A transaction begins with its first batch.
 #[derive(Debug)]
@@ -43,6 +44,7 @@ pub struct TransactionalProducer {
     takes_new_epochs: bool,
     next_sequences: BTreeMap<TopicPartition, i32>,
     in_transaction: BTreeSet<TopicPartition>,
+    last_offsets: BTreeMap<TopicPartition, Range<Offset>>,
 }
 
 #[derive(Debug)]
@@ -74,6 +76,7 @@ impl TransactionalProducer {
             takes_new_epochs,
             next_sequences: BTreeMap::new(),
             in_transaction: BTreeSet::new(),
+            last_offsets: BTreeMap::new(),
         })
     }
 
@@ -90,7 +93,9 @@ impl TransactionalProducer {
         }
 
         let mut unsent = BTreeMap::new();
+        let mut lengths = BTreeMap::new();
         for (partition, batch) in batches {
+            lengths.insert(partition, batch.len() as i64);
             let sequence = self.next_sequences.get(&TopicPartition::new(topic, partition)).copied().unwrap_or(0);
             let next_sequence = sequence_plus(sequence, batch.len() as i32);
             let built = batch.producer(self.identity.id, self.identity.epoch, sequence).transactional(true).build();
@@ -105,7 +110,9 @@ impl TransactionalProducer {
             for (partition, outcome) in self.produce(cluster, topic, &unsent).await? {
                 let Some(batch) = unsent.remove(&partition) else { continue };
                 match outcome {
-                    Ok(()) => {
+                    Ok(first) => {
+                        let end = Offset(first.0.saturating_add(lengths[&partition]));
+                        self.last_offsets.insert(TopicPartition::new(topic, partition), first..end);
                         self.next_sequences.insert(TopicPartition::new(topic, partition), batch.1);
                         self.in_transaction.insert(TopicPartition::new(topic, partition));
                     }
@@ -130,6 +137,11 @@ impl TransactionalProducer {
             }
             cluster.forget_topic(topic);
         }
+    }
+
+    /// The offsets of the last batch that was written to `partition`, if the broker has reported them.
+    pub fn last_offsets(&self, partition: &TopicPartition) -> Option<Range<Offset>> {
+        self.last_offsets.get(partition).filter(|offsets| offsets.start.0 >= 0).cloned()
     }
 
     /// Commits the open transaction. Does nothing if no batch was sent. After an error, the transaction may still have
@@ -208,7 +220,10 @@ impl TransactionalProducer {
                 let of_record = row.record_errors.into_iter().find_map(|record| record.batch_index_error_message);
                 let message = of_record.or(row.error_message).map(|message| message.to_string());
                 let error = |code| ClientError::Partition { topic: topic.to_owned(), partition, code, message };
-                outcomes.insert(partition, KafkaCode::check(row.error_code).map_err(error));
+                outcomes.insert(
+                    partition,
+                    KafkaCode::check(row.error_code).map(|()| Offset(row.base_offset)).map_err(error),
+                );
             }
         }
         Ok(outcomes)

@@ -32,9 +32,9 @@ pub(crate) trait BlockingTarget: Sized + Send + 'static {
     }
 
     /// Checks that an idle target still has its data. Called once per commit interval while there is nothing to write.
-    fn check_idle(&mut self) -> Result<()> {
-        Ok(())
-    }
+    fn check_idle(&mut self) -> Result<()>;
+    /// Must not block.
+    fn take_loss(&mut self) -> Option<String>;
 }
 
 /// Lets blocking code wait for the network.
@@ -147,6 +147,10 @@ impl<T: BlockingTarget> Target for Adapter<T> {
 
     async fn check_idle(&mut self) -> Result<()> {
         if self.last_call.elapsed() < self.commit_interval { Ok(()) } else { self.call(T::check_idle).await }
+    }
+
+    fn take_loss(&mut self) -> Option<String> {
+        self.target.as_mut()?.take_loss()
     }
 
     fn column_ids(&self) -> Option<ColumnIds> {

@@ -111,6 +111,7 @@ impl BlockingTarget for Files {
         let nulls = self.spec.schema.fields().iter().map(|field| new_null_array(field.data_type(), 1));
         let reset = self.changes(nulls.collect(), vec!["reset"], version)?;
         self.push(&reset, &[])?;
+        self.commits.take_loss();
         Ok(!self.commits.is_empty())
     }
 
@@ -133,6 +134,14 @@ impl BlockingTarget for Files {
     fn commit(&mut self, position: &SinkPosition) -> Result<()> {
         self.store_files()?;
         self.commits.commit(position)
+    }
+
+    fn check_idle(&mut self) -> Result<()> {
+        self.commits.check_idle()
+    }
+
+    fn take_loss(&mut self) -> Option<String> {
+        self.commits.take_loss()
     }
 }
 

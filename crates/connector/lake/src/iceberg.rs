@@ -147,6 +147,7 @@ impl BlockingTarget for Iceberg {
         self.spool.clear()?;
         self.pending = Pending { is_replacing, ..Pending::default() };
         self.table.state.load = version;
+        self.table.state.was_emptied = false;
         self.index = None;
         Ok(is_replacing)
     }
@@ -229,6 +230,10 @@ impl BlockingTarget for Iceberg {
     fn check_idle(&mut self) -> Result<()> {
         self.refresh()?;
         expire_snapshots::expire_snapshots(&mut self.table, self.snapshot_retention)
+    }
+
+    fn take_loss(&mut self) -> Option<String> {
+        std::mem::take(&mut self.table.state.was_emptied).then(|| "another program has emptied the table".to_owned())
     }
 }
 

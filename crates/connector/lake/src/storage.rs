@@ -10,6 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Component, Path, PathBuf};
 
 use bytes::Bytes;
+use daybook_bucket::ObjectError;
 use daybook_connector_api::sink::{TargetError, TargetOptions, TargetSpec};
 
 use super::blocking::Requests;
@@ -106,6 +107,22 @@ impl Storage {
                 File::open(path)?.read_exact_at(&mut bytes, range.start)?;
                 Ok(bytes.into())
             }),
+        }
+    }
+
+    /// Whether a file exists. It must not be empty.
+    pub(crate) fn exists(&self, url: &str) -> Result<bool> {
+        match self {
+            Self::Bucket(bucket) => {
+                let path = bucket.path(url)?;
+                bucket.wait(url, async {
+                    match bucket.client.get(&path, Some(0..1), METADATA_BYTES_MAX).await {
+                        Err(ObjectError::Missing(_)) => Ok(false),
+                        result => result.map(|_| true),
+                    }
+                })
+            }
+            Self::Local(directory) => directory.at(url, Path::try_exists),
         }
     }
 

@@ -45,7 +45,7 @@ pub(crate) enum RowId {
     TableUpsert(String, RowKey),
     /// An append of a growing result, with all its values, because it cannot be read again.
     Computed(Origin, RowKey),
-    /// Not a row. It reports that the target has lost all rows that were appended, and can only be skipped.
+    /// Not a row. It reports that the target has lost rows that were appended, and can only be skipped.
     EmptiedTarget,
 }
 
@@ -155,6 +155,11 @@ impl Parking {
 
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
+    }
+
+    /// Whether an upsert of the table with this id is parked.
+    pub fn has_rows_of(&self, table: &str) -> bool {
+        self.rows().any(|parked| parked.row.table() == Some(table))
     }
 
     pub fn contains(&self, row: &RowId) -> bool {

@@ -102,6 +102,9 @@ pub(crate) struct Report {
     /// For upserts, the tables whose target has recently lost rows, by their ids.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub losses: BTreeMap<String, Losses>,
+    /// For upserts, where the checks for lost rows continue, by the ids of the tables. Each cursor contains a key.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub check_cursors: BTreeMap<String, Vec<u8>>,
 }
 
 /// How often in succession the target of one table has lost rows.

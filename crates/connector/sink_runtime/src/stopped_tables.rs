@@ -4,7 +4,8 @@
 //! would then fail before it commits `orders`. So the next connection omits `customers`. From time to time, the sink
 //! connects with all tables again, and a table that works then continues from its own position.
 //!
-//! Invariant: while a table is omitted, the sink has no committed position, so `WAIT FOR SINK`, `FINISH` and erasures wait.
+//! Invariant: while a table is omitted, the sink has no committed position, so `WAIT FOR SINK` and `FINISH` wait. So do
+//! the erasures that concern that table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

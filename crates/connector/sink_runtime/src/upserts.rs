@@ -31,7 +31,7 @@ pub(crate) use self::verify::VerifyRequest;
 use crate::fault::Fault;
 use crate::incomplete_tables::CapturedTopics;
 use crate::progress::{Basis, Losses};
-use crate::table_progress::LoadState;
+use crate::table_progress::{LoadState, ONLY_TABLE};
 use crate::writer::{Connection, TargetWriter};
 
 /// How often a view that is being built is asked again.
@@ -59,6 +59,7 @@ struct Upserts {
     next_checked: usize,
     /// What the report has.
     losses: BTreeMap<String, Losses>,
+    saved_cursors: BTreeMap<String, Vec<u8>>,
 }
 
 struct Table {
@@ -87,6 +88,7 @@ pub(crate) async fn run(
     requests: &mut mpsc::Receiver<VerifyRequest>,
 ) -> Result<Infallible, Fault> {
     let mut sink = Upserts::resume(connection, views, scratch).await?;
+    sink.resume_checks().await?;
 
     let mut request = None;
     loop {
@@ -116,9 +118,7 @@ pub(crate) async fn run(
 impl Upserts {
     async fn resume(connection: Connection, views: Vec<KeyedView>, scratch: PathBuf) -> Result<Self, Fault> {
         let bases = Vec::from_iter(views.iter().enumerate().map(|(table, view)| basis_of(view, &connection, table)));
-        let mut writer = TargetWriter::resume_upserts(connection, &views, &bases).await?;
-        // The first check follows a pause, like all others.
-        writer.checks.end_check(tokio::time::Instant::now());
+        let writer = TargetWriter::resume_upserts(connection, &views, &bases).await?;
         let TargetWriter { connection, progress, position, .. } = &writer;
 
         let mut tables = Vec::new();
@@ -147,7 +147,8 @@ impl Upserts {
             shard: connection.log.shard.clone(),
             order: write_order(&*connection.target, tables.len()),
             sent_earlier: Some([progress.sent_before.unwrap_or(progress.sent), progress.sent]),
-            losses: Self::stored_losses(&connection.log.stored().report, connection.reloads)?,
+            losses: BTreeMap::new(),
+            saved_cursors: BTreeMap::new(),
             next_checked: 0,
             writer,
             tables,
@@ -199,19 +200,17 @@ impl Upserts {
         }
         self.writer.commit().await?;
         self.writer.save().await?;
+        self.save_cursors().await?;
         Err(Fault::Incomplete)
     }
 
     /// Confirms the erasures whose rows the target no longer has.
     ///
     /// An erasure gives a view a new state. That has already caused a load, which has corrected the target and the parked rows.
+    /// But a target outside this cluster can still have the earlier version of a parked row.
     async fn handle_erasures(&mut self) -> Result<(), Fault> {
-        if self.writer.connection.omitted.is_some() {
-            return Ok(());
-        }
         let Some(due) = self.writer.take_follow_ups() else { return Ok(()) };
-        // Outside this cluster, a target can still have the earlier version of a parked row.
-        if !self.writer.parking.is_empty() && due.rule(&self.shard).is_none() {
+        if self.writer.parking.has_rows_of(ONLY_TABLE) && due.rule(&self.shard).is_none() {
             return Ok(());
         }
         self.writer.commit().await?;

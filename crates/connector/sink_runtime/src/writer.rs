@@ -140,10 +140,14 @@ impl TargetWriter {
         Ok(())
     }
 
-    /// The erasures that the sink can handle at its position.
+    /// The erasures that the sink can handle at its position. With several tables, it cannot handle those of a table that is
+    /// stopped or has parked rows, because the target can have earlier rows of that table.
     pub fn take_follow_ups(&self) -> Option<FollowUps> {
-        let Connection { environment, log, versions, .. } = &self.connection;
-        environment.views.take_follow_ups(&log.name, *versions.get(&log.name)?, self.position.lsn)
+        let Connection { environment, log, versions, tables, .. } = &self.connection;
+        let is_current = |name: &SinkTableName| {
+            tables.iter().any(|table| table.name.as_ref() == Some(name) && !self.parking.has_rows_of(&table.id))
+        };
+        environment.views.take_follow_ups(&log.name, *versions.get(&log.name)?, self.position.lsn, is_current)
     }
 
     /// Whether a caller waits for a later LSN than the sink has read.

@@ -53,6 +53,10 @@ pub trait TargetGroup: Send {
 
     async fn is_empty(&mut self, table: usize) -> Result<bool, TargetError>;
 
+    fn take_loss(&mut self, _table: usize) -> Option<String> {
+        None
+    }
+
     fn contents(&mut self, table: usize) -> Option<&mut dyn Contents>;
 
     fn column_ids(&self, _table: usize) -> Option<ColumnIds> {

@@ -142,6 +142,10 @@ impl TargetGroup for SeparateTargets {
         self.tables[table].call(|target| target.is_empty()).await
     }
 
+    fn take_loss(&mut self, table: usize) -> Option<String> {
+        self.tables[table].target.take_loss()
+    }
+
     fn contents(&mut self, table: usize) -> Option<&mut dyn Contents> {
         self.tables[table].target.contents()
     }

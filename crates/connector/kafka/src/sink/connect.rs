@@ -13,6 +13,7 @@ use daybook_table::RecordEncoder;
 use daybook_types::PartitionIndex;
 use tokio::sync::Mutex;
 
+use super::end_offsets::EndOffsets;
 use super::position::StoredPosition;
 use super::schema::encoder_of;
 use super::session::Session;
@@ -96,6 +97,7 @@ async fn connect_table(spec: TargetSpec, shared: Arc<Mutex<Session>>) -> Result<
             .unwrap_or(Compression::None),
         encoder: RecordEncoder::default(),
         epoch: Epoch::default(),
+        written: EndOffsets::default(),
         unscanned: Vec::new(),
         spec,
     };

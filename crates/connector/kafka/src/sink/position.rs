@@ -5,6 +5,7 @@ use daybook_kafka_client::{Cluster, TopicPartition};
 use daybook_types::Offset;
 use serde::{Deserialize, Serialize};
 
+use super::end_offsets::EndOffsets;
 use super::{ID_PREFIX, failure};
 
 /// The search starts with this many offsets at the end, because the newest segment is not compacted.
@@ -20,6 +21,8 @@ pub(super) struct StoredPosition {
     pub partitions: i32,
     /// `None` before the first commit, and from the start of a load until its first commit.
     pub position: Option<SinkPosition>,
+    #[serde(default)]
+    pub written: EndOffsets,
 }
 
 impl StoredPosition {

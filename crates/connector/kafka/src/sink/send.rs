@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use daybook_connector_api::sink::{BatchRefusals, RefusedRow, TargetError};
+use daybook_kafka_client::TopicPartition;
 use daybook_record::{BatchBuilder, Compression, Record};
 use daybook_types::PartitionIndex;
 
@@ -37,7 +38,6 @@ impl Kafka {
             }
         }
 
-        let mut refused = refusals.into_rows();
         let mut session = self.session.lock().await;
         while !queues.is_empty() {
             let batches =
@@ -46,19 +46,22 @@ impl Kafka {
 
             for (partition, queue) in &mut queues {
                 match errors.get(partition) {
-                    None => queue.acknowledge(),
-                    Some(_) if queue.batch_records > 1 => queue.batch_records /= 2,
-                    Some(error) => {
-                        queue.refuse_first(error.sentence_with_code(), !self.spec.key.is_empty(), &mut refused)
+                    None => {
+                        queue.acknowledge();
+                        let partition = TopicPartition::new(&self.topic.name, *partition);
+                        if let Some(offsets) = session.last_offsets(&partition) {
+                            self.written.note_written(&partition, offsets);
+                        }
                     }
+                    Some(_) if queue.batch_records > 1 => queue.batch_records /= 2,
+                    Some(error) => queue.refuse_first(error.sentence_with_code(), &mut refusals),
                 }
             }
             queues.retain(|_, queue| !queue.records.is_empty());
         }
 
         session.commit_long_load().await?;
-        refused.sort_by_key(|refused| refused.row);
-        Ok(refused)
+        Ok(refusals.into_rows())
     }
 }
 
@@ -84,15 +87,11 @@ impl Queue {
         self.batch_records *= 2;
     }
 
-    fn refuse_first(&mut self, reason: String, keeps_key_order: bool, refused: &mut Vec<RefusedRow>) {
-        let Some((row, first)) = self.records.pop_front() else { return };
-        refused.push(RefusedRow { row, reason });
-
-        self.records.retain(|(row, later)| {
-            let waits = keeps_key_order && first.key.is_some() && later.key == first.key;
-            refused.extend(waits.then(|| RefusedRow { row: *row, reason: RefusedRow::WAITING.to_owned() }));
-            !waits
-        });
+    /// The appends of one key have the same partition, so only this queue can have those that must wait.
+    fn refuse_first(&mut self, reason: String, refusals: &mut BatchRefusals<'_>) {
+        let Some((row, _)) = self.records.pop_front() else { return };
+        refusals.refuse(row, reason);
+        self.records.retain(|(row, _)| refusals.admits(*row));
     }
 }
 

@@ -1,12 +1,13 @@
 //! The connections and the transaction that all tables of a sink share.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use daybook_connector_api::sink::TargetError;
-use daybook_kafka_client::{ClientError, Cluster, TransactionalProducer};
+use daybook_kafka_client::{ClientError, Cluster, TopicPartition, TransactionalProducer};
 use daybook_record::BatchBuilder;
-use daybook_types::PartitionIndex;
+use daybook_types::{Offset, PartitionIndex};
 
 use super::failure;
 
@@ -61,6 +62,11 @@ impl Session {
         let producer = self.producer.as_mut().ok_or_else(not_claimed)?;
         self.transaction_began.get_or_insert_with(Instant::now);
         producer.send(&mut self.cluster, topic, batches).await.map_err(failure)
+    }
+
+    /// The offsets of the last batch that the broker has accepted for `partition`.
+    pub fn last_offsets(&self, partition: &TopicPartition) -> Option<Range<Offset>> {
+        self.producer.as_ref()?.last_offsets(partition)
     }
 
     pub async fn commit(&mut self) -> Result<(), TargetError> {

@@ -3,6 +3,7 @@
 //! - A commit creates the manifest with the next number, which only one writer can do.
 //! - Files get their final names after their commit and before the next one. So only the last manifest is needed.
 //! - Earlier manifests are deleted, and an old writer can create them again. A manifest counts only if it is the last.
+//! - The last manifest and the newest data file must still exist. Older files are not checked, because they can expire.
 
 use daybook_connector_api::sink::{Epoch, SinkPosition, TargetError};
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,12 @@ struct Manifest {
     is_empty: bool,
     /// The temporary name and the final path of each file.
     files: Vec<(String, String)>,
+    /// The final path of the last file of this commit or an earlier one.
+    #[serde(default)]
+    newest_file: Option<String>,
+    /// A loss that the runtime has not taken.
+    #[serde(default)]
+    loss: Option<String>,
 }
 
 impl Commits {
@@ -85,6 +92,10 @@ impl Commits {
     }
 
     pub(super) fn commit(&mut self, position: &SinkPosition) -> Result<()> {
+        self.find_loss()?;
+        if let Some((_, path)) = self.next.files.last() {
+            self.next.newest_file = Some(path.clone());
+        }
         self.next.position = Some(position.clone());
         self.next.is_empty &= self.next.files.is_empty();
         self.create_manifest()?;
@@ -92,6 +103,28 @@ impl Commits {
         self.publish(&self.next)?;
         self.next.files.clear();
         Ok(())
+    }
+
+    /// After a loss, it stores the position again, so that the next connection does not repeat the rows that remain.
+    pub(super) fn check_idle(&mut self) -> Result<()> {
+        if self.next.files.is_empty() && self.find_loss()? { self.create_manifest() } else { Ok(()) }
+    }
+
+    pub(super) fn take_loss(&mut self) -> Option<String> {
+        self.next.loss.take()
+    }
+
+    /// A manifest must follow. That fails if the storage is only unavailable, or if a newer writer has deleted the manifest.
+    fn find_loss(&mut self) -> Result<bool> {
+        let newest_file = self.next.newest_file.as_ref().map(|path| format!("{}/{path}", self.path));
+        for url in newest_file.into_iter().chain([self.manifest_url(self.number)]) {
+            if !self.storage.exists(&url)? {
+                self.next.newest_file = None;
+                self.next.loss = Some(format!("the file {url} was deleted"));
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn create_manifest(&mut self) -> Result<()> {

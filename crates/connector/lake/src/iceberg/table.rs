@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::catalog::Catalog;
 use super::create_and_alter_table;
+use super::data_file::Content;
 use super::live_files::LiveFiles;
 use super::metadata::{Metadata, Snapshot};
 use super::snapshot::{self, Change};
@@ -53,6 +54,12 @@ pub(super) struct IcebergState {
     /// When all rows were last replaced.
     pub load: WriteVersion,
     pub position: Option<SinkPosition>,
+    /// Whether the writer's last snapshot has a data file.
+    #[serde(default)]
+    has_data: bool,
+    /// Whether another program has removed all data files, and the runtime has not taken that loss.
+    #[serde(default)]
+    pub was_emptied: bool,
 }
 
 impl Table {
@@ -82,6 +89,8 @@ impl Table {
             // Upserts need a load, because the key index does not have the rows that came back.
             let snapshot = self.last_own_snapshot().filter(|_| self.spec.mode == SinkMode::Append);
             self.state.position = snapshot.and_then(|own| SinkPosition::decode(&own.summary[POSITION_PROPERTY]).ok());
+        } else {
+            self.note_emptied();
         }
         self.commit(Change::default())?;
         if self.storage.is_maintained_by_service() {
@@ -102,10 +111,13 @@ impl Table {
         {
             return Err(TargetError::unavailable("the table was set back to an earlier state"));
         }
+        self.note_emptied();
         Ok(())
     }
 
     pub(super) fn commit(&mut self, change: Change) -> Result<()> {
+        self.state.has_data = change.added.iter().any(|file| matches!(file.content, Content::Data))
+            || self.files.data.keys().any(|file| !change.removed.contains(file));
         let mut snapshot = snapshot::write(self, change)?;
         let position = self.state.position.as_ref().map(SinkPosition::encode);
         snapshot.summary.insert(POSITION_PROPERTY.to_owned(), position.unwrap_or_default());
@@ -166,6 +178,14 @@ impl Table {
         self.metadata = metadata;
         self.files.follow(&self.storage, &self.metadata)?;
         Ok(stored)
+    }
+
+    /// Other programs may rewrite files and delete old rows, so only an empty table is certain to have lost rows.
+    fn note_emptied(&mut self) {
+        if self.state.has_data && self.files.data.is_empty() {
+            self.state.has_data = false;
+            self.state.was_emptied = true;
+        }
     }
 
     /// Whether the history bypasses the sink's last snapshot. If that has expired, the history has only later ones.

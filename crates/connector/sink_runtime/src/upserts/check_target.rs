@@ -6,17 +6,22 @@
 //! 1. Take the next keys of the input, and look up their rows at the LSN that the target has committed. So it does not
 //!    matter how far the sink is behind.
 //! 2. Ask the target which of these keys it lacks. Values are not compared, because a target may transform them.
-//! 3. Write those rows, and ask again. A key that is still missing was never stored, for example because a user has skipped
-//!    its refused row. Any other key was lost.
+//! 3. Write those rows. A row that the target refuses was never stored, because a user has skipped it. Any other row was lost.
 //! 4. After a loss, load the table, which also finds the other lost rows. If the loss repeats, stop repairing and fail.
+//!
+//! A target that cannot look up keys can notice a loss by itself. That leads directly to step 4.
+//!
+//! The checks of a large table need hours, and a connection can be much shorter. So the report has a cursor for each table.
+//!
+//! Invariant: a load removes the cursor of its table from the report, because an erasure can have removed the key in it.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use daybook_connector_api::sink::SinkBatch;
+use daybook_connector_api::sink::{RefusedRows, SinkBatch};
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::{LaterKeys, RowKey};
 use tokio::time::Instant;
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::Upserts;
 use super::send::{CheckedRows, distinct};
@@ -25,6 +30,8 @@ use crate::parking::RowId;
 use crate::progress::{Losses, Report, from_json};
 
 const KEYS_MAX: usize = 1000;
+/// The report has only the beginning of a longer cursor. That is an earlier position, so no row is omitted.
+const CURSOR_BYTES_MAX: usize = 256;
 /// A table with more keys that its target does not store is no longer checked.
 const UNSTORED_KEYS_MAX: usize = 10_000;
 /// How many losses in succession are repaired.
@@ -32,12 +39,12 @@ const REPAIRS_MAX: u32 = 3;
 /// A loss repeats the previous one if it follows within this time. The checks of a large table need hours to reach a key.
 const REPEAT_WINDOW_MS: i64 = 24 * 3600 * 1000;
 
-/// How far one connection has checked a table.
+/// How far a table is checked.
 #[derive(Default)]
 pub(super) struct TableCheck {
     /// Where the next check continues in the input.
     cursor: Vec<u8>,
-    /// The hashes of the keys that were missing even directly after a write.
+    /// The hashes of the missing keys whose rows the target has refused.
     unstored: HashSet<u128>,
     /// Whether the target cannot say which keys it has.
     is_impossible: bool,
@@ -55,6 +62,24 @@ impl TableCheck {
 }
 
 impl Upserts {
+    /// Continues the checks of the earlier connections.
+    pub(super) async fn resume_checks(&mut self) -> Result<(), Fault> {
+        let connection = &self.writer.connection;
+        let Report { mut losses, check_cursors, .. } = from_json(&connection.log.stored().report)?;
+        losses.retain(|_, losses| losses.reloads == connection.reloads);
+        for (table, claimed) in self.tables.iter_mut().zip(&connection.tables) {
+            table.check.cursor = check_cursors.get(&claimed.id).cloned().unwrap_or_default();
+        }
+        self.losses = losses;
+        self.saved_cursors = check_cursors;
+
+        // A short connection reaches only some of many tables, so each connection begins with a random one.
+        self.next_checked = (xxh3_64(&connection.epoch.0.to_be_bytes()) % self.tables.len().max(1) as u64) as usize;
+        // The first check follows a pause, like all others.
+        self.writer.checks.end_check(Instant::now());
+        self.save_cursors().await
+    }
+
     /// Checks the next table if that is due. Call it between rounds.
     pub(super) async fn check_target(&mut self) -> Result<(), Fault> {
         if !self.writer.is_check_due() {
@@ -74,7 +99,36 @@ impl Upserts {
         let has_lost_rows = self.check_table(table).await?;
         // The number of repairs has its own limit, so their time does not delay the next check.
         self.writer.checks.end_check(if has_lost_rows { Instant::now() } else { began });
-        if has_lost_rows { self.handle_loss(table).await } else { Ok(()) }
+        if has_lost_rows {
+            self.handle_loss(table).await?;
+        }
+        if self.writer.checks.take_due_save() { self.save_cursors().await } else { Ok(()) }
+    }
+
+    /// Stores where the checks continue. This also removes the cursors of the tables that have left the sink.
+    pub(super) async fn save_cursors(&mut self) -> Result<(), Fault> {
+        let connection = &self.writer.connection;
+        let omitted = connection.omitted.iter().flat_map(|omitted| &omitted.ids);
+        let mut cursors =
+            BTreeMap::from_iter(omitted.filter_map(|id| Some((id.clone(), self.saved_cursors.get(id)?.clone()))));
+        for (table, claimed) in self.tables.iter().zip(&connection.tables) {
+            let TableCheck { cursor, is_impossible, .. } = &table.check;
+            if !cursor.is_empty() && !is_impossible {
+                cursors.insert(claimed.id.clone(), cursor[..cursor.len().min(CURSOR_BYTES_MAX)].to_vec());
+            }
+        }
+
+        if cursors != self.saved_cursors {
+            connection.log.change_report(|report| report.check_cursors.clone_from(&cursors)).await?;
+            self.saved_cursors = cursors;
+        }
+        Ok(())
+    }
+
+    /// Makes the checks of `table` begin at its first key. Call it before a load.
+    pub(super) async fn restart_check(&mut self, table: usize) -> Result<(), Fault> {
+        self.tables[table].check.cursor.clear();
+        if self.saved_cursors.contains_key(self.id(table)) { self.save_cursors().await } else { Ok(()) }
     }
 
     /// Why the sink has failed, if a table has lost rows too often.
@@ -85,18 +139,11 @@ impl Upserts {
 
         let table = (0..self.tables.len()).find(|table| self.is_given_up(*table))?;
         Some(format!(
-            "the target has lost rows of \"{}\" again after {REPAIRS_MAX} repairs, so the sink now sends only changes. VERIFY \
-             SINK shows the missing rows. Remove the cause, such as an eviction policy or a job that deletes rows, and run \
-             ALTER SINK … RELOAD. If the target may lack rows, set check_interval = 'off'",
+            "the target has lost rows of \"{}\" again after {REPAIRS_MAX} repairs, so the sink now sends only changes. Remove \
+             the cause, such as an eviction policy, or a job or trigger that deletes rows or files, and run ALTER SINK … \
+             RELOAD. If the target may lack rows, set check_interval = 'off'",
             self.tables[table].view.view.name()
         ))
-    }
-
-    /// The losses since the last `RELOAD`, by the ids of their tables.
-    pub(super) fn stored_losses(report: &[u8], reloads: u64) -> Result<BTreeMap<String, Losses>, Fault> {
-        let Report { mut losses, .. } = from_json(report)?;
-        losses.retain(|_, losses| losses.reloads == reloads);
-        Ok(losses)
     }
 
     pub(super) async fn save_losses(&self) -> Result<(), Fault> {
@@ -105,12 +152,7 @@ impl Upserts {
     }
 
     fn can_check(&self, table: usize) -> bool {
-        let check = &self.tables[table].check;
-        let is_possible = !check.is_impossible && check.unstored.len() < UNSTORED_KEYS_MAX;
-        is_possible
-            && !self.tables[table].view.is_changelog()
-            && !self.unloaded.contains(&table)
-            && !self.is_given_up(table)
+        !self.tables[table].view.is_changelog() && !self.unloaded.contains(&table) && !self.is_given_up(table)
     }
 
     fn is_given_up(&self, table: usize) -> bool {
@@ -119,7 +161,14 @@ impl Upserts {
 
     /// Returns whether the target had lost any of the next rows.
     async fn check_table(&mut self, table: usize) -> Result<bool, Fault> {
-        let Some(lsn) = self.tables[table].sent_up_to else { return Ok(false) };
+        if let Some(cause) = self.writer.connection.target.take_loss(table) {
+            tracing::warn!(sink = self.writer.connection.log.name, cause, "the target of a sink reports a loss");
+            return Ok(true);
+        }
+
+        let super::Table { check, sent_up_to, .. } = &self.tables[table];
+        let can_look_up = !check.is_impossible && check.unstored.len() < UNSTORED_KEYS_MAX;
+        let Some(lsn) = sent_up_to.filter(|_| can_look_up) else { return Ok(false) };
         // If the input cannot be read now, the rounds report that.
         let mut keys = self.next_keys(table, lsn).unwrap_or_default();
 
@@ -156,25 +205,22 @@ impl Upserts {
         Ok(keys)
     }
 
+    /// A missing row that the target accepts counts as lost, even if it is missing again at once.
     async fn has_lost_any(&mut self, table: usize, sent: &SinkBatch) -> Result<bool, Fault> {
-        let Some(missing) = self.missing_rows(table, sent).await? else { return Ok(false) };
-        self.writer.write_again(table, missing.clone()).await?;
-
-        let Some(unstored) = self.missing_rows(table, &missing).await? else { return Ok(true) };
-        let keys = self.writer.connection.tables[table].keys.of(&unstored.rows)?;
-        self.tables[table].check.unstored.extend(keys.iter().map(|key| xxh3_128(key)));
-        Ok(unstored.deletes.len() < missing.deletes.len())
-    }
-
-    /// The rows of `batch` whose keys the target lacks, if it knows of any.
-    async fn missing_rows(&mut self, table: usize, batch: &SinkBatch) -> Result<Option<SinkBatch>, Fault> {
-        if batch.deletes.is_empty() {
-            return Ok(None);
+        if sent.deletes.is_empty() {
+            return Ok(false);
         }
-
-        let missing = self.writer.connection.target.missing_rows(table, batch).await?;
+        let missing = self.writer.connection.target.missing_rows(table, sent).await?;
         self.tables[table].check.is_impossible = missing.is_none();
-        Ok(missing.filter(|rows| !rows.is_empty()).map(|rows| batch.select(&rows)).transpose()?)
+        let Some(missing) = missing.filter(|rows| !rows.is_empty()) else { return Ok(false) };
+
+        let mut refused_keys = BTreeSet::new();
+        for RefusedRows { batch, rows, .. } in self.writer.write_again(table, sent.select(&missing)?).await? {
+            let keys = self.writer.connection.tables[table].keys.of(&batch.rows)?;
+            refused_keys.extend(rows.iter().filter_map(|refused| keys.get(refused.row)).map(|key| xxh3_128(key)));
+        }
+        self.tables[table].check.unstored.extend(&refused_keys);
+        Ok(refused_keys.len() < missing.len())
     }
 
     async fn handle_loss(&mut self, table: usize) -> Result<(), Fault> {

@@ -159,6 +159,7 @@ impl Upserts {
     }
 
     async fn begin_load(&mut self, table: usize) -> Result<(Load, ResumableRows), Fault> {
+        self.restart_check(table).await?;
         let old_rows = match self.writer.connection.target.contents(table) {
             Some(contents) => Some(TargetRows::scan(contents, &self.scratch).await?),
             None => None,

@@ -1,12 +1,13 @@
 //! When a sink checks whether its target has lost rows, and the check for appends (decision 274).
 //!
 //! A target can keep the position of a sink and lose its rows, as after `TRUNCATE`. Appended rows have no key by which the
-//! sink could look for them, so it only notices that all of them are gone. It does not send them again, because the user
-//! may have removed them on purpose. Instead it parks one entry that says what is missing, until a user skips it.
+//! sink could look for them. So it only notices that all of them are gone, or a loss that the target reports. It does not
+//! send them again, because the user may have removed them on purpose. Instead it parks one entry that says what is missing,
+//! until a user skips it.
 
 use std::time::Duration;
 
-use daybook_connector_api::sink::{SinkBatch, TargetError, TargetOptions};
+use daybook_connector_api::sink::{RefusedRows, SinkBatch, TargetError, TargetOptions};
 use daybook_connector_statements::sink::SinkOptions;
 use tokio::time::Instant;
 
@@ -20,12 +21,16 @@ const INTERVAL_DEFAULT: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// A pause is at least this many times as long as the check before it, so a slow target is checked less often.
 const PAUSE_FACTOR: u32 = 20;
+/// The cursors of the checks are written to the log once in this many intervals.
+const SAVE_INTERVALS: u32 = 6;
 
 /// The times of the checks of one connection.
 pub(crate) struct CheckSchedule {
     /// `None` if the user has turned the checks off.
     pause: Option<Duration>,
     next: Instant,
+    save_interval: Duration,
+    saved_at: Option<Instant>,
 }
 
 impl CheckSchedule {
@@ -33,7 +38,7 @@ impl CheckSchedule {
     pub fn new(options: &SinkOptions, tables: usize) -> Result<Self, TargetError> {
         let is_off = options.text(CHECK_OPTION).is_some_and(|text| text.eq_ignore_ascii_case("off"));
         if is_off {
-            return Ok(Self { pause: None, next: Instant::now() });
+            return Ok(Self { pause: None, next: Instant::now(), save_interval: Duration::MAX, saved_at: None });
         }
 
         let given = TargetOptions::from_iter(options.text(CHECK_OPTION).map(|text| (CHECK_OPTION, text)));
@@ -42,7 +47,8 @@ impl CheckSchedule {
             return Err(TargetError::Invalid(format!("the option {CHECK_OPTION} must be above zero, or 'off'")));
         }
         let pause = (interval / tables.max(1) as u32).max(interval.min(PAUSE_MIN));
-        Ok(Self { pause: Some(pause), next: Instant::now() })
+        let save_interval = interval.saturating_mul(SAVE_INTERVALS);
+        Ok(Self { pause: Some(pause), next: Instant::now(), save_interval, saved_at: None })
     }
 
     pub fn is_off(&self) -> bool {
@@ -53,6 +59,15 @@ impl CheckSchedule {
     pub fn end_check(&mut self, began: Instant) {
         self.next = Instant::now() + self.pause.unwrap_or_default().max(began.elapsed() * PAUSE_FACTOR);
     }
+
+    /// Whether the caller must store the cursors now. That is so after the first check, so that short connections advance too.
+    pub fn take_due_save(&mut self) -> bool {
+        let is_due = self.saved_at.is_none_or(|time| time.elapsed() >= self.save_interval);
+        if is_due {
+            self.saved_at = Some(Instant::now());
+        }
+        is_due
+    }
 }
 
 impl TargetWriter {
@@ -61,16 +76,16 @@ impl TargetWriter {
         !self.checks.is_off() && self.checks.next <= Instant::now() && self.uncommitted.is_none()
     }
 
-    /// Writes and commits upserts that the target should already have. Refused rows are not parked, because a user can
-    /// have skipped them. The batch must fit into one write.
-    pub async fn write_again(&mut self, table: usize, batch: SinkBatch) -> Result<(), Fault> {
+    /// Writes and commits upserts that the target should already have. Refused rows are returned and not parked,
+    /// because a user can have skipped them. The batch must fit into one write.
+    pub async fn write_again(&mut self, table: usize, batch: SinkBatch) -> Result<Vec<RefusedRows>, Fault> {
         self.announce(batch.lsn).await?;
         let batch = SinkBatch { version: self.next_version()?, ..batch };
         self.note_written(table, 0);
 
-        self.connection.target.write(table, &batch).await?;
-        self.connection.target.flush().await?;
-        self.commit().await
+        let mut refused = self.connection.target.write(table, &batch).await?;
+        refused.extend(self.connection.target.flush().await?);
+        self.commit().await.map(|()| refused)
     }
 
     pub(super) async fn check_appends_if_due(&mut self) -> Result<(), Fault> {
@@ -79,6 +94,14 @@ impl TargetWriter {
         }
 
         let began = Instant::now();
+        if let Some(loss) = self.connection.target.take_loss(0) {
+            self.park_loss(format!(
+                "the target can lack appended rows, because {loss}. To accept the loss, remove its entry in \
+                 daybook.parked_rows with ALTER SINK … SKIP. If rows are removed on purpose, set check_interval = 'off'"
+            ))?;
+            // Until the next commit, the target would report the loss to each new connection.
+            self.note_written(0, 0);
+        }
         self.check_appends().await?;
         self.checks.end_check(began);
         Ok(())
@@ -106,9 +129,12 @@ impl TargetWriter {
             "the target was emptied, so it lacks {missing}. To send them again, {remedy}. To accept the loss, remove its \
              entry in daybook.parked_rows with ALTER SINK … SKIP"
         );
-        tracing::error!(sink = self.connection.log.name, reason, "the target of a sink has lost rows");
-
         self.progress.has_appended = false;
+        self.park_loss(reason)
+    }
+
+    fn park_loss(&mut self, reason: String) -> Result<(), Fault> {
+        tracing::error!(sink = self.connection.log.name, reason, "the target of a sink has lost rows");
         let entry = Parked {
             row: RowId::EmptiedTarget,
             order_key: None,

@@ -90,6 +90,10 @@ impl Target for Multiset {
         self.target.missing_rows(&keyed(batch)?).await
     }
 
+    fn take_loss(&mut self) -> Option<String> {
+        self.target.take_loss()
+    }
+
     fn contents(&mut self) -> Option<&mut dyn Contents> {
         if self.target.contents().is_some() { Some(self) } else { None }
     }

@@ -3,9 +3,11 @@
 //! The id of a follow-up is derived from its parent and its output. Its presence therefore records that the output has
 //! handled the parent, and proposing it twice is harmless.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use daybook_command::Erase;
+use daybook_connector_statements::sink::SinkTableName;
 use daybook_handle::{Erasure, ErasureRule, Selector, ShardClient};
 use daybook_types::{Lsn, TopicId};
 use uuid::Uuid;
@@ -20,6 +22,18 @@ pub struct FollowUps {
     pub(super) output: Uuid,
     /// The topic that has the last row of each key, if the output is one.
     pub(super) topic: Option<(TopicId, String)>,
+    /// Empty unless the output is a sink with several tables.
+    pub(super) tables: Vec<TableErasures>,
+}
+
+/// What one table of a sink contributes to its [`FollowUps`].
+#[derive(Clone, Debug)]
+pub(super) struct TableErasures {
+    pub name: SinkTableName,
+    /// The LSNs of the erasures that concern the table.
+    pub erasures: BTreeSet<Lsn>,
+    /// The table must first be written up to this LSN.
+    pub lsn: Lsn,
 }
 
 impl FollowUps {
@@ -45,6 +59,16 @@ impl FollowUps {
                 }
             }
         }
+    }
+
+    /// Without the erasures of the tables for which `is_current` is false.
+    pub(super) fn of_tables(mut self, is_current: impl Fn(&SinkTableName) -> bool) -> Self {
+        let (current, others): (Vec<_>, Vec<_>) = self.tables.iter().partition(|table| is_current(&table.name));
+        if !others.is_empty() {
+            self.parents.retain(|parent| !others.iter().any(|table| table.erasures.contains(&parent.lsn)));
+            self.lsn = current.iter().map(|table| table.lsn).max().unwrap_or_default();
+        }
+        self
     }
 
     /// Without those that were proposed meanwhile. `None` if none remains.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use daybook_connector_statements::sink::{SinkDefinition, WrittenLocations};
+use daybook_connector_statements::sink::{SinkDefinition, SinkTableName, WrittenLocations};
 use daybook_handle::{DefinitionKind, Erasure, LocationReport};
 use daybook_sql_catalog::{Binding, CatalogItem};
 use daybook_types::{Lsn, TopicId};
@@ -11,7 +11,7 @@ use serde::Deserialize;
 use uuid::Uuid;
 
 use super::affected::{Condition, Survey, SurveyedView, before, erasures_of, location_report};
-use super::follow_ups::{FollowUps, follow_up_id, is_follow_up_of};
+use super::follow_ups::{FollowUps, TableErasures, follow_up_id, is_follow_up_of};
 use crate::Views;
 use crate::changelog::{first_records, is_changelog_record};
 use crate::sink_input::relations::{stored_inputs, view_of};
@@ -39,6 +39,8 @@ pub(super) struct Output<'s> {
     pub topic: Option<(TopicId, String)>,
     /// What remains in the target of a sink.
     pub remains: Option<String>,
+    /// Set if the sink has several tables.
+    table: Option<SinkTableName>,
 }
 
 /// Data in the target of a sink that the sink no longer updates.
@@ -59,6 +61,7 @@ struct Unhandled {
     blocked: BTreeSet<Lsn>,
     /// The outputs must first be written up to here.
     lsn: Lsn,
+    tables: Vec<TableErasures>,
 }
 
 /// The part of the stored report of a sink that concerns erasures.
@@ -69,10 +72,19 @@ struct SinkReport {
 
 impl Views {
     /// What a sink or the changelog of a view has to handle, if its definition was last changed at `altered`. Returns it once in each round.
-    pub fn take_follow_ups(&self, sink: &str, altered: Lsn, written: Lsn) -> Option<FollowUps> {
+    /// For a sink with several tables, it omits the erasures of the tables for which `is_current` is false.
+    pub fn take_follow_ups(
+        &self,
+        sink: &str,
+        altered: Lsn,
+        written: Lsn,
+        is_current: impl Fn(&SinkTableName) -> bool,
+    ) -> Option<FollowUps> {
         let mut all = self.inner.sink_follow_ups.lock();
-        all.get(sink).filter(|(version, due)| *version == altered && due.lsn <= written)?;
-        all.remove(sink)?.1.remaining(self.shard())
+        let (_, due) = all.get(sink).filter(|(version, _)| *version == altered)?;
+        let due = Some(due.clone().of_tables(is_current)).filter(|due| due.lsn <= written)?;
+        all.remove(sink);
+        due.remaining(self.shard())
     }
 
     /// The last LSN at which an erasure gave a view or a table of a sink its current state.
@@ -123,8 +135,9 @@ impl Views {
             });
 
             let view = output.view;
+            let table = output.table.clone();
             let (_, unhandled) = by_definition.entry(output.definition.id).or_insert((output, Unhandled::default()));
-            unhandled.add(parents, view, last);
+            unhandled.add(parents, view, table, last);
         }
 
         let due = by_definition.into_values().filter_map(|(output, unhandled)| {
@@ -209,6 +222,7 @@ impl Views {
                 inputs: view.all_topics.clone(),
                 topic: Some((topic, topic_name)),
                 remains: None,
+                table: None,
             })
         });
 
@@ -224,7 +238,16 @@ impl Views {
             let topic = sink.written_topic().filter(|_| upserts).and_then(find);
             let id = topic.as_ref().map_or(sink.id, |(topic, _)| topic.0);
             let remains = remains(sink, upserts);
-            Some(Output { location: format!("sink {}", sink.name), definition, id, view, inputs, topic, remains })
+            Some(Output {
+                location: format!("sink {}", sink.name),
+                definition,
+                id,
+                view,
+                inputs,
+                topic,
+                remains,
+                table: None,
+            })
         });
         let tables = survey.definitions.of_kind(DefinitionKind::Sink).flat_map(|sink| outputs_of_tables(survey, sink));
         changelogs.chain(sinks).chain(tables).collect()
@@ -240,23 +263,36 @@ impl AbandonedData {
 
 impl Unhandled {
     /// Adds the erasures of an output that reads `view`. `last` is the latest erasure of its topics.
-    fn add(&mut self, erasures: Vec<Arc<Erasure>>, view: Option<&SurveyedView>, last: Lsn) {
+    fn add(
+        &mut self,
+        erasures: Vec<Arc<Erasure>>,
+        view: Option<&SurveyedView>,
+        table: Option<SinkTableName>,
+        last: Lsn,
+    ) {
         let needed = view.filter(|view| !view.shared.is_table).map_or(last, |view| view.shared.named_since());
+        let mut ready = BTreeSet::new();
         for erasure in erasures {
             // With frequent erasures, a view can be outdated again as soon as it is rebuilt.
             if view.is_none_or(|view| erasure.lsn <= view.done) {
-                self.lsn = self.lsn.max(needed);
+                ready.insert(erasure.lsn);
                 self.ready.insert(erasure.lsn, erasure);
             } else {
                 self.blocked.insert(erasure.lsn);
             }
+        }
+
+        if !ready.is_empty() {
+            self.lsn = self.lsn.max(needed);
+            self.tables.extend(table.map(|name| TableErasures { name, erasures: ready, lsn: needed }));
         }
     }
 
     fn due(self, output: Output<'_>) -> Option<FollowUps> {
         let mut parents = Vec::from_iter(self.ready.into_values().filter(|parent| !self.blocked.contains(&parent.lsn)));
         parents.drain(..parents.len().saturating_sub(FOLLOW_UPS_MAX));
-        (!parents.is_empty()).then_some(FollowUps { lsn: self.lsn, parents, output: output.id, topic: output.topic })
+        let due = FollowUps { lsn: self.lsn, parents, output: output.id, topic: output.topic, tables: self.tables };
+        (!due.parents.is_empty()).then_some(due)
     }
 }
 
@@ -307,7 +343,7 @@ impl Output<'_> {
             _ if condition != Condition::Clean => "its view is built again first",
             _ if self.is_changelog() => "its rows are written again, unless daybook.views shows a failure",
             Some(_) if self.topic.is_none() => {
-                "it must catch up and have no parked rows in any table; see daybook.sinks"
+                "it must catch up, and the tables of the erased data must have no parked rows; see daybook.sinks"
             }
             _ => "it must catch up; see daybook.sinks",
         }
@@ -319,14 +355,16 @@ fn outputs_of_tables<'s>(survey: &'s Survey, definition: &'s CatalogItem) -> Vec
     let Ok(sink) = definition.sink() else { return Vec::new() };
     let output = |table: &Arc<CatalogItem>| {
         let view = survey.relation(&table.name)?;
+        let name = survey.definitions.name_in_sink(sink, table);
         Some(Output {
-            location: format!("sink {}, table {}", sink.name, survey.definitions.name_in_sink(sink, table)),
+            location: format!("sink {}, table {name}", sink.name),
             definition,
             id: sink.id,
             view: Some(view),
             inputs: view.all_topics.clone(),
             topic: None,
             remains: remains(sink, true),
+            table: Some(name),
         })
     };
     survey.definitions.tables_of_sink(sink).iter().filter_map(output).collect()
