@@ -19,6 +19,7 @@
 //! - `token.rs`: reading one's own writes.
 //! - `data_shards.rs`, `partition_leader.rs`, `relay.rs`, `spread_read.rs`: writes and reads of spread partitions.
 //! - `consistent_prefix.rs`: what a standby may apply.
+//! - `hidden_events.rs`, `event_topic_conversion.rs`: which events a stream has, and which topics can get streams.
 //! - `erasures.rs`: when an erasure counts as done.
 
 mod aborted_records;
@@ -30,6 +31,7 @@ mod cut;
 mod data_shards;
 mod decoding_threads;
 mod erasures;
+mod event_topic_conversion;
 mod handle;
 mod hidden_events;
 mod leader_service;
@@ -76,6 +78,7 @@ pub use daybook_state::partition::{AbortedTransaction, PartitionCut, Placement, 
 pub use daybook_state::transaction::{Open, Phase, Transactional, Transactions};
 pub use decoding_threads::{BLOCKING_BYTES_MAX, INLINE_BYTES_MAX, on_decoding_thread, report_invalid};
 pub use erasures::{ErasureLocation, LocationReport, LocationState};
+pub use event_topic_conversion::ConversionRefusal;
 pub use handle::{Proposed, ShardHandle};
 pub use hidden_events::{HidingCut, HidingCuts, VisibleEvents};
 pub use leader_service::{Service, ServiceHandle, Services, StopSignal};

@@ -24,7 +24,7 @@ mod stream_name_to_topic;
 
 pub use as_record::{Event, NewEvent, TYPE_OF_PLAIN_RECORDS, push, push_tombstone, push_valued};
 pub use index_fields::{BatchFactsFault, Expectation, Facts, FactsFault, event_hash};
-pub use max_count_and_age::{DELETED, SettingsFault, StreamSettings};
+pub use max_count_and_age::{DELETED, SettingsFault, StreamSettings, UnenforcedAccessList};
 pub use stream_name_to_topic::{
     IllegalStreamName, METADATA_PREFIX, OTHER_STREAMS_TOPIC, STANDALONE_TOPIC, STREAM_NAME_BYTES_MAX, StreamName,
     can_be_standalone, is_shared_topic,

@@ -5,6 +5,8 @@ use daybook_types::{StreamVersion, TimestampMs};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::event::METADATA_PREFIX;
+
 /// Retention settings of a stream. Other fields of its metadata, such as `$cacheControl`, have no effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamSettings {
@@ -27,6 +29,10 @@ pub const DELETED: StreamVersion = StreamVersion(i64::MAX as u64);
 pub struct SettingsFault {
     cause: String,
 }
+
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[error("Daybook does not enforce $acl; omit it, and limit access to the category with `daybook acl`")]
+pub struct UnenforcedAccessList;
 
 #[derive(Deserialize)]
 struct Parsed {
@@ -57,6 +63,13 @@ impl StreamSettings {
     pub fn has_access_list(data: &[u8]) -> bool {
         let metadata: serde_json::Value = serde_json::from_slice(data).unwrap_or_default();
         metadata["$acl"].as_object().is_some_and(|operations| operations.values().any(|roles| !roles.is_null()))
+    }
+
+    /// Fails if `stream` is a metadata stream and `data` has an `$acl`. Its writer would rely on it to hide a stream from
+    /// other users, but only access rules do that. That includes a server without users, which can get them later.
+    pub fn refuse_access_list(stream: &[u8], data: &[u8]) -> Result<(), UnenforcedAccessList> {
+        let is_refused = stream.starts_with(METADATA_PREFIX.as_bytes()) && Self::has_access_list(data);
+        if is_refused { Err(UnenforcedAccessList) } else { Ok(()) }
     }
 
     /// Data of the event that deletes a stream.

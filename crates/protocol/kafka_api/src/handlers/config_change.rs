@@ -104,7 +104,15 @@ pub(super) async fn alter(
         };
         (asked.resource_type, asked.name, plan)
     };
-    let plans: Vec<(i8, StrBytes, Result<Command, Refusal>)> = asked.into_iter().map(plan).collect();
+    let mut plans: Vec<(i8, StrBytes, Result<Command, Refusal>)> = asked.into_iter().map(plan).collect();
+    let shard = daybook_handle::ShardClient::from(broker.shards.of_metadata().clone());
+    for (_, _, plan) in &mut plans {
+        let Ok(Command::AlterTopicConfigs(alter)) = &*plan else { continue };
+        if let Err(refusal) = shard.check_conversion(alter).await {
+            *plan = Err(Refusal::new(ErrorCode::PolicyViolation, refusal.to_string()));
+        }
+    }
+
     let commands = plans.iter().filter_map(|(_, _, plan)| plan.as_ref().ok().cloned());
     let commands = if validate_only { Vec::new() } else { commands.collect() };
     let mut results = topic_change::apply(broker, caller, commands).await.into_iter();

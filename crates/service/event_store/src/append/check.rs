@@ -30,12 +30,8 @@ pub(super) fn check(append: &mut Append) -> Result<(), AppendError> {
             for event in events.iter().filter(|event| event.event_type == header::METADATA_TYPE) {
                 StreamSettings::parse(&event.data)
                     .map_err(|fault| AppendError::Metadata { cause: fault.to_string() })?;
-                // Its writer would rely on it. That includes a server without users, which can get them later.
-                if StreamSettings::has_access_list(&event.data) {
-                    let cause =
-                        "Daybook does not enforce $acl; omit it, and limit access to the category with `daybook acl`";
-                    return Err(AppendError::Metadata { cause: cause.to_owned() });
-                }
+                StreamSettings::refuse_access_list(stream.as_str().as_bytes(), &event.data)
+                    .map_err(|fault| AppendError::Metadata { cause: fault.to_string() })?;
             }
         }
     }

@@ -78,7 +78,11 @@ pub(crate) async fn alter_topic(session: &mut SessionState, alter: &AlterTopic) 
     let id = topic.id;
     let resource = || Resource::topic(topic.name.as_str());
     if !changes.is_empty() {
-        let applied = session.shared.shard.propose(AlterTopicConfigs { id, changes }).await;
+        let command = AlterTopicConfigs { id, changes };
+        let checked = session.shared.shard.check_conversion(&command).await;
+        checked.map_err(|error| SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string()))?;
+
+        let applied = session.shared.shard.propose(command).await;
         let applied = applied.map_err(|error| propose(&error))?;
         applied.answer.map_err(refused)?;
         session.privileges.identity.audit_change("alter_configs", resource(), None);

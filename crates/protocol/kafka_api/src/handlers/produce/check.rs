@@ -217,7 +217,7 @@ fn check_events(records: Records) -> Result<(Vec<(i64, Facts)>, usize), Refusal>
     };
 
     let facts = Facts::of_records(records.clone()).map_err(|fault| unreadable(&fault))?;
-    refuse_access_lists(records, &facts)?;
+    check_metadata(records, &facts)?;
     let entries = facts.iter().map(|(_, event)| 1 + event.tags.len()).sum();
     limit(entries, "events and tags", INDEX_ENTRIES_MAX)?;
     if facts.len() > BATCH_STREAMS_MAX {
@@ -227,19 +227,19 @@ fn check_events(records: Records) -> Result<(Vec<(i64, Facts)>, usize), Refusal>
     Ok((facts, entries))
 }
 
-/// The writer of an `$acl` would rely on it to hide the stream from other users, but only access rules do that.
-fn refuse_access_lists(records: Records, facts: &[(i64, Facts)]) -> Result<(), Refusal> {
-    let is_metadata = |event: &Facts| event.described().is_some();
-    if !facts.iter().any(|(_, event)| is_metadata(event)) {
+/// Reads the values only if the batch has the metadata of a stream.
+fn check_metadata(records: Records, facts: &[(i64, Facts)]) -> Result<(), Refusal> {
+    if facts.iter().all(|(_, event)| event.described().is_none()) {
         return Ok(());
     }
 
-    for (index, (record, (_, event))) in records.zip(facts).enumerate() {
-        let value = record.map_err(|fault| unreadable(&fault.into()))?.value.unwrap_or_default();
-        if is_metadata(event) && StreamSettings::has_access_list(&value) {
-            let message = "Daybook does not enforce $acl; omit it, and limit access to the category with `daybook acl`";
-            return Err(Refusal { records: vec![index as i32], ..Refusal::new(ErrorCode::InvalidRecord, message) });
-        }
+    for (index, record) in records.enumerate() {
+        let record = record.map_err(|fault| unreadable(&fault.into()))?;
+        StreamSettings::refuse_access_list(&record.key.unwrap_or_default(), &record.value.unwrap_or_default())
+            .map_err(|fault| Refusal {
+                records: vec![index as i32],
+                ..Refusal::new(ErrorCode::InvalidRecord, fault.to_string())
+            })?;
     }
     Ok(())
 }
