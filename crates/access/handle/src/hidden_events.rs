@@ -32,10 +32,11 @@ pub struct HidingCut {
 /// The events of one stream that are not hidden. The default hides none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VisibleEvents {
-    versions: Range<StreamVersion>,
-    oldest: Option<TimestampMs>,
+    pub versions: Range<StreamVersion>,
+    /// Events with an earlier timestamp are hidden too.
+    pub oldest: Option<TimestampMs>,
     /// The events from this version on were appended later.
-    next: StreamVersion,
+    pub next: StreamVersion,
 }
 
 /// The events of one stream in the index.
@@ -60,7 +61,8 @@ impl HidingCut {
         usize::try_from(partition).ok().and_then(|index| self.ends.get(index)).is_some_and(|end| offset < *end)
     }
 
-    fn has_event(&self, event: &EventLocation) -> bool {
+    /// Whether the event is before the cut.
+    pub fn has_event(&self, event: &EventLocation) -> bool {
         self.includes(event.partition.0, event.offset)
     }
 }
@@ -89,14 +91,15 @@ impl ShardHandle {
     }
 
     /// The same as of `cut`. May read the index store and records.
-    pub(crate) fn visible_events_at(
-        &self,
-        topic: TopicId,
-        name: &[u8],
-        cut: &HidingCut,
-    ) -> Result<VisibleEvents, QueryError> {
+    pub fn visible_events_at(&self, topic: TopicId, name: &[u8], cut: &HidingCut) -> Result<VisibleEvents, QueryError> {
         // The metadata is looked up last, so it includes every change that the state of the stream has.
         let Some(events) = StreamEvents::of(self, topic, name)? else { return Ok(VisibleEvents::default()) };
+        if name.starts_with(METADATA_PREFIX.as_bytes()) {
+            // A scavenge keeps only the last event of a metadata stream, and must not change the result of a query.
+            let next = events.first_version(|event| cut.has_event(event))?;
+            return Ok(VisibleEvents { versions: StreamVersion(next.0.saturating_sub(1))..next, oldest: None, next });
+        }
+
         let metadata_name = [METADATA_PREFIX.as_bytes(), name].concat();
         let Some(metadata) = StreamEvents::of(self, topic, &metadata_name)? else {
             return Ok(VisibleEvents::default());

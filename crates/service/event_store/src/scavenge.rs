@@ -27,7 +27,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use self::filter::ScavengeFilter;
+use self::filter::{ScavengeFilter, ViewPosition};
 use crate::store::EventStore;
 
 /// Maximum bytes read and written per second, to limit the effect on clients.
@@ -101,7 +101,7 @@ pub(crate) struct Scavenger {
     stop: Stop,
     done: watch::Sender<Scavenged>,
     storage: OnceLock<Box<dyn LocalStorage>>,
-    guard: RemovalGuard,
+    pub guard: RemovalGuard,
 }
 
 impl Default for Scavenger {
@@ -207,6 +207,8 @@ impl EventStore {
         let run = Run {
             store: self.clone(),
             is_origin,
+            first_ends: Vec::new(),
+            first_time: TimestampMs::NONE,
             request,
             takeover,
             runtime: Handle::current(),
@@ -272,6 +274,9 @@ struct Run {
     takeover: Takeover,
     /// Whether a client started it on this member.
     is_origin: bool,
+    /// The ends of the partitions and the time when the run began. It need not remove the events that were hidden later.
+    first_ends: Vec<(PartitionId, Offset)>,
+    first_time: TimestampMs,
     /// The request in the log that it completes, or 0.
     request: Lsn,
     runtime: Handle,
@@ -365,7 +370,11 @@ impl Run {
         let shard = &self.store.shard;
         let ids = topics.iter().flat_map(|topic| topic.partition_ids());
         let ends = Vec::from_iter(ids.filter_map(|id| Some((id, shard.partition(id)?.end_offset))));
-        self.runtime.block_on(self.store.scavenger.guard.wait_for_readers(shard, &ends));
+        let guard = &self.store.scavenger.guard;
+        self.first_time = TimestampMs(shard.clock().trusted_ms().unwrap_or(0));
+        self.runtime.block_on(guard.wait_for_expiries(topics.iter().map(|topic| topic.id).collect(), self.first_time));
+        self.runtime.block_on(guard.wait_for_readers(shard, &ends));
+        self.first_ends = ends;
 
         for topic in topics {
             for partition in topic.partition_ids() {
@@ -430,6 +439,7 @@ impl Run {
         let Some(mut filter) = ScavengeFilter::new(&self.store.shard, partition, held, now, pace) else {
             return Ok(None);
         };
+        filter.views = self.view_position(partition.topic, now);
 
         let rewritten = rewrite_when_idle(files, base, index_interval_bytes, &mut filter, stop);
         self.has_held_events |= filter.has_held_events;
@@ -443,6 +453,14 @@ impl Run {
             }
             Err(error) => Err(ScavengeError::Files(error.to_string())),
         }
+    }
+
+    fn view_position(&self, topic: TopicId, now: TimestampMs) -> Option<ViewPosition> {
+        let cut = self.store.scavenger.guard.retracted_up_to(&self.store.shard, topic, now)?;
+        let mut ends = self.first_ends.iter().filter(|(id, _)| id.topic == topic);
+        let is_behind =
+            cut.time < self.first_time || ends.any(|(id, end)| !cut.includes(id.index.0, Offset(end.0 - 1)));
+        Some(ViewPosition { cut, is_behind })
     }
 
     fn report(&self, change: impl FnOnce(&mut ScavengeReport)) {

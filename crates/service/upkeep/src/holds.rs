@@ -40,6 +40,11 @@ pub trait Holds: Debug + Send + Sync {
         self.held()
     }
 
+    /// The first time at which a view of this member must retract an event of `topic` because of its `$maxAge`.
+    fn first_expiry(&self, _topic: TopicId) -> Option<daybook_types::TimestampMs> {
+        None
+    }
+
     /// Whether a stored table or a materialized view is defined that reads the records of `topic`.
     fn has_relation(&self, _topic: &Topic) -> bool {
         false
@@ -173,7 +178,8 @@ impl HoldList {
         reported.or_else(|| has_table().then_some(Offset(0)))
     }
 
-    fn of_views(&self, topic: &Topic, id: PartitionId) -> Option<Offset> {
+    /// The first offset that the views and the stalled tables need.
+    pub fn of_views(&self, topic: &Topic, id: PartitionId) -> Option<Offset> {
         let Some(HeldRecords { for_views, .. }) = &self.reported else {
             return self.holds.has_relation(topic).then_some(Offset(0));
         };

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use daybook_handle::ShardHandle;
-use daybook_types::{NodeRole, Offset, PartitionId, TopicId};
+use daybook_handle::{HidingCut, ShardHandle};
+use daybook_types::{NodeRole, Offset, PartitionId, TimestampMs, TopicId};
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -74,6 +74,50 @@ impl RemovalGuard {
                 return lacking;
             }
             sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// False while the node starts. The readers are not known until then.
+    pub fn is_connected(&self) -> bool {
+        self.0.get().is_some()
+    }
+
+    /// Whether a table, a view or a sink reads the records of the partition.
+    pub fn has_readers(&self, main: &ShardHandle, id: PartitionId) -> bool {
+        let catalog = main.catalog();
+        let known = self.0.get().zip(catalog.topic_by_id(id.topic));
+        known.is_some_and(|(holds, topic)| HoldList::of_member(main, holds).of(topic, id).first().is_some())
+    }
+
+    /// The point up to which all views of this member have retracted the hidden events of `topic`, and stored that.
+    /// `None` if no view reads the topic.
+    pub fn retracted_up_to(&self, main: &ShardHandle, topic: TopicId, now: TimestampMs) -> Option<HidingCut> {
+        let holds = self.0.get()?;
+        let list = HoldList::of_member(main, holds);
+        let catalog = main.catalog();
+        let topic = catalog.topic_by_id(topic)?;
+
+        // The views before this offset have exceeded the limit of their hold.
+        let passed = |id| main.log(id).map_or(Offset(0), |log| log.look(|tail| tail.compaction.to));
+        let end_of = |id| list.of_views(topic, id).map(|first| first.max(passed(id)));
+        let ends = topic.partition_ids().map(end_of).collect::<Option<_>>()?;
+        let time = holds.first_expiry(topic.id).map_or(now, |expiry| now.min(TimestampMs(expiry.0 - 1)));
+        Some(HidingCut { time, ends })
+    }
+
+    /// Waits a short time until the views of `topics` have retracted the events whose `$maxAge` has passed at `time`.
+    pub async fn wait_for_expiries(&self, mut topics: Vec<TopicId>, time: TimestampMs) {
+        let Some(holds) = self.0.get() else { return };
+        let deadline = Instant::now() + WAIT_MAX;
+        loop {
+            topics.retain(|topic| holds.first_expiry(*topic).is_some_and(|expiry| expiry <= time));
+            if topics.is_empty() || Instant::now() >= deadline {
+                return;
+            }
+
+            // A view first needs a tick of the log's clock, so one request can be too early.
+            holds.request_checkpoints(topics.clone());
+            sleep(5 * CHECK_INTERVAL).await;
         }
     }
 

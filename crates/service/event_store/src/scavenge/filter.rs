@@ -5,11 +5,14 @@
 //! so that Kafka consumers see that the stream existed. A permanently deleted stream keeps its tombstone; a metadata
 //! stream keeps its last event, which has the complete metadata. Records without a key belong to no stream and are
 //! kept. So are the events that a sink or a view has not read yet.
+//!
+//! A view reads a hidden event a second time, to retract it. So an event also stays if it was visible at the position that
+//! the views have stored.
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use daybook_handle::{ShardHandle, Stream, StreamIndex};
+use daybook_handle::{HidingCut, ShardHandle, Stream, StreamIndex};
 use daybook_record::Record;
 use daybook_record::event::{Facts, METADATA_PREFIX};
 use daybook_segment::{LastBatch, RewriteFilter};
@@ -36,8 +39,19 @@ pub(super) struct ScavengeFilter<'a> {
     /// Whether a record was kept only because of `held`.
     pub has_held_events: bool,
     now: TimestampMs,
-    floors: HashMap<Bytes, Floor>,
+    /// The present bounds of each stream, and those that the views know.
+    floors: HashMap<Bytes, [Floor; 2]>,
+    /// `None` if the topic has no view.
+    pub views: Option<ViewPosition>,
     pace: Pace,
+}
+
+/// How far the views of a topic are.
+pub(super) struct ViewPosition {
+    /// They have retracted the events that were hidden at this cut.
+    pub cut: HidingCut,
+    /// Whether that cut is before the beginning of the run.
+    pub is_behind: bool,
 }
 
 /// The bounds of the events that a stream keeps in this partition.
@@ -72,17 +86,21 @@ impl<'a> ScavengeFilter<'a> {
             has_held_events: false,
             now,
             floors: HashMap::new(),
+            views: None,
             pace,
         })
     }
 
-    fn floor(&mut self, name: &Bytes) -> Result<Floor, ScavengeError> {
+    fn floors(&mut self, name: &Bytes) -> Result<[Floor; 2], ScavengeError> {
         if let Some(floor) = self.floors.get(name) {
             return Ok(*floor);
         }
         let floor = match self.index.stream(self.partition.topic, name)? {
-            Some(stream) => self.floor_of(name, &stream)?,
-            None => KEEPS_ALL,
+            Some(stream) => {
+                let present = self.floor_of(name, &stream)?;
+                [present, self.floor_for_views(name, &stream, present)?]
+            }
+            None => [KEEPS_ALL; 2],
         };
         if self.floors.len() >= FLOORS_MAX {
             self.floors.clear();
@@ -105,6 +123,31 @@ impl<'a> ScavengeFilter<'a> {
         };
         let recorded = stream.settings.oldest_kept(self.now).map(|cutoff| self.shard.expired_before(cutoff));
         Ok(Floor { from, recorded, last })
+    }
+
+    /// The bounds that the stream had at the position of the views.
+    fn floor_for_views(&self, name: &[u8], stream: &Stream, present: Floor) -> Result<Floor, ScavengeError> {
+        let removes_events = present.from > KEEPS_ALL.from || present.recorded.is_some();
+        let Some(ViewPosition { cut, .. }) = self.views.as_ref().filter(|_| removes_events) else { return Ok(present) };
+        let is_read = |stream: &Stream| stream.last.is_none_or(|last| cut.has_event(&last));
+
+        // The views step through the unread metadata, and any of it can make earlier events visible again.
+        let metadata = match name.starts_with(METADATA_PREFIX.as_bytes()) {
+            true => Some(stream.clone()),
+            false => self.index.stream(self.partition.topic, &[METADATA_PREFIX.as_bytes(), name].concat())?,
+        };
+        if metadata.is_some_and(|metadata| !is_read(&metadata)) {
+            return Ok(KEEPS_ALL);
+        }
+        if is_read(stream) && present.recorded.is_none() {
+            return Ok(present);
+        }
+
+        let visible = self.shard.visible_events_at(self.partition.topic, name, cut);
+        let visible = visible.map_err(|error| ScavengeError::Files(error.to_string()))?;
+        let from =
+            if is_read(stream) { present.from } else { self.first_offset(name, visible.versions.start, stream.next)? };
+        Ok(Floor { from, recorded: visible.oldest, last: present.last })
     }
 
     /// The offset of the first event in this partition with a version of at least `first`, or the partition's end.
@@ -149,8 +192,15 @@ impl RewriteFilter for ScavengeFilter<'_> {
 
     fn keep(&mut self, record: &Record) -> Result<bool, ScavengeError> {
         let Some(name) = record.key.as_ref().filter(|_| record.offset < self.end) else { return Ok(true) };
+        let [present, of_views] = self.floors(name)?;
+        let views = self.views.as_ref().filter(|views| views.cut.includes(self.partition.index.0, record.offset));
+        if let Some(views) = views.filter(|_| of_views.keeps(record) && !present.keeps(record)) {
+            self.has_held_events |= views.is_behind;
+            return Ok(true);
+        }
+
         // A Kafka producer may have written to a stream after its end, so the tombstone need not be the last.
-        if self.floor(name)?.keeps(record) || Facts::of(record).is_ok_and(|facts| facts.is_tombstone()) {
+        if present.keeps(record) || Facts::of(record).is_ok_and(|facts| facts.is_tombstone()) {
             return Ok(true);
         }
 

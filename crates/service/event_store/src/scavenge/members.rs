@@ -44,7 +44,7 @@ impl EventStore {
 
             let is_retry_due =
                 requested > finished && state != Some(ScavengeState::Stopped) && ran_at.elapsed() >= pause;
-            let is_ready = self.shard.status().borrow().waiting_for().is_none();
+            let is_ready = self.shard.status().borrow().waiting_for().is_none() && self.scavenger.guard.is_connected();
             if state == Some(ScavengeState::Running) {
                 ran_at = Instant::now();
             } else if (requested > done.ended || is_retry_due) && is_ready && self.start_run(false).is_ok() {
