@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use daybook_catalog::Topic;
-use daybook_command::{AlterTopicConfigs, ProposeError};
+use daybook_catalog::{AUTOMATIC_CONFIG, Topic};
+use daybook_command::{AlterTopicConfigs, CreateTopic, ProposeError};
 use daybook_record::event::{STANDALONE_TOPIC, StreamName, can_be_standalone};
 use daybook_types::{Offset, TopicId, TopicName};
+use uuid::Uuid;
 
 use crate::append::AppendError;
 use crate::store::EventStore;
@@ -19,8 +20,8 @@ const EVENT_TOPIC_CONFIGS: [(&str, &str); 2] = [("daybook.streams", "true"), ("r
 impl EventStore {
     /// Creates the topic `name` as an event topic with further `configs`, unless it exists.
     ///
-    /// A Kafka consumer that starts before the first append lets the broker create the topic as an ordinary one. A topic
-    /// that is still unused is therefore converted. Any other topic is returned as it is.
+    /// A Kafka consumer that starts before the first append lets the broker create the topic as an ordinary one. If
+    /// that topic is still unused, it is therefore converted. Any other topic is returned as it is.
     pub async fn ensure_event_topic(
         &self,
         name: &TopicName,
@@ -39,11 +40,30 @@ impl EventStore {
 
         self.shard.catch_up().await?;
         if self.is_unused(topic.id) {
-            // If a producer writes first, its records are indexed, as in any conversion. The caller reports a refusal.
-            let changes = configs.iter().map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned()))).collect();
-            let _ = self.shard.propose(AlterTopicConfigs { id: topic.id, changes }).await?;
+            self.convert(&topic, &configs).await?;
         }
         self.shard.ensure_topic(name, partitions, &configs).await
+    }
+
+    /// Makes an unused topic an event topic. The caller reports a refusal.
+    async fn convert(&self, topic: &Topic, configs: &[(&str, &str)]) -> Result<(), ProposeError> {
+        let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        if !topic.settings.spread {
+            // If a producer writes first, its records are indexed, as in any conversion.
+            let changes = configs.map(|(name, value)| (name, Some(value))).collect();
+            return self.shard.propose(AlterTopicConfigs { id: topic.id, changes }).await.map(drop);
+        }
+
+        // Apply replaces a spread topic if it is still empty. A view or a sink of it would stop.
+        if topic.partition(0).is_some_and(|id| self.scavenger.guard.has_readers(&self.shard, id)) {
+            return Ok(());
+        }
+        let configs = configs.chain([(AUTOMATIC_CONFIG.to_owned(), "true".to_owned())]).collect();
+        let id = TopicId(Uuid::new_v4());
+        self.shard
+            .propose(CreateTopic { id, name: topic.name.clone(), partitions: topic.partitions, configs })
+            .await
+            .map(drop)
     }
 
     pub(crate) async fn event_topic(&self, name: &TopicName) -> Result<Arc<Topic>, AppendError> {
@@ -51,7 +71,7 @@ impl EventStore {
         if topic.settings.streams { Ok(topic) } else { Err(AppendError::NoEventTopic { topic: name.to_string() }) }
     }
 
-    /// Whether the topic has no configs, has never had a record, and belongs to no table, view or source.
+    /// Whether the topic was created automatically, has never had a record, and belongs to no table, view or source.
     fn is_unused(&self, id: TopicId) -> bool {
         let catalog = self.shard.catalog();
         let Some(topic) = catalog.topic_by_id(id) else { return false };
@@ -59,7 +79,7 @@ impl EventStore {
 
         let is_empty = |id| self.shard.partition(id).is_some_and(|ends| ends.end_offset == Offset(0));
         let has_owner = self.shard.definitions().is_sql_only(name) || self.shard.capturing_source(name).is_some();
-        topic.configs.is_empty() && topic.derived_from.is_empty() && !has_owner && topic.partition_ids().all(is_empty)
+        topic.is_automatic && topic.derived_from.is_empty() && !has_owner && topic.partition_ids().all(is_empty)
     }
 
     /// The existing topics that can have streams of the category.

@@ -101,8 +101,10 @@ impl Catalog {
         if let Some(topic) = self.by_id.get(&command.id) {
             return Err(TopicRefusal::Exists { name: topic.name.clone(), id: topic.id });
         }
-        let configs = command.configs.iter().cloned().collect();
-        Ok(self.put(Topic::new(command.id, command.name.clone(), command.partitions, configs)))
+        let mut configs = BTreeMap::from_iter(command.configs.iter().cloned());
+        let is_automatic = configs.remove(crate::AUTOMATIC_CONFIG).is_some();
+        Ok(self
+            .put(Topic { is_automatic, ..Topic::new(command.id, command.name.clone(), command.partitions, configs) }))
     }
 
     pub fn delete(&mut self, command: DeleteTopic) -> Result<Arc<Topic>, TopicRefusal> {
@@ -134,7 +136,7 @@ impl Catalog {
         if altered.settings.streams && !topic.settings.streams && is_in_transaction() {
             return Err(TopicRefusal::OpenTransaction { id: topic.id });
         }
-        Ok(self.put(Topic { configs: altered.configs, ..Topic::clone(&topic) }))
+        Ok(self.put(Topic { configs: altered.configs, is_automatic: false, ..Topic::clone(&topic) }))
     }
 
     /// Raises the number of a topic's partitions. Returns the topic as it was before and as it is now.
@@ -144,7 +146,7 @@ impl Catalog {
         if command.total <= before.partitions {
             return Err(TopicRefusal::NotMorePartitions { current: before.partitions, asked: command.total });
         }
-        let after = self.put(Topic { partitions: command.total, ..Topic::clone(&before) });
+        let after = self.put(Topic { partitions: command.total, is_automatic: false, ..Topic::clone(&before) });
         Ok((before, after))
     }
 

@@ -31,7 +31,7 @@ pub use jobs::{Job, JobKind, JobState, Jobs, Move};
 pub use member_roles::MemberRoles;
 pub use members::Members;
 pub use settings::{Contract, RetentionIsOwn, SchemaSettings, TimestampKind, TopicSettings};
-pub use topic::{MIRROR_CONFIG, SPREAD_CONFIG, Topic};
+pub use topic::{AUTOMATIC_CONFIG, MIRROR_CONFIG, SPREAD_CONFIG, Topic};
 pub use topic_config::{ConfigKind, ConfigRefusal, Definition};
 
 #[cfg(test)]

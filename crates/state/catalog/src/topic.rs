@@ -15,6 +15,9 @@ pub const MIRROR_CONFIG: &str = "daybook.mirror.source";
 /// Setting it to `true` moves the later records of a topic to data shards.
 pub const SPREAD_CONFIG: &str = "daybook.spread";
 
+/// Among the configs of `CreateTopic`, it sets [`Topic::is_automatic`]. It is not stored as a config, and clients cannot set it.
+pub const AUTOMATIC_CONFIG: &str = "daybook.automatic";
+
 const FORMAT_VERSION: u8 = 2;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -28,12 +31,14 @@ pub struct Topic {
     pub settings: TopicSettings,
     /// The topics from which the server has put data into this one.
     pub derived_from: DerivedFrom,
+    /// Whether the server has created it because a client used its name, and no user has changed it since.
+    pub is_automatic: bool,
 }
 
 impl Topic {
     pub fn new(id: TopicId, name: TopicName, partitions: i32, configs: BTreeMap<String, String>) -> Self {
         let settings = TopicSettings::of(&configs, &BTreeMap::new());
-        Self { id, name, partitions, configs, settings, derived_from: DerivedFrom::default() }
+        Self { id, name, partitions, configs, settings, derived_from: DerivedFrom::default(), is_automatic: false }
     }
 
     pub fn partition(&self, index: i32) -> Option<PartitionId> {
@@ -76,13 +81,14 @@ impl Topic {
             out.put(&self.partitions);
             out.put(&self.configs);
             out.put(&self.derived_from);
+            out.put(&self.is_automatic);
         })
     }
 
     pub fn decode(id: TopicId, bytes: Bytes) -> Result<Self, DecodeError> {
         daybook_types::codec::decode(bytes, FORMAT_VERSION, |from| {
             let topic = Self::new(id, from.get()?, from.get()?, from.get()?);
-            Ok(Self { derived_from: from.get()?, ..topic })
+            Ok(Self { derived_from: from.get()?, is_automatic: from.get()?, ..topic })
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use daybook_auth::Resource;
-use daybook_catalog::{Catalog, OFFSETS_TOPIC, SPREAD_CONFIG, TopicSettings};
+use daybook_catalog::{AUTOMATIC_CONFIG, Catalog, OFFSETS_TOPIC, SPREAD_CONFIG, TopicSettings};
 use daybook_command::{Command, CreateTopic, Outcome, ResourceKind, TopicRefusal};
 use daybook_types::{TopicId, TopicName};
 use daybook_upkeep::{NotOnVoters, Removal};
@@ -141,7 +141,7 @@ pub(super) async fn create_with_defaults(
         if collisions.with(name.as_str()).is_none() {
             collisions.add(name.as_str());
             let partitions = if name.as_str() == OFFSETS_TOPIC { 1 } else { broker.options.default_partitions };
-            let configs = Vec::new();
+            let configs = vec![(AUTOMATIC_CONFIG.to_owned(), "true".to_owned())];
             commands.push(creation(broker, CreateTopic { id: new_id(), name: name.clone(), partitions, configs }));
         }
     }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use daybook_catalog::{OFFSETS_TOPIC, SPREAD_CONFIG, Topic};
+use daybook_catalog::{AUTOMATIC_CONFIG, OFFSETS_TOPIC, SPREAD_CONFIG, Topic};
 use daybook_command::state_machine::EntryId;
 use daybook_command::{
     AlterConfigs, AlterTopicConfigs, ConfigsRefusal, CreatePartitions, CreateTopic, DeleteTopic, DerivedFrom,
     SpreadConflict, TopicRefusal,
 };
-use daybook_types::{TimestampMs, TopicId};
+use daybook_types::{Offset, PartitionId, TimestampMs, TopicId};
 
 use crate::apply::ShardState;
 
@@ -28,6 +28,10 @@ impl ShardState {
             (is_spread, _) => is_spread?,
         };
 
+        if let Some(unused) = self.replaced_by(create).filter(|_| !is_spread) {
+            self.delete_in_favor_of(at, time, unused, create.id);
+        }
+
         let topic = self.change_catalog(|catalog| catalog.create(create))?;
         self.create_partitions(topic.partition_ids());
 
@@ -39,6 +43,41 @@ impl ShardState {
             self.sync_stream_index(&topic);
         }
         Ok(())
+    }
+
+    /// The topic that a consumer has created before the first append to a category, if `create` is the event topic of
+    /// that append (decision 277). A spread topic cannot be converted, because its leader epochs would decrease.
+    fn replaced_by(&self, create: &CreateTopic) -> Option<TopicId> {
+        let catalog = self.derived.catalog();
+        let topic = catalog.topic(create.name.as_str())?;
+
+        let is_requested = create.configs.iter().any(|(name, _)| name == AUTOMATIC_CONFIG)
+            && catalog.settings_of(&create.configs.iter().cloned().collect()).streams
+            && catalog.topic_by_id(create.id).is_none()
+            && create.partitions == topic.partitions;
+        let is_empty = |id| self.partitions.get(&id).is_some_and(|partition| partition.stored().end == Offset(0));
+
+        let is_replaced = is_requested
+            && topic.is_automatic
+            && self.is_spread(topic.id)
+            && topic.partition_ids().all(is_empty)
+            && !self.derived.transactions.read().involves_topic(topic.id)
+            && self.check_not_captured(topic.id).is_ok();
+        is_replaced.then_some(topic.id)
+    }
+
+    /// Deletes an empty topic, and gives the positions of its groups to the topic that replaces it. A group that begins
+    /// at the latest offset would otherwise skip the first events.
+    fn delete_in_favor_of(&mut self, at: EntryId, time: TimestampMs, empty: TopicId, successor: TopicId) {
+        let offsets = self.derived.groups.read().offsets_of(empty);
+        self.derived.share_groups.write().copy_states(empty, successor);
+        self.delete_topic(at, time, empty).expect("a topic that no source writes can be deleted");
+
+        let mut groups = self.derived.groups.write();
+        for (group, protocol_type, partition, mut offset) in offsets {
+            offset.leader_epoch = -1;
+            groups.keep(&group, PartitionId { topic: successor, ..partition }, offset, &protocol_type);
+        }
     }
 
     pub(crate) fn creates_spread(&self, create: &CreateTopic) -> Result<bool, TopicRefusal> {

@@ -125,6 +125,16 @@ impl Groups {
         self.drop_offsets(id, expired);
     }
 
+    /// The committed offsets of `topic`, each with its group and the protocol type of that.
+    pub(crate) fn offsets_of(&self, topic: TopicId) -> Vec<(GroupId, String, PartitionId, CommittedOffset)> {
+        let mut found = Vec::new();
+        for (id, group) in &self.groups {
+            let offsets = group.offsets.range(partitions_of(topic));
+            found.extend(offsets.map(|(at, offset)| (id.clone(), group.protocol_type.clone(), *at, offset.clone())));
+        }
+        found
+    }
+
     /// Removes the committed offsets of a deleted topic. It does not visit the offsets of other topics.
     pub fn forget_topic(&mut self, topic: TopicId) {
         let changed = &mut self.changed;

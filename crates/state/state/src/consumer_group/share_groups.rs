@@ -88,6 +88,17 @@ impl ShareGroups {
         Ok(())
     }
 
+    /// Gives the topic `to` the states of the topic `from`.
+    pub fn copy_states(&mut self, from: TopicId, to: TopicId) {
+        for (group, states) in &mut self.groups {
+            let copies = states.range(partitions_of(from));
+            let copies = Vec::from_iter(copies.map(|(id, state)| (PartitionId { topic: to, ..*id }, state.clone())));
+
+            self.changed.extend(copies.iter().map(|(id, _)| (group.clone(), *id)));
+            states.extend(copies);
+        }
+    }
+
     /// Removes the state of a deleted topic.
     pub fn forget_topic(&mut self, topic: TopicId) {
         self.groups.retain(|group, states| {
