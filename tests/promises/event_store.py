@@ -7,11 +7,12 @@ import re
 import urllib.error
 import urllib.request
 
-from confluent_kafka import Consumer, KafkaError, Producer
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from deployment import PASSWORD, Deployment
 from harness import WAIT_SECONDS_MAX, long_tier, wait_until
 from kurrentdbclient import KurrentDBClient, NewEvent, StreamState
 from kurrentdbclient.exceptions import KurrentDBClientError
+from row_locks import three_members
 
 ANY = {"current_version": StreamState.ANY}
 ACL = {"$acl": {"$r": "ann"}, "$maxCount": 5}
@@ -177,10 +178,11 @@ def test_sql_omits_hidden_events():
             app.expect(labels, rows(["truncated 0", "truncated 1", "aged 1"] + added))
             app.expect(f"{labels} AS OF LSN {between}", rows(visible))
 
-            # A view keeps what it has processed, also if its state is built again.
-            app.expect("SELECT * FROM early", rows(written + ["again 2"] + added))
+            visible = rows(["truncated 0", "truncated 1", "aged 1"] + added)
+            app.expect("SELECT * FROM early", visible)
+            app.expect("SELECT * FROM late", visible)
             app.sql(f"CREATE OR REPLACE MATERIALIZED VIEW late AS {labels} AND version < 100")
-            app.expect("SELECT * FROM late", rows(visible + added))
+            app.expect("SELECT * FROM late", visible)
 
 
 @long_tier
@@ -203,11 +205,19 @@ def test_an_access_list_is_refused_on_every_path():
         assert produce(app, "file", [("$$file-1", json.dumps(ACL), "$metadata", 0)]) == [KafkaError.INVALID_RECORD]
         assert store.get_stream_metadata("file-1")[0] == {}
 
+        assert not produce(app, "plain", [("$$plain-1", json.dumps(ACL), "$metadata", 0)])
+        assert "$acl" in app.run("topic", "alter", "plain", "--config", "daybook.streams=true", status=1).stderr
+        conversion = "ALTER TOPIC plain SET (daybook.streams = true)"
+        assert "offset 0 of partition 0" in str(app.refusal(conversion))
+        assert not produce(app, "plain", [("$$plain-1", "{}", "$metadata", 0)])
+        app.sql(conversion)
+
 
 def test_a_source_stops_at_an_access_list():
     with event_store() as (old, _), event_store() as (app, store):
         # A second Daybook stands for KurrentDB. It gets the list while the topic is an ordinary one.
-        assert not produce(old, "file", [("$$file-1", json.dumps(ACL), "$metadata", 0), ("file-1", '"secret"', "Noted", 0)])
+        metadata = [("$$file-1", json.dumps(each), "$metadata", 0) for each in [ACL, {"$maxCount": 5}]]
+        assert not produce(old, "file", [*metadata, ("file-1", '"secret"', "Noted", 0)])
         old.run("topic", "alter", "file", "--config", "daybook.streams=true")
 
         with consumer_of(app, "file") as consumer:
@@ -216,7 +226,7 @@ def test_a_source_stops_at_an_access_list():
             assert not list(store.read_all())
 
             app.sql("ALTER SOURCE old SET (omit_acl = true)")
-            assert [next_message(consumer).key() for _ in range(2)] == [b"$$file-1", b"file-1"]
+            assert [next_message(consumer).key() for _ in range(3)] == [b"$$file-1", b"$$file-1", b"file-1"]
             assert store.get_stream_metadata("file-1")[0] == {"$maxCount": 5}
 
 
@@ -229,8 +239,36 @@ def test_a_consumer_that_starts_first_does_not_block_appends():
 
         assert not produce(app, "used", [("key", "1", "Noted", 0)])
         app.run("topic", "create", "configured", "--config", "cleanup.policy=compact")
-        for category in ["used", "configured"]:
+        app.run("topic", "create", "explicit")
+        for topic in ["changed", "restarted"]:
+            with consumer_of(app, topic):
+                pass
+        app.run("topic", "alter", "changed", "--config", "retention.ms=1000000")
+        for category in ["used", "configured", "explicit", "changed"]:
             assert "daybook.streams" in refusal(lambda category=category: append(store, f"{category}-1", "refused"))
+
+        app.restart()
+        app.run("stream", "append", "restarted-1", "--type", "Noted", "--data", "1")
+
+
+@long_tier
+def test_a_consumer_of_a_spread_topic_does_not_block_appends():
+    with three_members() as cluster:
+        cluster.create_shards(2)
+        member = cluster.settle()[0]
+        with consumer_of(member, "order") as consumer, KurrentDBClient(url_of(member)) as store:
+            wait_until("an assignment", lambda: consumer.poll(0.1) is None and consumer.assignment())
+            consumer.commit(offsets=[TopicPartition("order", 0, 0)], asynchronous=False)
+            assert re.search(r"daybook\.spread\W+true", member.run("topic", "describe", "order").stdout)
+
+            append(store, "order-1", "placed")
+            assert consumer.committed([TopicPartition("order", 0)], WAIT_SECONDS_MAX)[0].offset == 0
+            assert next_message(consumer).key() == b"order-1"
+
+            assert not produce(member, "used", [("key", "1", "Noted", 0)])
+            member.run("topic", "create", "explicit")
+            for category in ["used", "explicit"]:
+                assert "daybook.streams" in refusal(lambda category=category: append(store, f"{category}-1", "refused"))
 
 
 @long_tier

@@ -40,6 +40,10 @@ impl Holds for ClusterHolds {
         Some(HeldRecords { for_tables: held.for_tables, for_views: held.for_all })
     }
 
+    fn first_expiry(&self, topic: TopicId) -> Option<daybook_types::TimestampMs> {
+        self.sql.holds.own()?.first_expiry(topic)
+    }
+
     fn has_relation(&self, topic: &Topic) -> bool {
         let definitions = self.definitions.current();
         let name = topic.name.as_str();

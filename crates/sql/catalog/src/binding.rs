@@ -37,9 +37,12 @@ pub struct Binding {
     pub inputs: BTreeMap<String, BoundInput>,
     /// The topics that it reads directly. They are known here even if the query can no longer be planned.
     pub topics: InputTopics,
-    /// It omits the events that were hidden at these cuts, whenever and wherever its state is built (decision 266).
+    /// A build omits the events that were hidden at these cuts, and then retracts those that were hidden later.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hiding_cuts: HidingCuts,
+    /// Whether it retracts no events, because a sink appends its rows (decision 276).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_events: bool,
     /// Whether it reads the stored rows of tables with keys. False only after [`Self::read_topics_of_tables`].
     pub reads_stored_tables: bool,
     pub indexes: BTreeMap<String, Vec<IndexPart>>,

@@ -20,7 +20,8 @@ pub struct Source {
     pub finality: Finality,
     /// Columns of the table that identify a row, where that is known.
     pub key: Option<Vec<usize>>,
-    /// Whether its columns `stream` and `version` identify a row.
+    /// Whether its columns `stream` and `version` identify a row. While it has version 0 of a stream, it must retract all
+    /// rows of that stream or none, and insert them again only in a later step.
     pub is_event_topic: bool,
 }
 

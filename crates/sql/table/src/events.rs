@@ -3,6 +3,7 @@
 //! A decoder returns the events of deleted and truncated streams too, unless it is given [`HiddenEvents`].
 
 mod hidden;
+mod stream_reader;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,7 +16,7 @@ use datafusion::arrow::array::{
 };
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use daybook_format::json;
-use daybook_handle::{Cut, EventLocation, Located, PickedRecord, ShardClient};
+use daybook_handle::{Cut, EventLocation, Located, ShardClient};
 use daybook_record::Record;
 use daybook_record::event::{Event, METADATA_PREFIX};
 use daybook_text::SqlError;
@@ -24,6 +25,7 @@ use daybook_value::write_json_string;
 
 pub(crate) use self::hidden::DECIDING_COLUMNS;
 pub use self::hidden::HiddenEvents;
+pub use self::stream_reader::{StreamEvent, StreamReader};
 use crate::chunks::count;
 use crate::columns::micros_of_text;
 use crate::decode::{Decoded, Rejected, Remembered};
@@ -176,49 +178,13 @@ pub(crate) fn of_stream(
     name: &str,
 ) -> Result<impl Iterator<Item = Result<Decoded, RelationError>>, RelationError> {
     let stream = shard.stream(topic, name.to_owned()).map_err(index_failed)?;
-    let (created, end) = stream.map_or((0, 0), |stream| (stream.created_version.0, stream.next.0));
-    let partition = move |location: &EventLocation| PartitionId { topic, index: location.partition };
+    let versions = StreamVersion(0)..stream.map_or(StreamVersion(0), |stream| stream.next);
+    let mut reader = StreamReader::new(shard, topic, name, versions);
 
-    let mut from = 0;
-    let mut block = STREAM_BLOCK as u64;
-    let mut events: Vec<(StreamVersion, EventLocation)> = Vec::new();
-    let mut next = move || -> Result<Option<Decoded>, RelationError> {
-        while events.is_empty() {
-            if from == end {
-                return Ok(None);
-            }
-            let to = from.saturating_add(block).min(if from < created { created } else { end });
-            events = shard
-                .stream_events(topic, name.to_owned(), StreamVersion(from)..StreamVersion(to))
-                .map_err(index_failed)?;
-
-            // An imported stream can have large gaps before the version at which it was last created.
-            block = if events.is_empty() && to < created { block.saturating_mul(2) } else { STREAM_BLOCK as u64 };
-            from = to;
-            events.retain(|(_, location)| {
-                cut.partition(partition(location)).is_some_and(|cut| location.offset < cut.end)
-            });
-        }
-
-        // The shard returns as many records as fit into its budget.
-        let picked =
-            shard.records(events.iter().map(|(_, location)| (partition(location), location.offset)).collect())?;
-        let mut found = Vec::new();
-        let mut rejected = Vec::new();
-        for ((version, location), picked) in events.drain(..picked.len()).zip(&picked) {
-            match picked {
-                PickedRecord::Found(record) => {
-                    found.push((partition(&location), record, Some((location.position, Some(version)))))
-                }
-                PickedRecord::Invalid(invalid) => rejected.push(Rejected::of_invalid(invalid, partition(&location))),
-                PickedRecord::Removed => {}
-            }
-        }
-
-        let mut decoded = rows(&schema(), found.into_iter())?;
-        decoded.rejected.extend(rejected);
-        Ok(Some(decoded))
+    let is_before_cut = move |location: &EventLocation| {
+        cut.partition(PartitionId { topic, index: location.partition }).is_some_and(|cut| location.offset < cut.end)
     };
+    let mut next = move || reader.next_events(is_before_cut)?.map(|events| StreamEvent::rows(&events)).transpose();
     Ok(std::iter::from_fn(move || next().transpose()))
 }
 

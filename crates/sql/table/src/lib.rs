@@ -69,7 +69,7 @@ pub use definition::{
     TableDefinition, Watermark,
 };
 pub use error::RelationError;
-pub use events::HiddenEvents;
+pub use events::{HiddenEvents, StreamEvent, StreamReader};
 pub use infer::Inferred;
 pub use last_records::{
     CommittedRows, DeletionCursor, FormerKey, FoundKeys, KeyVersion, KeysOfRows, LastRecords, RecordBatchChanges,

@@ -53,6 +53,8 @@ pub(crate) struct Compiled {
     pub reads_stored_tables: bool,
     /// See [`Binding::hiding_cuts`].
     pub hiding_cuts: HidingCuts,
+    /// See [`Binding::keeps_events`].
+    pub keeps_events: bool,
     /// Whether the result is the rows of the only input, which is a table with keys.
     is_table: bool,
     /// The watermarks that its operators use. Some can belong to the tables of the views that it reads.
@@ -141,7 +143,7 @@ impl Compiled {
         // Without a watermark, no result depends on the finality, so the query need not be planned again.
         let finality = match all_inputs.iter().any(|input| input.watermark().is_some()) {
             true => context.finality(select)?,
-            false => optimized_finality(&plan, &views),
+            false => optimized_finality(&plan, &views, names.keeps_events),
         };
 
         let tables = read_tables(&plan, &inputs, names)?;
@@ -166,6 +168,7 @@ impl Compiled {
             definition_hash,
             reads_stored_tables,
             hiding_cuts: HidingCuts::new(),
+            keeps_events: names.keeps_events,
             is_table: false,
             watermarks,
             finality,
@@ -192,6 +195,7 @@ impl Compiled {
             definition_hash: 0,
             reads_stored_tables: true,
             hiding_cuts: HidingCuts::new(),
+            keeps_events: false,
             is_table: true,
             watermarks: BTreeSet::new(),
             finality: relation.finality(),
@@ -221,6 +225,11 @@ impl Compiled {
             .map_err(|error| SqlError::new(sqlstate::IO_ERROR, error.to_string()))
     }
 
+    /// Whether it reads events, and retracts those that become hidden.
+    pub fn retracts_events(&self) -> bool {
+        !self.keeps_events && self.inputs.iter().any(|input| matches!(**input, Relation::Events { .. }))
+    }
+
     /// `None` for a view.
     pub fn table(&self) -> Option<&TableDefinition> {
         match self.inputs.first().filter(|_| self.is_table).map(|input| &**input)? {
@@ -232,7 +241,7 @@ impl Compiled {
     /// A sentence that says why a row of the result can be retracted. `None` if rows are only added, for as long as no
     /// view that it reads is replaced.
     pub fn change_cause(&self) -> Option<String> {
-        optimized_finality(&self.plan, &self.views).change_cause().map(str::to_owned)
+        optimized_finality(&self.plan, &self.views, self.keeps_events).change_cause().map(str::to_owned)
     }
 
     /// The tables whose stored rows it reads.
@@ -330,7 +339,7 @@ impl Compiled {
             Some(Source {
                 id: SourceId(id),
                 keyed: relation.is_keyed() && !self.is_table,
-                finality: relation.finality(),
+                finality: finality_of(&relation, self.keeps_events),
                 is_event_topic,
                 key,
             })
@@ -386,10 +395,20 @@ fn follow_watermarks(
     Ok(keys)
 }
 
-fn optimized_finality(plan: &LogicalPlan, views: &[ViewInput]) -> Finality {
+/// Which rows of an input are final. See [`Binding::keeps_events`].
+pub(crate) fn finality_of(relation: &Relation, keeps_events: bool) -> Finality {
+    match relation {
+        Relation::Events { .. } if !keeps_events => {
+            Finality::changing(format!("{relation} loses rows when a stream is deleted, and has no watermark"))
+        }
+        _ => relation.finality(),
+    }
+}
+
+fn optimized_finality(plan: &LogicalPlan, views: &[ViewInput], keeps_events: bool) -> Finality {
     let of_table = |scan: &TableScan| match views.iter().find(|view| view.is_read_by(scan)) {
         Some(view) => Some(view.finality.clone()),
-        None => Some(Input::of(scan)?.finality()),
+        None => Input::of(scan).map(|relation| finality_of(&relation, keeps_events)),
     };
     PlanFinality::of(plan, &of_table).result
 }

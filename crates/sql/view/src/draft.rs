@@ -238,8 +238,8 @@ impl Draft {
     /// Plans the statement of `next` over the current definitions. The view keeps its state if it may, and if the plan is the same.
     fn rebind(&mut self, view: &CatalogItem, next: &CatalogItem, may_keep_state: bool) -> Result<(), DraftError> {
         let statement = &view.text_with(next.statement(), next.scope());
-        let checked = self.views.check_with(next.view()?, Arc::clone(&self.definitions))?;
         let old = Binding::of(view);
+        let checked = self.views.check_for_sink(next.view()?, Arc::clone(&self.definitions), old.keeps_events)?;
         let mut new = checked.binding;
 
         if may_keep_state && self.has_same_plan(view, &old, &new)? {
@@ -247,7 +247,7 @@ impl Draft {
         }
 
         // The new state must not lose the events that were hidden while the view was running.
-        if may_keep_state {
+        if may_keep_state && old.keeps_events {
             for topic in old.topics.existing(&self.views.shard().catalog()) {
                 if new.hiding_cuts.remove(&topic.id).is_some() {
                     new.hiding_cuts.extend(old.hiding_cuts.get(&topic.id).map(|cut| (topic.id, cut.clone())));
@@ -265,7 +265,7 @@ impl Draft {
 
     fn has_same_plan(&self, view: &CatalogItem, old: &Binding, new: &Binding) -> Result<bool, SqlError> {
         let Some((old_plan, old_shape)) = self.running_plan(old) else { return Ok(false) };
-        let planner = self.planner();
+        let planner = self.planner().keeping_events(old.keeps_events);
         let new_plan = planner.plan(&Binding { reads_stored_tables: old.reads_stored_tables, ..new.clone() })?;
 
         // A plan does not show everything about a table or a function.

@@ -16,7 +16,7 @@ use daybook_catalog::{Catalog, Topic};
 use daybook_handle::{DefinitionKind, Definitions, Presence};
 use daybook_sql_catalog::CatalogItem;
 use daybook_types::codec::{Codec, Reader};
-use daybook_types::{Lsn, NodeId, Offset, PartitionId, TopicId};
+use daybook_types::{Lsn, NodeId, Offset, PartitionId, TimestampMs, TopicId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +43,8 @@ pub struct StoredOffsets {
     of_absent: BTreeMap<TopicId, bool>,
     /// The topics that the views among those relations read, directly or through a table.
     of_absent_views: BTreeSet<TopicId>,
+    /// For an event topic, the first time at which one of its views must retract an event because of `$maxAge`.
+    expiries: BTreeMap<TopicId, TimestampMs>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Codec)]
@@ -275,6 +277,11 @@ impl StoredOffsets {
         self.of_absent_views.contains(&topic)
     }
 
+    /// The events of `topic` that exceed their `$maxAge` at this time or later can still be in a view.
+    pub fn first_expiry(&self, topic: TopicId) -> Option<TimestampMs> {
+        self.expiries.get(&topic).copied()
+    }
+
     /// The first offset of each partition that a table which is not stalled would read again.
     pub fn of_tables(&self) -> impl Iterator<Item = (PartitionId, Offset)> {
         self.of_tables.iter().flat_map(|(topic, stored)| stored.partitions(*topic))
@@ -344,7 +351,11 @@ impl Views {
                 Some(about) => about.stored_offsets.get(&partition).copied().unwrap_or_default(),
                 None => Offset(0),
             };
+            let expiry = about.as_ref().and_then(|about| about.stored_expiry).filter(|_| !has_ended && !is_elsewhere);
             for topic in topics {
+                if let Some(expiry) = expiry {
+                    stored.expiries.entry(topic.id).and_modify(|first| *first = expiry.min(*first)).or_insert(expiry);
+                }
                 stored.of_all.entry(topic.id).or_default().add(topic, created, offset_of);
                 if relation.is_stored_table() {
                     let while_running = |partition| if is_stalled { NOT_HELD } else { offset_of(partition) };

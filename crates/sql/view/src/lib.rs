@@ -30,6 +30,7 @@
 //! | How it advances, skips ahead or stalls | `live/pass.rs`, `live/pace.rs`, `live/advance.rs`, `run_error.rs` |
 //! | When it wakes; its threads and memory | `wake_ups.rs`, `pool.rs`, `memory_budget.rs`; for `now()`, `live/input/clock.rs` |
 //! | When it stops because it fills the disk | `disk_budget.rs` |
+//! | How it retracts the events of a deleted stream | `live/hidden_events.rs`, `live/input/events.rs`, `contained_events.rs` |
 //! | How it reads another view or a stored table | `upstream/` |
 //! | When its state is rebuilt, kept or copied | `rebuild.rs`, `removed_input.rs`, `other_members.rs` |
 //! | **Reading** | `handle.rs`, `snapshot.rs`, `status.rs`; what readers share with the runner is in `shared.rs` |
@@ -51,6 +52,7 @@ mod checkpoint;
 mod chunks;
 mod columns;
 mod compiled;
+mod contained_events;
 mod definition;
 mod difference;
 mod disk_budget;

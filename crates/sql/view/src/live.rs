@@ -8,6 +8,7 @@
 
 mod advance;
 mod erasure;
+mod hidden_events;
 mod inherited_failures;
 mod input;
 mod output;
@@ -22,7 +23,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use daybook_handle::CLOCK_TOPIC;
-use daybook_types::TopicId;
+use daybook_types::{TimestampMs, TopicId};
 
 use self::erasure::Cleaning;
 use self::inherited_failures::InheritedRows;
@@ -74,7 +75,7 @@ impl Live<'_> {
         let shared = &self.context.shared;
         let has_timed_work = !self.phase.is_exact()
             || !self.state.is_stored()
-            || self.state.uses_clock()
+            || self.due().is_some()
             || self.output.has_work()
             || self.output.has_erased_data()
             || self.input.missed().count > 0
@@ -96,12 +97,18 @@ impl Live<'_> {
 
     /// The topics that this one waits for.
     pub fn topics(&self) -> BTreeSet<TopicId> {
-        self.input.topics().chain(self.state.uses_clock().then_some(CLOCK_TOPIC)).collect()
+        self.input.topics().chain(self.due().map(|_| CLOCK_TOPIC)).collect()
     }
 
     /// Proposes a tick of the log's clock if a row is due. Returns the time until the next call is needed.
     pub fn request_tick(&mut self) -> Option<Duration> {
-        Some(self.input.request_tick(self.state.due()?))
+        let due = self.due()?;
+        Some(self.input.request_tick(due))
+    }
+
+    /// The first value of the clock at which a row enters or leaves, or an event expires.
+    fn due(&self) -> Option<TimestampMs> {
+        self.state.due().into_iter().chain(self.input.next_expiry()).min()
     }
 
     /// Periodic maintenance.

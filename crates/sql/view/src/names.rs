@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 
 use self::bound_columns::{bound_type, captured_table, is_retyped, with_bound_type};
 use crate::columns::key_names;
-use crate::compiled::Shape;
+use crate::compiled::{Shape, finality_of};
 use crate::planner::Planner;
 
 /// Columns of inputs, each as the names that the query has for the input and for the column.
@@ -40,6 +40,8 @@ pub(crate) struct DefinedNames {
     is_ahead: bool,
     /// See [`Binding::reads_stored_tables`].
     pub reads_stored_tables: bool,
+    /// See [`Binding::keeps_events`].
+    pub keeps_events: bool,
     /// False if the query is planned only to learn what it uses.
     is_maintained: bool,
     definitions: Arc<SqlCatalog>,
@@ -94,6 +96,7 @@ impl DefinedNames {
         Self {
             definitions: Arc::clone(&planner.definitions),
             reads_stored_tables: true,
+            keeps_events: planner.keeps_events,
             is_maintained: true,
             planner,
             bound: BTreeMap::new(),
@@ -105,7 +108,7 @@ impl DefinedNames {
 
     /// For a query that is not maintained, such as that of a plain view.
     pub fn inspecting(planner: Planner) -> Self {
-        Self { is_maintained: false, ..Self::current(planner) }
+        Self { is_maintained: false, keeps_events: true, ..Self::current(planner) }
     }
 
     pub fn bound(planner: Planner, binding: &Binding) -> Self {
@@ -113,6 +116,7 @@ impl DefinedNames {
         Self {
             definitions,
             reads_stored_tables: binding.reads_stored_tables,
+            keeps_events: binding.keeps_events,
             is_maintained: true,
             planner,
             bound: binding.inputs.clone(),
@@ -312,7 +316,7 @@ impl Names for DefinedNames {
 
     fn finality(&self, table: &dyn TableProvider) -> Option<Finality> {
         if let Some(input) = table.downcast_ref::<Input>() {
-            return Some(input.relation.finality());
+            return Some(finality_of(&input.relation, self.keeps_events));
         }
 
         let asked = self.asked.lock();

@@ -15,6 +15,8 @@ use crate::names::{DefinedNames, InputColumns};
 #[derive(Clone, Debug)]
 pub(crate) struct Planner {
     pub definitions: Arc<SqlCatalog>,
+    /// [`Binding::keeps_events`] of the views that it binds.
+    pub keeps_events: bool,
     /// By the name of the state. These views are not planned again.
     running: Arc<BTreeMap<String, Arc<Shape>>>,
     /// By the name of the view.
@@ -23,7 +25,11 @@ pub(crate) struct Planner {
 
 impl Planner {
     pub fn new(definitions: Arc<SqlCatalog>, running: BTreeMap<String, Arc<Shape>>) -> Self {
-        Self { definitions, running: Arc::new(running), planned: Arc::default() }
+        Self { definitions, keeps_events: false, running: Arc::new(running), planned: Arc::default() }
+    }
+
+    pub fn keeping_events(self, keeps_events: bool) -> Self {
+        Self { keeps_events, ..self }
     }
 
     /// Plans a new view. Also refuses a constant that fails; an existing view with one runs until a row reaches it.
@@ -53,6 +59,7 @@ impl Planner {
             inputs: names.bound_inputs(),
             topics: compiled.topics(),
             reads_stored_tables: true,
+            keeps_events: self.keeps_events,
             ..Binding::default()
         };
         // The running view will see a captured table without the labels of its enums.

@@ -65,6 +65,7 @@ impl RunContext {
     /// The state of a view that reads the topics of tables with keys has the bytes of those keys.
     pub fn decoder(&self, relation: &Relation) -> Result<Decoder, RunError> {
         let hidden = HiddenEvents::new(&self.shard, self.compiled.hiding_cuts.clone());
+        let hidden = hidden.filter(|_| !self.compiled.retracts_events());
         let decoder = relation.decoder(&self.shard).map_err(relation_failed)?.omitting(hidden);
         Ok(if self.compiled.reads_stored_tables { decoder } else { decoder.with_key_bytes() })
     }

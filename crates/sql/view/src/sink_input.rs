@@ -152,7 +152,7 @@ impl Views {
     /// Makes a new sink that has a query but no view omit the events that are hidden now.
     pub fn bind_hidden_events(&self, sink: &mut SinkDefinition) -> Result<(), SqlError> {
         let Some(select) = query_of_sink(sink) else { return Ok(()) };
-        let (compiled, _) = self.planner(self.definitions()).bind(&select, "UTC")?;
+        let (compiled, _) = self.planner(self.definitions()).keeping_events(true).bind(&select, "UTC")?;
 
         let cuts = compiled.present_hiding_cuts(self.shard())?;
         sink.bound.hiding_cuts = cuts.into_iter().map(|(topic, cut)| (topic, (cut.time, cut.ends))).collect();
@@ -160,6 +160,8 @@ impl Views {
     }
 
     fn plan_sink_query(&self, sink: &SinkDefinition, select: String, planner: &Planner) -> Result<SinkPlan, SqlError> {
+        // If the sink turns out to need upserts, its view is bound again, and retracts hidden events.
+        let planner = planner.clone().keeping_events(true);
         let (compiled, _) = planner.bind(&StoredQuery::new(&select).with_scope(sink.scope.clone()), "UTC")?;
         let shape = compiled.shape()?;
         let topics = self.topics_of(&shape)?;

@@ -54,7 +54,7 @@ impl Compiler<'_> {
         let calls = linear_calls
             .into_iter()
             .map(|call| match Fold::of(&call.function.func) {
-                Some(fold) => self.fold(fold, call.function, aggregate, append_only, &mut folds),
+                Some(fold) => self.fold(fold, call.function, aggregate, input, &mut folds),
                 None => self.call(call, schema, &mut extremes),
             })
             .collect::<Result<Vec<_>, CompileError>>()?;

@@ -8,7 +8,7 @@ use datafusion::logical_expr::expr::AggregateFunction;
 use datafusion::logical_expr::{Aggregate, Expr, ExprSchemable, LogicalPlan, when};
 use daybook_query::Fold;
 
-use super::Compiler;
+use super::{Compiler, NodeOperator};
 use crate::CompileError;
 use crate::codec::RowCodec;
 use crate::operator::aggregate::{Call, FoldCall, Kind};
@@ -21,7 +21,7 @@ impl Compiler<'_> {
         fold: &Fold,
         call: &AggregateFunction,
         aggregate: &Aggregate,
-        append_only: bool,
+        input_node: usize,
         folds: &mut Vec<FoldCall>,
     ) -> Result<Call, CompileError> {
         let schema = aggregate.input.schema();
@@ -43,7 +43,7 @@ impl Compiler<'_> {
         });
 
         let is = |value: &Expr, name| self.is_event_column(value, &aggregate.input, name);
-        let follows_versions = append_only
+        let follows_versions = self.only_maps_source(input_node)
             && aggregate.group_expr.iter().any(|key| is(key, "stream"))
             && order.first().is_some_and(|key| key.asc && !key.nulls_first && is(&key.expr, "version"));
 
@@ -51,6 +51,15 @@ impl Compiler<'_> {
         let stored = Sorted::new(self.cache(&format!("fold{at}"))?);
         folds.push(FoldCall { fold: fold.clone(), codec, follows_versions, stored });
         Ok(Call { kind: Kind::Fold { at }, arguments: self.expressions(&columns, schema)?, filter: None })
+    }
+
+    /// Whether `node` retracts a row only if its source does. A condition on `now()`, for example, has state and retracts.
+    fn only_maps_source(&self, node: usize) -> bool {
+        match (&self.nodes[node].operator, &self.nodes[node].inputs[..]) {
+            (NodeOperator::Source(_), _) => true,
+            (NodeOperator::Other(operator), [input]) => operator.states().is_empty() && self.only_maps_source(*input),
+            (NodeOperator::Other(_), _) => false,
+        }
     }
 
     /// Whether `value` is the column `name` of one event topic, and `plan` repeats no event.

@@ -324,7 +324,7 @@ fn view_of_sink(session: &SessionState, sink: &SinkDefinition) -> Result<Option<
     let name = sink.view_name();
     let view = CreateView::materialized(&name, &StoredQuery::new(&select).with_scope(sink.scope.clone()))?;
 
-    let checked = session.shared.views.check_with(&view, session.definitions())?;
+    let checked = session.shared.views.check_for_sink(&view, session.definitions(), sink.requires_appends())?;
     if !session.settings.partial_history() {
         refuse_compacted_versions(&session.shared.shard, &checked.inputs)?;
     }

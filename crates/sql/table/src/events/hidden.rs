@@ -11,8 +11,9 @@ use datafusion::arrow::buffer::BooleanBuffer;
 use datafusion::arrow::compute::filter_record_batch;
 use datafusion::arrow::datatypes::{Int64Type, TimestampMicrosecondType};
 use daybook_handle::{HidingCut, HidingCuts, ShardClient, VisibleEvents};
+use daybook_record::event::METADATA_PREFIX;
 use daybook_text::SqlError;
-use daybook_types::{PartitionId, StreamVersion, TimestampMs, TopicId};
+use daybook_types::{Offset, PartitionId, StreamVersion, TimestampMs, TopicId};
 use parking_lot::Mutex;
 
 use crate::decode::Decoded;
@@ -42,14 +43,18 @@ impl HiddenEvents {
         (!cuts.is_empty()).then(|| Self { shard: shard.clone(), cuts: Arc::new(cuts), limited: Arc::default() })
     }
 
+    /// The cut of the topic, if the record at `offset` is before it.
+    pub fn cut_after(&self, partition: PartitionId, offset: Offset) -> Option<&HidingCut> {
+        self.cuts.get(&partition.topic).filter(|cut| cut.includes(partition.index.0, offset))
+    }
+
     pub(crate) fn can_be_in(&self, topic: TopicId) -> bool {
         self.cuts.contains_key(&topic)
     }
 
     /// Like [`Self::omit`], for ascending records of one partition.
     pub(crate) fn omit_in(&self, partition: PartitionId, decoded: Decoded) -> Result<Decoded, RelationError> {
-        let first = self.cuts.get(&partition.topic).zip(decoded.offsets.first());
-        let is_before_cut = first.is_some_and(|(cut, offset)| cut.includes(partition.index.0, *offset));
+        let is_before_cut = decoded.offsets.first().is_some_and(|offset| self.cut_after(partition, *offset).is_some());
         if is_before_cut { self.omit(partition.topic, decoded) } else { Ok(decoded) }
     }
 
@@ -80,7 +85,7 @@ impl HiddenEvents {
     }
 
     /// The visible events of those of the streams `names` that can have hidden ones.
-    fn look_up<'a>(
+    pub fn look_up<'a>(
         &self,
         topic: TopicId,
         cut: &HidingCut,
@@ -90,7 +95,7 @@ impl HiddenEvents {
         if names.len() > FEW_STREAMS
             && let Some(limited) = &*self.limited_streams(topic)?
         {
-            names.retain(|name| limited.contains(name.as_bytes()));
+            names.retain(|name| limited.contains(name.as_bytes()) || name.starts_with(METADATA_PREFIX));
         }
         names.sort_unstable();
         names.dedup();

@@ -52,6 +52,8 @@ impl Live<'_> {
             self.state.note(Unstored::Changes);
         }
 
+        self.follow_hidden_events(goal, &mut step)?;
+
         let has_new_times = self.state.set_watermarks(goal.cut.time, self.input.watermarks_at(goal.cut.lsn));
         if has_new_times || !step.inputs.is_empty() || !self.state.has_stepped() {
             self.step_dataflow(goal, &mut step)?;
@@ -108,7 +110,7 @@ impl Live<'_> {
 
     /// Runs the dataflow until no operator has deferred input, and publishes the changes whenever they are large. The
     /// dataflow must have received exactly the input up to the position.
-    fn finish_chunk(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+    pub(super) fn finish_chunk(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         self.publish_if_large(goal, step)?;
         while self.state.dataflow().has_deferred_input() {
             if self.context.is_stopping() {
@@ -205,7 +207,7 @@ impl Live<'_> {
 
         for (mut offsets, rows) in ranges {
             if let Some(mut reader) = rows.and_then(|rows| self.input.open_chunk(new, rows)) {
-                while self.input.read_chunk(new, &mut reader, step) {
+                while self.input.read_chunk(new, &mut reader, step)? {
                     self.step_if_full(goal, new, reader.next_offset(), step)?;
                 }
                 offsets.start = reader.next_offset();
@@ -301,12 +303,12 @@ impl Live<'_> {
     }
 
     /// Whether the dataflow must run. The size of the input counts after its expansion.
-    fn is_chunk_full(&self, step: &Step) -> bool {
+    pub(super) fn is_chunk_full(&self, step: &Step) -> bool {
         step.records >= self.context.options.chunk_records
             || step.input_bytes >= self.context.memory.step_bytes_max() / 4
     }
 
-    fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+    pub(super) fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         let is_partial = self.is_chunk_full(step) || self.state.dataflow().has_deferred_input();
         step.records = 0;
         step.input_bytes = 0;
@@ -345,7 +347,7 @@ impl Live<'_> {
         self.output.freeze(goal)?;
         step.reservation.get_or_insert_with(|| self.context.memory.begin_large_step());
         let bytes_max = self.context.memory.step_bytes_max() / 2;
-        let dirty_bytes = self.input.upstreams().dirty_bytes() + self.state.dirty_bytes();
+        let dirty_bytes = self.input.dirty_bytes() + self.state.dirty_bytes();
         let definition = &self.context.definition;
         let options = &self.context.options;
         // A step in parts ends the retained history, so one that the option `retain` covers gets more memory.
@@ -417,7 +419,7 @@ impl Live<'_> {
     }
 
     /// Stores the progress since the last checkpoint, if possible.
-    fn stop_in_between(&mut self) -> RunError {
+    pub(super) fn stop_in_between(&mut self) -> RunError {
         let is_closing = self.context.shared.requests.stop() == Stop::Close;
         if is_closing
             && !self.phase.is_exact()

@@ -4,6 +4,7 @@
 
 mod chunks;
 mod clock;
+mod events;
 mod migrated;
 mod missed;
 
@@ -11,15 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_catalog::Catalog;
-use daybook_dataflow::{Input, KeyedChange, Origin, SourceId, ZBatch};
+use daybook_dataflow::{Input, KeyedChange, Origin, SourceId};
 use daybook_handle::{Cut, MissedOffsets, NearestCut, PartitionCut, PastPosition};
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_record::DecodedRecords;
-use daybook_table::{Decoder, Rejected, Relation};
+use daybook_table::{Decoder, HiddenEvents, Rejected, Relation};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
 use self::clock::RequestedTick;
 use crate::checkpoint::{DECODER, HISTORIES, MISSED, POSITION, read_missed};
+use crate::contained_events::ContainedEvents;
 use crate::failing_rows::{FailingRecord, InputOffsets};
 use crate::invalid_and_late_records::RejectedRecord;
 use crate::phase::Phase;
@@ -41,6 +43,11 @@ pub(super) struct LiveInput<'a> {
     /// The catalog in which `topics` were found.
     catalog: Arc<Catalog>,
     has_found_topics: bool,
+    /// The event topics that can still lack their stream index.
+    unindexed: Vec<TopicId>,
+    /// `None` unless it retracts hidden events.
+    pub contained: Option<ContainedEvents>,
+    initially_hidden: Option<HiddenEvents>,
     upstreams: Upstreams,
     pub marks: Marks,
     /// The position that the dataflow and the result have processed.
@@ -101,6 +108,9 @@ impl<'a> LiveInput<'a> {
             topics: BTreeMap::new(),
             catalog: context.shard.catalog(),
             has_found_topics: false,
+            unindexed: Vec::new(),
+            contained: context.compiled.retracts_events().then(|| ContainedEvents::open(tables)).transpose()?,
+            initially_hidden: HiddenEvents::new(&context.shard, context.compiled.hiding_cuts.clone()),
             opened_at: context.shard.applied().max(position.lsn),
             stored_position: position.clone(),
             position,
@@ -133,6 +143,11 @@ impl<'a> LiveInput<'a> {
 
     pub fn upstreams_mut(&mut self) -> &mut Upstreams {
         &mut self.upstreams
+    }
+
+    /// The size of what it has not stored yet.
+    pub fn dirty_bytes(&self) -> usize {
+        self.upstreams.dirty_bytes() + self.contained.as_ref().map_or(0, |contained| contained.dirty_bytes)
     }
 
     /// The views and tables whose rows are the input at the position.
@@ -177,8 +192,9 @@ impl<'a> LiveInput<'a> {
                 "{gone} was deleted after the view was created. {USE_REMAINING_RECORDS}"
             )));
         }
-        self.topics = topics;
+        let earlier = std::mem::replace(&mut self.topics, topics);
         self.has_found_topics = true;
+        self.note_event_topics(|topic| earlier.contains_key(&topic));
         let mut about = self.context.shared.status.details();
         about.topics = self.topics.keys().copied().collect();
         for topic in self.topics.keys().filter_map(|id| catalog.topic_by_id(*id)) {
@@ -270,9 +286,8 @@ impl<'a> LiveInput<'a> {
         records: &DecodedRecords,
         step: &mut Step,
     ) -> Result<(), RunError> {
-        let Some(inputs) = self.topics.get(&partition.topic) else { return Ok(()) };
-        for index in inputs {
-            let input = &mut self.inputs[*index];
+        for index in self.topics.get(&partition.topic).cloned().unwrap_or_default() {
+            let input = &mut self.inputs[index];
             let mut decoded = input.decoder.decode_chunk(records, partition).map_err(relation_failed)?;
             decoded.rows = input.with_planned_types(decoded.rows)?;
             step.records += records.count() as usize;
@@ -282,28 +297,24 @@ impl<'a> LiveInput<'a> {
                 refuse_removals(self.context, &input.relation)?;
             }
             let placeholders = decoded.placeholders(input.relation.key_columns().unwrap_or_default());
-            let changed = match decoded.changes {
-                Some(changes) => {
-                    let keyed = |change: daybook_table::Change| KeyedChange {
-                        key: change.key,
-                        row: change.row,
-                        partition: partition.index.0,
-                        offset: change.offset.0,
-                        lsn: change.lsn.0,
-                        time_ms: change.time.0,
-                        kept: change.kept,
-                        clears: change.clears,
-                        is_copy: change.is_copy,
-                    };
-                    let keys = changes.into_iter().map(keyed).collect();
-                    Input::Keyed { rows: decoded.rows, keys, placeholders }
-                }
-                None => {
-                    step.offsets.push((SourceId(*index), partition, decoded.offsets));
-                    Input::Changes(ZBatch::inserts(decoded.rows))
-                }
+            let Some(changes) = decoded.changes.take() else {
+                self.add_rows(index, partition, decoded, step)?;
+                continue;
             };
-            step.inputs.push((SourceId(*index), changed));
+
+            let keyed = |change: daybook_table::Change| KeyedChange {
+                key: change.key,
+                row: change.row,
+                partition: partition.index.0,
+                offset: change.offset.0,
+                lsn: change.lsn.0,
+                time_ms: change.time.0,
+                kept: change.kept,
+                clears: change.clears,
+                is_copy: change.is_copy,
+            };
+            let keys = changes.into_iter().map(keyed).collect();
+            step.inputs.push((SourceId(index), Input::Keyed { rows: decoded.rows, keys, placeholders }));
         }
         Ok(())
     }
@@ -429,6 +440,7 @@ impl<'a> LiveInput<'a> {
     /// The caller must commit `batch` and call [`Self::committed`], or drop this value.
     pub fn commit_into(&mut self, meta: &Table, batch: &mut TablesBatch) -> Result<(), RunError> {
         self.upstreams.commit_into(batch)?;
+        self.contained.iter_mut().try_for_each(|contained| contained.commit_into(batch))?;
         batch.put(meta, HISTORIES, self.upstreams.encode_histories()).map_err(state_failed)?;
         batch.put(meta, POSITION, self.position.encode()).map_err(state_failed)?;
 

@@ -42,7 +42,7 @@ impl Live<'_> {
         let topics: Vec<TopicId> = self.input.topics().collect();
         let steps_max = self.single_steps_max();
         let Some(links) = self.context.shared.current_links() else { return Ok(false) };
-        if !self.can_read_columns(&links, applied)? {
+        if !self.can_read_columns(&links, applied)? || !self.input.are_events_indexed() {
             return Ok(false);
         }
 
@@ -337,7 +337,7 @@ impl Live<'_> {
     fn follow_clock(&mut self, end: Lsn) -> Result<(), RunError> {
         let shard = &self.context.shard;
         for steps in 0.. {
-            let due = self.state.due().filter(|_| self.phase.is_exact() && self.input.position().lsn.next() < end);
+            let due = self.due().filter(|_| self.phase.is_exact() && self.input.position().lsn.next() < end);
             let Some(next) = due.and_then(|due| shard.clock_reaches(due)).filter(|(lsn, _)| *lsn < end) else { break };
 
             let is_behind = steps >= self.single_steps_max();

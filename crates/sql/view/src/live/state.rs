@@ -125,10 +125,6 @@ impl<'a> LiveState<'a> {
         Ok(changes.into_iter().map(|change| (SourceId(0), change)).collect())
     }
 
-    pub fn uses_clock(&self) -> bool {
-        self.dataflow.due_us().is_some()
-    }
-
     /// The first value of the clock at which a row enters or leaves.
     pub fn due(&self) -> Option<TimestampMs> {
         Some(TimestampMs(self.dataflow.due_us()?.checked_add(999)?.div_euclid(1000)))

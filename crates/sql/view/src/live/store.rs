@@ -14,6 +14,7 @@ use crate::checkpoint::{
     DEFINITION, LoadedCheckpoint, META, PROGRESS, Progress, TOPICS, check_definition, encode_topics, open_tables,
     read_meta,
 };
+use crate::contained_events::ContainedEvents;
 use crate::disk_budget::DiskBudget;
 use crate::run_context::RunContext;
 use crate::run_error::{RunError, state_failed};
@@ -84,6 +85,7 @@ impl<'a> Live<'a> {
         about.report.has_lost_input = false;
         about.ends = input.position().partitions.iter().map(|(partition, cut)| (*partition, cut.end.0)).collect();
         about.stored_offsets = if phase.is_exact() { input.position().first_unread() } else { Default::default() };
+        about.stored_expiry = input.next_expiry();
         about.checkpoint = (!is_new).then_some((lsn, progress.time));
         drop(about);
         if phase.is_exact() {
@@ -110,7 +112,11 @@ impl<'a> Live<'a> {
     /// Makes everything up to the position durable.
     pub fn checkpoint(&mut self) -> Result<(), RunError> {
         let has_deferred_input = self.state.dataflow().has_deferred_input();
-        assert!(!(self.phase.is_exact() && has_deferred_input), "a readable view has not processed all of its input");
+        let has_unchecked = self.input.contained.as_ref().is_some_and(ContainedEvents::has_unchecked);
+        assert!(
+            !(self.phase.is_exact() && (has_deferred_input || has_unchecked)),
+            "a readable view has not processed all of its input"
+        );
 
         for partition in self.input.keyed_partitions(self.phase) {
             self.state.forget_deleted_keys(&partition)?;
@@ -141,7 +147,9 @@ impl<'a> Live<'a> {
         // Any other state can lack records that another member has, so retention must not rely on it.
         if self.phase.is_exact() {
             shared.hold.set(position.lsn);
-            shared.status.details().stored_offsets = position.first_unread();
+            let mut about = shared.status.details();
+            about.stored_offsets = position.first_unread();
+            about.stored_expiry = self.input.next_expiry();
         }
         shared.status.details().checkpoint = Some((position.lsn, time));
         self.state.report();
@@ -195,7 +203,7 @@ impl<'a> Live<'a> {
         // With the small limit, each batch of a new index would need a sync, and would be written to the journal first.
         let is_live = self.phase.is_exact() && !self.output.is_filling_index();
         let bytes_max = if is_live { options.live_dirty_bytes_max } else { options.dirty_bytes_max };
-        let dirty_bytes = self.input.upstreams().dirty_bytes() + self.state.dirty_bytes() + self.output.dirty_bytes();
+        let dirty_bytes = self.input.dirty_bytes() + self.state.dirty_bytes() + self.output.dirty_bytes();
         self.state.is_overdue()
             || self.state.is_far_behind(self.input.position().lsn)
                 && self.phase.is_exact()
@@ -259,7 +267,7 @@ impl<'a> Live<'a> {
     }
 
     fn unevictable_bytes(&self) -> usize {
-        self.input.upstreams().dirty_bytes() + self.output.unevictable_bytes() + self.output.chunk_bytes()
+        self.input.dirty_bytes() + self.output.unevictable_bytes() + self.output.chunk_bytes()
     }
 
     fn bytes_of(&self, part: MemoryPart) -> usize {

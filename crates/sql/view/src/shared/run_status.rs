@@ -37,6 +37,8 @@ pub(crate) struct StatusDetails {
     pub ends: BTreeMap<PartitionId, i64>,
     /// The first offset of each partition that its last readable checkpoint does not contain.
     pub stored_offsets: BTreeMap<PartitionId, Offset>,
+    /// The first time at which an event in that checkpoint exceeds its `$maxAge`.
+    pub stored_expiry: Option<TimestampMs>,
     pub state_bytes: u64,
     pub checkpoint: Option<(Lsn, TimestampMs)>,
     pub operators: Vec<OperatorStatus>,

@@ -45,7 +45,18 @@ impl Views {
 
     /// Like [`Self::check`], over definitions that need not be in the log yet.
     pub fn check_with(&self, create: &CreateView, definitions: Arc<SqlCatalog>) -> Result<Checked, SqlError> {
-        let (compiled, binding) = self.planner(Arc::clone(&definitions)).bind(&create.select, create.time_zone())?;
+        self.check_for_sink(create, definitions, false)
+    }
+
+    /// The same for the view of a sink. If that `appends` its rows, the view does not retract hidden events.
+    pub fn check_for_sink(
+        &self,
+        create: &CreateView,
+        definitions: Arc<SqlCatalog>,
+        appends: bool,
+    ) -> Result<Checked, SqlError> {
+        let planner = self.planner(Arc::clone(&definitions)).keeping_events(appends);
+        let (compiled, binding) = planner.bind(&create.select, create.time_zone())?;
         let hiding_cuts = compiled.present_hiding_cuts(&self.inner.shard)?;
         let binding =
             Binding { recursion_limit: create.options.get("recursion_limit").cloned(), hiding_cuts, ..binding };

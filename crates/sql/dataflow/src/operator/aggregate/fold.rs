@@ -4,6 +4,9 @@
 //! If a group is an event stream in version order, no row can arrive before the versions 0 to n. These are replaced by
 //! their state, so a stream without gaps keeps no rows. Gaps close when a stream is in several partitions, which a view
 //! reads one after another.
+//!
+//! One event cannot be taken out of that state. So the first deletion or truncation of a stream retracts all its events,
+//! which discards the state. A later step inserts the remaining events again.
 
 use datafusion::arrow::array::{Array, AsArray};
 use datafusion::arrow::datatypes::Int64Type;
@@ -37,6 +40,15 @@ impl FoldCall {
     pub fn change<'r>(&mut self, key: &[u8], rows: impl Iterator<Item = (&'r [u8], i64)>) -> Result<(), DataflowError> {
         let mut rows: Vec<_> = rows.map(|(row, weight)| ([ROW, row].concat(), weight)).collect();
         rows.sort_unstable();
+        rows.dedup_by(|(row, weight), (earlier, sum)| {
+            let is_same = row == earlier;
+            *sum += if is_same { *weight } else { 0 };
+            is_same
+        });
+        rows.retain(|(_, weight)| *weight != 0);
+        if rows.is_empty() {
+            return Ok(());
+        }
 
         let mut keeps_rows = false;
         let mut is_append = rows.iter().all(|(_, weight)| *weight > 0);
@@ -50,7 +62,11 @@ impl FoldCall {
         }
 
         for (row, weight) in rows.drain(..) {
-            self.stored.add(key, &row, weight)?;
+            if self.follows_versions && weight < 0 && self.stored.read(key, &row, |_| ())?.is_none() {
+                self.stored.put(key, PREFIX, 0, &[])?;
+            } else {
+                self.stored.add(key, &row, weight)?;
+            }
         }
         self.stored.remove_range(key, ROW, None, |kept| rows.push((kept.row.to_vec(), kept.weight)))?;
         self.stored.put(key, LATEST, 0, &[])?;

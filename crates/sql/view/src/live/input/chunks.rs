@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use daybook_dataflow::{Input, SourceId, ZBatch};
-use daybook_table::{ChunkReader, ChunkRows, Decoded};
+use daybook_table::{ChunkReader, ChunkRows};
 use daybook_types::Offset;
 
 use super::{LiveInput, NewRecords};
+use crate::run_error::RunError;
 use crate::step::Step;
 
 impl LiveInput<'_> {
@@ -27,18 +27,19 @@ impl LiveInput<'_> {
     }
 
     /// Adds the next rows of a chunk to the step. Returns false if there are none, or if the chunk cannot be used further.
-    pub fn read_chunk(&self, new: &NewRecords, reader: &mut ChunkReader, step: &mut Step) -> bool {
-        let Some(input) = self.cached_input(new) else { return false };
-        let Some(Decoded { rows, offsets, .. }) = reader.next_rows(self.context.options.chunk_records) else {
-            return false;
-        };
+    pub fn read_chunk(
+        &mut self,
+        new: &NewRecords,
+        reader: &mut ChunkReader,
+        step: &mut Step,
+    ) -> Result<bool, RunError> {
+        let Some(input) = self.cached_input(new) else { return Ok(false) };
+        let Some(decoded) = reader.next_rows(self.context.options.chunk_records) else { return Ok(false) };
 
-        step.done += offsets.len() as u64;
-        step.records += offsets.len();
-        step.input_bytes += rows.get_array_memory_size();
-        step.offsets.push((SourceId(input), new.partition, offsets));
-        step.inputs.push((SourceId(input), Input::Changes(ZBatch::inserts(rows))));
-        true
+        step.done += decoded.offsets.len() as u64;
+        step.records += decoded.offsets.len();
+        step.input_bytes += decoded.rows.get_array_memory_size();
+        self.add_rows(input, new.partition, decoded, step).map(|()| true)
     }
 
     /// The input that reads the partition. Several inputs must advance together, and a chunk has the dropped columns and the

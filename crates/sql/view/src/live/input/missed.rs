@@ -148,7 +148,7 @@ impl LiveInput<'_> {
     }
 
     /// Lists records that were removed while the view was behind, because its result cannot be corrected.
-    fn report_unread(&self, partition: PartitionId, offset: Offset, records: u64, reason: &str) {
+    pub(super) fn report_unread(&self, partition: PartitionId, offset: Offset, records: u64, reason: &str) {
         tracing::warn!(view = %self.context.shared.name(), %partition, %offset, records, "{reason}");
 
         let reason = reason.to_owned();
@@ -278,7 +278,7 @@ impl LiveInput<'_> {
         Ok(())
     }
 
-    fn topic_name(&self, topic: TopicId) -> String {
+    pub(super) fn topic_name(&self, topic: TopicId) -> String {
         self.catalog.topic_by_id(topic).map_or_else(|| topic.to_string(), |topic| topic.name.to_string())
     }
 }
