@@ -7,6 +7,7 @@ x-environment: &environment
   DAYBOOK_CLUSTER_JOIN: daybook-1:2114,daybook-2:2114,daybook-3:2114
   DAYBOOK_CLUSTER_BOOTSTRAP: "true"
   DAYBOOK_CLUSTER_SECRET: ${DAYBOOK_CLUSTER_SECRET:?set it to at least 16 random characters}
+  DAYBOOK_CLUSTER_PREVIOUS_SECRET: ${DAYBOOK_CLUSTER_PREVIOUS_SECRET:-}
   DAYBOOK_SECURITY_ADMIN_PASSWORD: ${DAYBOOK_PASSWORD:?set it to the password of the user admin}
   DAYBOOK_TLS_CERTIFICATE: /etc/daybook/tls/node.crt
   DAYBOOK_TLS_KEY: /etc/daybook/tls/node.key
@@ -31,14 +32,15 @@ x-member: &member
   stop_grace_period: 2m
 
 services:
-  # Creates a development CA once, and renews the certificate of the members at each start.
+  # Creates a development CA once, and renews the certificate of the members at each start. The key of the CA stays
+  # in the volume ca, which no member mounts.
   certificates:
     image: daybook:local
     pull_policy: never
-    command: [cert, dev, /var/lib/daybook, --host, daybook-1, --host, daybook-2, --host, daybook-3]
+    command: [cert, dev, /var/lib/daybook-ca, --node-dir, /var/lib/daybook, --host, daybook-1, --host, daybook-2, --host, daybook-3]
     healthcheck: { disable: true }
-    # A volume at this path belongs to the user of the image.
-    volumes: ["tls:/var/lib/daybook"]
+    # Volumes at these paths belong to the user of the image.
+    volumes: ["ca:/var/lib/daybook-ca", "tls:/var/lib/daybook"]
 
   daybook-1:
     <<: *member
@@ -77,6 +79,7 @@ services:
     volumes: ["data-3:/var/lib/daybook", "tls:/etc/daybook/tls:ro"]
 
 volumes:
+  ca:
   tls:
   data-1:
   data-2:
