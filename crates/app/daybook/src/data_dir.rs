@@ -29,7 +29,8 @@ pub const NODE_FILE: &str = "node.toml";
 pub const MEMBER_FILE: &str = "member.toml";
 /// The keys of stored secrets. Neither a backup nor the bucket has this file.
 pub const SECRET_KEYS_FILE: &str = "secrets.key";
-const LOCK_FILE: &str = "lock";
+/// Locked by the process that has the directory open.
+pub const LOCK_FILE: &str = "lock";
 /// How long a process may take to end.
 const PROCESS_EXIT_TIMEOUT: Duration = Duration::from_secs(4);
 

@@ -68,8 +68,8 @@ pub use daybook_types::{Lsn, Position, StreamVersion};
 pub use daybook_wal::SyncPolicy;
 
 pub use crate::data_dir::{
-    DataDir, DataDirError, DataDirLock, Identity, MEMBER_FILE, NODE_FILE, SECRET_KEYS_FILE, SHARD, create_private,
-    new_cluster_id,
+    DataDir, DataDirError, DataDirLock, Identity, LOCK_FILE, MEMBER_FILE, NODE_FILE, SECRET_KEYS_FILE, SHARD,
+    create_private, new_cluster_id,
 };
 pub use crate::daybook::Daybook;
 pub use crate::error::OpenError;

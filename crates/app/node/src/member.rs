@@ -5,6 +5,7 @@
 //!
 //! Files:
 //! - Start and stop: `local_member`, `stop_reason`, `copied_directory`, `stopped_member` and `start_without_leader`.
+//! - An empty directory: `open_directory` joins or founds a cluster, and `rejoin` empties that of a removed member.
 //! - Applying the settings: `ports`, `transports` (TLS), `tier` and `own_info`.
 //! - Without a leader: `stale_read_limit`.
 //! - Data shards: `replicas` creates, reopens and deletes the replicas, and `replica` runs one.
@@ -12,8 +13,10 @@
 
 mod copied_directory;
 mod local_member;
+mod open_directory;
 mod own_info;
 mod ports;
+mod rejoin;
 mod replace_state;
 mod replica;
 mod replicas;
@@ -35,6 +38,7 @@ pub use daybook_membership::voters_of;
 pub use local_member::{LocalMember, join_token};
 pub(crate) use ports::resolve;
 pub use ports::{Port, member_host};
+pub(crate) use rejoin::empty_if_removed;
 pub use scrub::repeat_scrub;
 pub use stop_reason::Ending;
 pub use stopped_member::StoppedMember;

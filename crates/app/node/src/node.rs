@@ -256,6 +256,7 @@ impl Node {
 
 /// Brings the data directory to the timeline of the latest promotion, and calls [`LocalMember::open`].
 pub(crate) async fn open_member(settings: &Settings, expects_members: bool) -> anyhow::Result<LocalMember> {
+    crate::member::empty_if_removed(settings).await?;
     crate::promotion::reach_latest_timeline(settings).await?;
     LocalMember::open(settings, engine_options(settings), expects_members).await
 }
@@ -343,6 +344,20 @@ fn operator_routes(
     addresses: Option<Addresses>,
     metrics: impl Fn() -> String + Send + Sync + 'static,
 ) -> daybook_listen::route::Routes {
+    daybook_http_api::routes(operator_options(settings, member, addresses, metrics))
+        .merge(crate::console::routes())
+        .merge(member.routes())
+        .merge(crate::backup_routes::routes(member.engine(), member.local(), member.views()))
+        .for_operators()
+}
+
+/// `addresses` is `None` until the client listeners are open.
+pub(crate) fn operator_options(
+    settings: &Settings,
+    member: &LocalMember,
+    addresses: Option<Addresses>,
+    metrics: impl Fn() -> String + Send + Sync + 'static,
+) -> OperatorOptions {
     let local = member.local();
     let main = local.main.shard.clone();
     let shard_view = ShardView {
@@ -351,11 +366,7 @@ fn operator_routes(
         wal_sync: wal_sync_name(settings.wal.sync),
         waiting_for: Arc::new(move || local.awaited()),
     };
-    daybook_http_api::routes(OperatorOptions { shards: vec![shard_view], metrics: Arc::new(metrics), addresses })
-        .merge(crate::console::routes())
-        .merge(member.routes())
-        .merge(crate::backup_routes::routes(member.engine(), member.local(), member.views()))
-        .for_operators()
+    OperatorOptions { shards: vec![shard_view], metrics: Arc::new(metrics), addresses }
 }
 
 pub(crate) fn install_metrics() -> anyhow::Result<PrometheusHandle> {

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
-use daybook::{DataDir, NODE_FILE, SHARD, create_private};
+use daybook::{DataDir, LOCK_FILE, NODE_FILE, SHARD, create_private};
 use daybook_cluster_api::UnreadableSecrets;
 use daybook_shard::Storage;
 use daybook_shard::snapshot::{Backup, Origin};
@@ -125,9 +125,15 @@ fn restore_with<T>(
         move_shards(path, &staging).with_context(cannot_write)?;
     }
 
-    let is_empty =
-        names(path).with_context(cannot_write)?.iter().all(|name| name == STAGING_DIR || name == "lost+found");
+    let is_ignored = |name: &OsString| name == STAGING_DIR || name == LOCK_FILE || name == "lost+found";
+    let is_empty = names(path).with_context(cannot_write)?.iter().all(is_ignored);
     ensure!(is_empty, "{} is not empty; move it away, or restore to another directory with --data", path.display());
+
+    // A server that has refused to start without data has left its lock file. One that waits for others still holds it.
+    let server_lock = File::open(path.join(LOCK_FILE)).ok();
+    let is_unused = server_lock.as_ref().is_none_or(|lock| lock.try_lock().is_ok());
+    ensure!(is_unused, "{} is in use by a server; stop it, or use another directory with --data", path.display());
+
     if staging.exists() {
         fs::remove_dir_all(&staging).with_context(cannot_write)?;
     }

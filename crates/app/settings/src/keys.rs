@@ -6,6 +6,9 @@
 //! The SQL process receives only the keys and sections that are marked `for sql_process`, and sees the defaults of all
 //! others. A secret cannot have this mark, because its value is hidden in the entries that are sent.
 
+#[macro_use]
+mod declare;
+
 use std::path::PathBuf;
 
 use daybook_types::NodeRole;
@@ -16,97 +19,6 @@ use crate::key::{ConnectorSettings, Entry, KeyInfo, accepted, read};
 use crate::member::{Labels, RegionName};
 use crate::secret::{ClusterSecret, JoinToken, Password};
 use crate::value::{Address, ByteSize, GroupMigration, LogFilter, SettingValue, WalSync};
-
-macro_rules! settings {
-    (
-        root { $( $(#[doc = $root_doc:literal])+ $root:ident: $root_type:ty = $root_default:literal $(, for $root_user:ident)?; )+ }
-        $(
-            $(#[doc = $section_doc:literal])+
-            $section:ident: $section_type:ident $(for $section_user:ident)? {
-                $( $(#[doc = $doc:literal])+ $key:ident: $type:ty = $default:literal $(in $min:literal ..= $max:literal)? $(, for $user:ident)?; )+
-            }
-        )+
-    ) => {
-        /// The effective configuration.
-        #[derive(Clone, Debug)]
-        pub struct Settings {
-            $( $(#[doc = $root_doc])+ pub $root: $root_type, )+
-            $( $(#[doc = $section_doc])+ pub $section: $section_type, )+
-            /// The change capture sources defined in the file.
-            pub sources: Vec<ConnectorSettings>,
-            /// The sinks defined in the file.
-            pub defined_sinks: Vec<ConnectorSettings>,
-            /// The issuers of JSON Web Tokens, other than that of `security.jwks`.
-            pub issuers: Vec<$crate::IssuerSettings>,
-            /// One for each key, in the order of the table.
-            pub(crate) entries: Vec<Entry>,
-        }
-
-        $(
-            $(#[doc = $section_doc])+
-            #[derive(Clone, Debug)]
-            pub struct $section_type {
-                $( $(#[doc = $doc])+ pub $key: $type, )+
-            }
-
-            impl $section_type {
-                const IS_FOR_SQL_PROCESS: bool = is_for_sql_process!($($section_user)?);
-            }
-        )+
-
-        /// All keys.
-        pub(crate) const KEYS: &[KeyInfo] = &[
-            $( KeyInfo {
-                name: stringify!($root),
-                default: $root_default,
-                accepted: || accepted::<$root_type>(None),
-                meaning: concat!($($root_doc, "\n"),+),
-                is_for_sql_process: is_for_sql_process!($($root_user)?),
-                is_bare: <$root_type as SettingValue>::IS_BARE,
-                normalise: |text| read::<$root_type>(text, None).map(|value| value.print()),
-            }, )+
-            $( $( KeyInfo {
-                name: concat!(stringify!($section), ".", stringify!($key)),
-                default: $default,
-                accepted: || accepted::<$type>(range!($($min, $max)?)),
-                meaning: concat!($($doc, "\n"),+),
-                is_for_sql_process: <$section_type>::IS_FOR_SQL_PROCESS || is_for_sql_process!($($user)?),
-                is_bare: <$type as SettingValue>::IS_BARE,
-                normalise: |text| read::<$type>(text, range!($($min, $max)?)).map(|value| value.print()),
-            }, )+ )+
-        ];
-
-        impl Settings {
-            /// `entries` has one entry for each of `KEYS`, in their order, each accepted by its key.
-            pub(crate) fn from_entries(entries: Vec<Entry>) -> Option<Self> {
-                let mut values = entries.iter().map(|entry| entry.value.as_str());
-                $( let $root = <$root_type as SettingValue>::read(values.next()?)?; )+
-                $( let $section = $section_type {
-                    $( $key: <$type as SettingValue>::read(values.next()?)?, )+
-                }; )+
-                Some(Self { $( $root, )+ $( $section, )+ sources: Vec::new(), defined_sinks: Vec::new(), issuers: Vec::new(), entries })
-            }
-        }
-    };
-}
-
-macro_rules! range {
-    () => {
-        None
-    };
-    ($min:literal, $max:literal) => {
-        Some(($min, $max))
-    };
-}
-
-macro_rules! is_for_sql_process {
-    () => {
-        false
-    };
-    (sql_process) => {
-        true
-    };
-}
 
 settings! {
     root {
@@ -159,6 +71,12 @@ settings! {
         start_without_standbys: bool = "false";
         /// Secret that all members share. If empty, the first member generates one; see `daybook cluster token`.
         secret: Option<ClusterSecret> = "";
+        /// The secret that cluster.secret replaces. While it is set, this member also works with members that have only the
+        /// old one. Remove it when all members have the new one.
+        previous_secret: Option<ClusterSecret> = "";
+        /// A node that was removed from its cluster refuses to start. If this text has changed since the node last worked as a
+        /// member, it instead deletes its data and joins again. The Helm chart sets it to the id of the pod.
+        rejoin_id: Option<String> = "";
         /// Rack whose voters lead all shards while they are in sync; see node.rack. If empty, any voter can lead.
         leader_rack: Option<String> = "";
         /// A leader that is silent for two to three times this many milliseconds is replaced.

@@ -191,6 +191,12 @@ fn check_together(settings: &Settings) -> Result<(), SettingsError> {
         let problem = "needs cluster.secret, and the addresses of all initial members (at least two) in cluster.join";
         return conflict("cluster.bootstrap", problem.to_owned());
     }
+    if settings.cluster.previous_secret.is_some() && settings.cluster.secret.is_none() {
+        return conflict("cluster.previous_secret", "needs the new secret in cluster.secret".to_owned());
+    }
+    if settings.cluster.rejoin_id.is_some() && settings.cluster.join.is_none() {
+        return conflict("cluster.rejoin_id", "needs the addresses of the other members in cluster.join".to_owned());
+    }
     let min = settings.group.session_timeout_min_ms;
     let max = settings.group.session_timeout_max_ms;
     if min > max {

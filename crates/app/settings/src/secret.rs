@@ -86,7 +86,7 @@ impl fmt::Debug for ClusterSecret {
 pub(crate) fn without_secret(key: &str, value: &str) -> String {
     match (key, value.rsplit_once('@')) {
         ("cluster.secret" | "security.admin_password", _) if !value.is_empty() => "***".to_owned(),
-        ("oidc.client_secret", _) if !value.is_empty() => "***".to_owned(),
+        ("cluster.previous_secret" | "oidc.client_secret", _) if !value.is_empty() => "***".to_owned(),
         ("cluster.join", Some((_, addresses))) => format!("***@{addresses}"),
         ("tier.secret_access_key" | "tier.azure_account_key", _) if !value.is_empty() => "***".to_owned(),
         ("tier.url" | "tier.endpoint", Some((_, location))) => format!("***@{location}"),

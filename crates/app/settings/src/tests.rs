@@ -227,6 +227,8 @@ fn service_link_variables_of_kubernetes_are_ignored() {
 fn the_cluster_secret_is_used_but_never_shown() {
     const SECRET: &str = "0123456789@abcdef";
     let mut layers = Layers::default();
+    layers.set_flag("cluster.previous_secret", SECRET, "--set");
+    assert!(layers.resolve_settings().unwrap_err().to_string().contains("needs the new secret"));
     layers.set_flag("cluster.secret", SECRET, "--set");
     layers.set_flag("cluster.join", &format!("{SECRET}@a:1,[::1]:2"), "--join");
     let settings = layers.resolve_settings().unwrap();

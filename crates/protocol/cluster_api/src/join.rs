@@ -3,14 +3,13 @@
 use std::time::{Duration, Instant};
 
 use daybook_command::MemberInfo;
-use daybook_listen::ServerTls;
 use daybook_membership::{ChangeError, MemberFile, MemberFileError, PromotionId, RETRY_PAUSE};
 use daybook_types::ShardId;
 use thiserror::Error;
 
 use crate::change::{registration, send};
+use crate::peer::Credentials;
 use crate::peer::wire::{Registration, change};
-use crate::peer::{Credentials, Secret};
 
 /// Long enough for machines that are started together, and for an election.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,7 +44,7 @@ pub async fn join(
     shard: ShardId,
     file: &MemberFile,
     info: MemberInfo,
-    tls: Option<ServerTls>,
+    credentials: &Credentials,
 ) -> Result<Joined, JoinError> {
     let remembered = file.get();
     let incarnation = remembered.joining_as.unwrap_or_else(|| rand::random_range(1..=u32::MAX));
@@ -55,12 +54,11 @@ pub async fn join(
         file.joined_at = addresses.clone();
     })?;
 
-    let credentials = Credentials { secret: remembered.secret.map(Secret), tls, ..Credentials::default() };
     let joining = registration(&MemberInfo { incarnation, ..info }, &remembered.address);
     let request = change::Kind::Join(Registration { is_unsynced: remembered.unsynced_boot.is_some(), ..joining });
     let deadline = Instant::now() + JOIN_TIMEOUT;
     for (attempt, address) in addresses.iter().cycle().enumerate() {
-        match send(&credentials, address, shard, &request).await {
+        match send(credentials, address, shard, &request).await {
             Ok(joined) => {
                 file.update(|file| {
                     file.secret = file.secret.take().or(joined.secret);

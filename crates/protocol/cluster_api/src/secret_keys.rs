@@ -92,8 +92,9 @@ impl Local {
     }
 
     pub(crate) fn export_secret_keys(&self) -> Option<ExportedKeys> {
-        let secret = self.main.network.credentials().secret.as_ref()?;
-        Some(ExportedKeys { encrypted: self.secret_keys.export(&secret.0)? })
+        let secrets = self.main.network.credentials().secrets();
+        let encrypted = secrets.map(|secret| self.secret_keys.export(&secret.0)).collect::<Option<_>>()?;
+        Some(ExportedKeys { encrypted })
     }
 
     /// Only the leader creates a key, so that members that start together have the same one.
@@ -113,7 +114,8 @@ impl Local {
         let ask = |address: String| async move {
             let call = ToMember::secret_keys(Empty {});
             let answer = credentials.ask(&address, self.main.shard.id(), call, ANSWER_TIMEOUT).await.ok()?;
-            SecretKeys::import(&answer.encrypted, &credentials.secret.as_ref()?.0)
+            let mut copies = answer.encrypted.iter();
+            copies.find_map(|copy| credentials.secrets().find_map(|secret| SecretKeys::import(copy, &secret.0)))
         };
         let answers = join_all(self.main.peer_addresses().into_iter().map(ask)).await;
         answers.into_iter().flatten().flatten().collect()

@@ -22,6 +22,8 @@ pub struct Remembered {
     /// It has joined with an empty directory or has lost a replica, and has not been ready since.
     pub awaits_copies: bool,
     pub removed: bool,
+    /// The value of `cluster.rejoin_id` with which this node has last joined or caught up.
+    pub rejoin_id: Option<String>,
     /// `daybook cluster recover` has begun and not ended.
     pub recovering: bool,
     /// If the state was found to be different: the member ports of the majority, and the last applied LSN.

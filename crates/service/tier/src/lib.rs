@@ -52,7 +52,7 @@ pub use error::{RestoreError, SplitError, TierError};
 pub use history::{Restorable, decode_entries, encode_entries};
 pub use log_reader::LogReader;
 pub use new_cluster::copy_to_cluster;
-pub use objects::all_objects;
+pub use objects::{all_objects, stored_clusters};
 pub use options::{TierDirectory, TierOptions};
 pub use positions::positions_of;
 pub use restore::{BucketRestore, RestoreTarget, RestoredShard};

@@ -1,4 +1,4 @@
-//! Reads every object below a URL, whether or not anything refers to it.
+//! Finds the clusters and reads the objects below a URL, whether or not anything refers to them.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -8,12 +8,28 @@ use daybook_bucket::{Bucket, BucketError, BucketUrl};
 use crate::chunk::CHUNKS_DIR;
 use crate::error::TierError;
 use crate::options::TierOptions;
+use crate::positions::MAIN;
 use crate::references::Listing;
 use crate::split::CHUNK_BYTES_MAX;
+use crate::tier::of_cluster;
 use crate::transfer::SEALED_BYTES_MAX;
 
 /// A name and the content. `None` if the object was deleted after the listing.
 type Object = Option<(String, Bytes)>;
+
+/// The ids of the clusters that have written below `tier.url`, also those without a restore point.
+pub fn stored_clusters(options: &TierOptions) -> Result<Vec<String>, TierError> {
+    let Some(url) = &options.url else { return Ok(Vec::new()) };
+    let root = Bucket::connect(url, &options.bucket)?;
+
+    let mut found = Vec::new();
+    for name in root.directories()? {
+        if !of_cluster(&root, &name, MAIN).directories()?.is_empty() {
+            found.push(name);
+        }
+    }
+    Ok(found)
+}
 
 /// Iterates over all objects below `url`, and downloads one at a time. If a chunk ends within a batch, the rest of that
 /// batch is appended to it.

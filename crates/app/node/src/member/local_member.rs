@@ -10,33 +10,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use daybook::{DataDir, DataDirLock, Daybook, Identity, MEMBER_FILE, SHARD, ShardBudget};
+use daybook::{DataDir, Daybook, MEMBER_FILE, SHARD, ShardBudget};
 use daybook_auth::Access;
-use daybook_cluster_api::peer::{Credentials, Network, PeerPort, Secret};
+use daybook_cluster_api::peer::Network;
 use daybook_cluster_api::{
-    Cluster, FirstStart, Joined, LeaderSources, Local, LocalShard, OtherQueryServers, QueryServer, RemoteReader,
-    RemoteSinks, Repairs, SendRate, SharedRoutes, SinkVerifier, ViewFetcher, bootstrap, join,
+    Cluster, LeaderSources, Local, LocalShard, OtherQueryServers, QueryServer, RemoteReader, RemoteSinks, Repairs,
+    SendRate, SharedRoutes, SinkVerifier, ViewFetcher,
 };
 use daybook_command::{HostPort, Listeners, Member, MemberId};
 use daybook_connector_statements::source::SourceControl;
 use daybook_handle::{ConsistentPrefix, Services};
 use daybook_listen::Transport;
 use daybook_listen::route::Routes;
-use daybook_membership::{
-    BalanceService, ChangeError, DigestService, MemberFile, MembershipService, Remembered, TimelineChange, boot_id,
-};
+use daybook_membership::{BalanceService, ChangeError, DigestService, MemberFile, MembershipService, TimelineChange};
 use daybook_settings::{Settings, WalSync};
-use daybook_shard::{ClusterOptions, Storage};
+use daybook_shard::ClusterOptions;
 use daybook_tier::Tier;
 use daybook_types::{Lsn, NodeId, NodeRole};
 use daybook_view::{OtherMembers, ViewStates};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
-use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
+use tokio::task::{JoinHandle, JoinSet};
 
 use crate::connector_settings::checked_secret_keys;
 use crate::member::copied_directory::{distrust_copy, remember_directory};
-use crate::member::own_info::{check_may_found, check_profile, own_info};
+use crate::member::open_directory::{join_addresses, open_directory};
+use crate::member::own_info::{check_profile, own_info};
 use crate::member::ports::Port;
 use crate::member::replace_state::StateReplacement;
 use crate::member::replicas::Replicas;
@@ -90,7 +89,7 @@ impl LocalMember {
         let remembered = file.get();
         let id = MemberId { node: NodeId(data.node_id), incarnation: data.incarnation };
         let member = Member { id, address: remembered.address.into() };
-        let credentials = credentials_of(&data, &file.get(), &members);
+        let credentials = credentials_of(settings, &data, &file.get(), &members);
 
         let tier = Tier::open(&tier_options(&settings.tier), &tier_directory(&data, SHARD))?;
         let snapshots = snapshot_target(&data, SHARD, tier.clone());
@@ -308,7 +307,10 @@ impl LocalMember {
             // A snapshot is being pulled, after which the member has to stop.
             Some(_) if is_replaced => std::future::pending().await,
             Some(failure) if !status.caught_up => bail!("can't catch up with the leader: {failure}"),
-            _ => Ok(self.cluster.local.file.update(|file| file.may_have_lost_writes = false)?),
+            _ => Ok(self.cluster.local.file.update(|file| {
+                file.may_have_lost_writes = false;
+                file.rejoin_id.clone_from(&self.settings.cluster.rejoin_id);
+            })?),
         }
     }
 
@@ -466,119 +468,6 @@ async fn scavenge_when_requested(local: &Local) {
         }
     };
     local.store.scavenge_when_requested(Lsn(local.file.get().scavenged), remember).await;
-}
-
-async fn open_directory(
-    settings: &Settings,
-    transport: &Transport,
-    expects_members: bool,
-) -> anyhow::Result<(DataDir, MemberFile, PeerPort)> {
-    let path = settings.data.clone();
-    let token = settings.cluster.join.as_ref();
-    let lock = spawn_blocking(move || DataDirLock::acquire(&path)).await??;
-    let file = MemberFile::read(&settings.data, MEMBER_FILE)?;
-    let before = file.get();
-    let shown = settings.data.display();
-    let secret = settings.cluster.secret.as_ref().map(|secret| secret.0.clone());
-    if before.recovering {
-        bail!("the recovery of {shown} has not ended; repeat `daybook cluster recover --accept-loss`");
-    }
-    if before.removed {
-        bail!(
-            "the node in {shown} was removed from its cluster; to add this machine again, use --join with an empty directory"
-        );
-    }
-    // Only a member that has served clients can have voted.
-    let wal = Storage::wal_dir(&settings.data.join(Storage::shard_dir(SHARD)));
-    let has_wal = wal.read_dir().is_ok_and(|mut files| files.next().is_some());
-    let has_witness = settings.data.join(Storage::witness_path(&Storage::shard_dir(SHARD))).exists();
-    if before.in_cluster && before.ports.contains_key(Port::Kafka.name()) && !has_wal && !has_witness {
-        bail!(
-            "{} is missing or empty, so this member has lost its log and its vote; delete all of {shown} and use --join",
-            wal.display()
-        );
-    }
-
-    // A restored directory has not run yet. With identical settings, it is the node that the empty ones join.
-    let founds_cluster = settings.cluster.bootstrap && before.address.is_empty();
-    let (data, port) = match token {
-        Some(token) if lock.is_new() => {
-            let secret = secret.or(token.secret.as_ref().map(|secret| secret.0.clone()));
-            let remembered = Remembered { in_cluster: true, secret, ..before };
-            let start = first_start(settings, transport, &remembered).await?;
-            let port = bind_member_port(settings, transport, &file, remembered).await?;
-
-            if let FirstStart::Join(addresses) = start {
-                let info = own_info(settings, MemberId::default());
-                let Joined { node_id, incarnation, cluster_id } =
-                    join(addresses, SHARD, &file, info, transport.tls.clone()).await?;
-                lock.initialize(&Identity { node_id, incarnation, cluster_id })?;
-            } else {
-                check_may_found(settings)?;
-            }
-            (lock.open(settings.node.id)?, port)
-        }
-        Some(_) if !before.in_cluster && !founds_cluster => bail!(
-            "{shown} holds the data of a single node, which cannot be merged into a cluster; to keep the data, start \
-             this node without --join and let the others join it; otherwise use --join with an empty directory"
-        ),
-        None if lock.is_new() && before.in_cluster => {
-            bail!(
-                "{shown} belongs to a node that has not finished joining; start it with --join, or delete the directory"
-            )
-        }
-        _ => {
-            if lock.is_new() {
-                check_may_found(settings)?;
-            }
-            let data = lock.open(settings.node.id)?;
-            let of_token = token.and_then(|token| Some(token.secret.as_ref()?.0.clone()));
-            let secret = secret.or(before.secret.clone()).or(of_token).or_else(|| Some(Secret::generate().0));
-            let in_cluster = before.in_cluster || expects_members || token.is_some();
-            let remembered = Remembered { in_cluster, secret, ..before };
-            (data, bind_member_port(settings, transport, &file, remembered).await?)
-        }
-    };
-    Ok((data, file, port))
-}
-
-async fn first_start(
-    settings: &Settings,
-    transport: &Transport,
-    remembered: &Remembered,
-) -> anyhow::Result<FirstStart> {
-    if !settings.cluster.bootstrap {
-        return Ok(FirstStart::Join(join_addresses(settings)));
-    }
-
-    let port = Port::Cluster.bind(settings, remembered, |address| PeerPort::bind(address, transport.clone())).await?;
-    let secret = remembered.secret.clone().map(Secret);
-    let tls = transport.tls.clone();
-    let credentials = Credentials { secret, tls, process: rand::random(), ..Credentials::default() };
-    Ok(bootstrap(port, Network::new(credentials, SHARD, Handle::current()), join_addresses(settings)).await)
-}
-
-fn join_addresses(settings: &Settings) -> Vec<String> {
-    settings.cluster.join.iter().flat_map(|token| &token.addresses).map(ToString::to_string).collect()
-}
-
-/// Binds the port, then stores `remembered` together with the facts of this start.
-async fn bind_member_port(
-    settings: &Settings,
-    transport: &Transport,
-    file: &MemberFile,
-    mut remembered: Remembered,
-) -> anyhow::Result<PeerPort> {
-    let port = Port::Cluster.bind(settings, &remembered, |address| PeerPort::bind(address, transport.clone())).await?;
-    let bound = port.local_addr().port();
-    remembered.address = Port::Cluster.advertised(settings, bound).to_string();
-    remembered.ports.insert(Port::Cluster.name().to_owned(), bound);
-    if settings.cluster.join.is_some() {
-        remembered.joined_at = join_addresses(settings);
-    }
-    remembered.note_start(boot_id(), settings.wal.sync == WalSync::Always);
-    file.update(|file| *file = remembered)?;
-    Ok(port)
 }
 
 /// Whether the settings restrict clients. A node that joins receives all data, so it is then restricted too.

@@ -42,16 +42,6 @@ pub(crate) fn check_profile(settings: &Settings, info: &MemberInfo, main: &Shard
     Ok(())
 }
 
-/// Fails if a node with an empty directory would found a cluster although its role has no vote.
-pub(crate) fn check_may_found(settings: &Settings) -> anyhow::Result<()> {
-    let role = settings.node.role;
-    anyhow::ensure!(
-        role == NodeRole::Voter,
-        r#"a node with node.role = "{role}" cannot start a new cluster; use --join with the address of a running member"#
-    );
-    Ok(())
-}
-
 fn own_profile(Settings { node, cluster, .. }: &Settings) -> MemberProfile {
     let region = match &node.region {
         Some(region) => region.0.as_str(),

@@ -44,7 +44,6 @@ impl StoppedMember {
     pub async fn find_later_timeline(&self) -> anyhow::Result<Option<Later>> {
         let cluster = &self.settings.cluster;
         let mut known = self.file.get();
-        known.secret = cluster.secret.as_ref().map(|secret| secret.0.clone()).or(known.secret);
         known.joined_at.extend(cluster.join.iter().flat_map(|token| &token.addresses).map(ToString::to_string));
         if cluster.start_without_standbys {
             known.standbys.clear();
@@ -55,7 +54,7 @@ impl StoppedMember {
         let port =
             Port::Cluster.bind(&self.settings, &known, |address| PeerPort::bind(address, transport.clone())).await?;
         known.address = Port::Cluster.advertised(&self.settings, port.local_addr().port()).to_string();
-        Ok(find_later_timeline(port, &credentials_of(&self.data, &known, &transport), &known).await)
+        Ok(find_later_timeline(port, &credentials_of(&self.settings, &self.data, &known, &transport), &known).await)
     }
 
     /// Tries once to pull a snapshot of shard 0 from `later`, and returns whether it is complete. Equal files are reused.
@@ -67,15 +66,34 @@ impl StoppedMember {
 }
 
 /// What the member in `data` presents to the others.
-pub(crate) fn credentials_of(data: &DataDir, remembered: &Remembered, transport: &Transport) -> Credentials {
+pub(crate) fn credentials_of(
+    settings: &Settings,
+    data: &DataDir,
+    remembered: &Remembered,
+    transport: &Transport,
+) -> Credentials {
     let id = MemberId { node: NodeId(data.node_id), incarnation: data.incarnation };
     Credentials {
         member: Some(Member { id, address: remembered.address.as_str().into() }),
         cluster_id: data.cluster_id.clone(),
-        process: rand::random(),
-        secret: remembered.secret.clone().map(Secret),
-        tls: transport.tls.clone(),
         promotions: remembered.promotions.iter().map(|id| id.0).collect(),
+        ..credentials_without_identity(settings, remembered, transport)
+    }
+}
+
+/// What a node presents before it has joined.
+pub(crate) fn credentials_without_identity(
+    settings: &Settings,
+    remembered: &Remembered,
+    transport: &Transport,
+) -> Credentials {
+    let cluster = &settings.cluster;
+    let configured = cluster.secret.as_ref().map(|secret| secret.0.clone());
+    Credentials {
+        process: rand::random(),
+        secret: configured.or(remembered.secret.clone()).map(Secret),
+        previous_secret: cluster.previous_secret.as_ref().map(|secret| Secret(secret.0.clone())),
+        tls: transport.tls.clone(),
         ..Credentials::default()
     }
 }

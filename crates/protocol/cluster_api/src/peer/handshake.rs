@@ -2,6 +2,10 @@
 //!
 //! Each side sends an HMAC-SHA256 over its role, the hello and the challenge. Both contain a fresh nonce, so a recorded
 //! proof is useless. The caller proves first, so a stranger learns nothing from which to guess the secret.
+//!
+//! While the secret is being changed, some members have the old one, some have both, and later some have only the new one
+//! (decision 283). The caller therefore sends a proof for each of its secrets, and the listener answers with one that
+//! both have.
 
 use std::fmt;
 use std::time::Duration;
@@ -26,6 +30,8 @@ use crate::peer::wire::{Admission, Challenge, Hello, Proof, Request, Welcome, re
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The role in the caller's proof. The listener's role is its decision, which is never negative.
 const CALLER: i32 = -1;
+/// The current secret and the previous one. Further proofs are ignored, so that one connection cannot test many guesses.
+const PROOFS_MAX: usize = 2;
 
 /// The secret that all members of a cluster share. `Debug` does not show it.
 #[derive(Clone, PartialEq, Eq)]
@@ -44,6 +50,8 @@ pub struct Credentials {
     pub process: u64,
     /// Only a node that joins through a loopback listener may omit it.
     pub secret: Option<Secret>,
+    /// The secret that `secret` replaces. Both are accepted.
+    pub previous_secret: Option<Secret>,
     /// The TLS of this node's member port, whose certificate it also presents as a caller.
     pub tls: Option<ServerTls>,
     /// The ids of the latest promotions in this member's history, oldest first. Two members communicate only if the last
@@ -57,6 +65,14 @@ impl Secret {
     /// 128 random bits as hexadecimal digits.
     pub fn generate() -> Self {
         Self(format!("{:032x}", rand::random::<u128>()))
+    }
+
+    fn sign(&self, role: i32, hello: &[u8], challenge: &Challenge) -> Bytes {
+        Bytes::copy_from_slice(&self.mac(role, hello, challenge).finalize().into_bytes())
+    }
+
+    fn verify(&self, role: i32, hello: &[u8], challenge: &Challenge, mac: &[u8]) -> bool {
+        self.mac(role, hello, challenge).verify_slice(mac).is_ok()
     }
 
     fn mac(&self, role: i32, hello: &[u8], challenge: &Challenge) -> Hmac<Sha256> {
@@ -125,9 +141,11 @@ impl Credentials {
         let hello = Bytes::from(hello.encode_to_vec());
         stream.send_parts(vec![hello.clone()]).await?;
         let challenge: Challenge = stream.receive().await?;
-        stream.send(&Proof { mac: self.sign(CALLER, &hello, &challenge) }).await?;
+        let macs = self.secrets().map(|secret| secret.sign(CALLER, &hello, &challenge)).collect();
+        stream.send(&Proof { macs }).await?;
         let welcome: Welcome = stream.receive().await?;
-        let is_genuine = self.secret.is_none() || self.verify(welcome.admission, &hello, &challenge, &welcome.mac);
+        let is_genuine = self.secret.is_none()
+            || self.secrets().any(|secret| secret.verify(welcome.admission, &hello, &challenge, &welcome.mac));
         match welcome.admission() {
             Admission::Accepted | Admission::Removed | Admission::Duplicate | Admission::CallerFenced
                 if !is_genuine =>
@@ -151,11 +169,14 @@ impl Credentials {
         let challenge = Challenge { nonce: nonce() };
         stream.send(&challenge).await?;
         let proof: Proof = stream.receive().await?;
-        let has_secret = self.verify(CALLER, &signed, &challenge, &proof.mac);
+        let shared = self.secrets().find(|secret| {
+            proof.macs.iter().take(PROOFS_MAX).any(|mac| secret.verify(CALLER, &signed, &challenge, mac))
+        });
+        let has_secret = shared.is_some();
         let member = hello.member.map(|id| Member { id: MemberId::from_u64(id), address: hello.address.into() });
         let admission = match &member {
             Some(_) if hello.cluster_id != self.cluster_id => Admission::OtherCluster,
-            None if allows_open_join && proof.mac.is_empty() => Admission::Accepted,
+            None if allows_open_join && proof.macs.is_empty() => Admission::Accepted,
             _ if !has_secret => Admission::WrongSecret,
             Some(_) if hello.promotion < self.promotions.last().copied() => Admission::CallerFenced,
             Some(member) if hello.promotion > self.promotions.last().copied() => {
@@ -165,7 +186,7 @@ impl Credentials {
             Some(member) => judge(member.clone(), hello.process).await,
             None => Admission::Accepted,
         };
-        let mac = if has_secret { self.sign(admission.into(), &signed, &challenge) } else { Bytes::new() };
+        let mac = shared.map(|secret| secret.sign(admission.into(), &signed, &challenge)).unwrap_or_default();
         stream.send(&Welcome { admission: admission.into(), mac }).await?;
         outcome(admission)?;
         if has_secret {
@@ -178,14 +199,9 @@ impl Credentials {
         self.member.as_ref().map_or_else(|| self.origin.clone(), |member| member.address.to_string())
     }
 
-    fn sign(&self, role: i32, hello: &[u8], challenge: &Challenge) -> Bytes {
-        let sign =
-            |secret: &Secret| Bytes::copy_from_slice(&secret.mac(role, hello, challenge).finalize().into_bytes());
-        self.secret.as_ref().map(sign).unwrap_or_default()
-    }
-
-    fn verify(&self, role: i32, hello: &[u8], challenge: &Challenge, mac: &[u8]) -> bool {
-        self.secret.as_ref().is_some_and(|secret| secret.mac(role, hello, challenge).verify_slice(mac).is_ok())
+    /// The current secret, and then the previous one.
+    pub(crate) fn secrets(&self) -> impl Iterator<Item = &Secret> {
+        self.secret.iter().chain(&self.previous_secret)
     }
 }
 

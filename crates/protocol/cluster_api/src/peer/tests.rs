@@ -49,12 +49,15 @@ async fn listen(allows_open_join: bool) -> String {
 }
 
 async fn listen_with(allows_open_join: bool, tls: Option<ServerTls>) -> String {
+    listen_as(credentials(Some(1), "ours", Some("right")), allows_open_join, tls).await
+}
+
+async fn listen_as(own: Credentials, allows_open_join: bool, tls: Option<ServerTls>) -> String {
     let limits = Limits { connections_max: 100, shutdown_grace: std::time::Duration::ZERO };
     let listener = Listener::bind(([127, 0, 0, 1], 0).into(), limits).await.unwrap();
     let listener = listener.with_transport(Transport { tls, ..Transport::default() });
     let address = listener.local_addr().to_string();
-    let network =
-        Network::new(credentials(Some(1), "ours", Some("right")), ShardId(0), tokio::runtime::Handle::current());
+    let network = Network::new(own, ShardId(0), tokio::runtime::Handle::current());
     let acceptor = Acceptor { network, host: Arc::new(Echo), allows_open_join, admitted: Arc::default() };
     tokio::spawn(async move { listener.accept_until(&acceptor, std::future::pending()).await });
     address
@@ -84,6 +87,23 @@ async fn only_a_join_on_loopback_needs_no_secret() {
             assert_eq!(echo(&address, &caller, join.clone(), Vec::new()).await.err(), expected, "{caller:?}");
         }
         assert!(echo(&address, &Credentials::default(), request::Kind::Snapshot(Empty {}), Vec::new()).await.is_err());
+    }
+}
+
+#[tokio::test]
+async fn two_members_connect_if_they_have_any_secret_in_common() {
+    let with = |node, (secret, previous): (&str, Option<&str>)| Credentials {
+        previous_secret: previous.map(|text| Secret(text.to_owned())),
+        ..credentials(Some(node), "ours", Some(secret))
+    };
+    let [old, both, new] = [("old", None), ("new", Some("old")), ("new", None)];
+
+    for (one, other, connects) in [(old, both, true), (both, both, true), (both, new, true), (old, new, false)] {
+        for (caller, listener) in [(one, other), (other, one)] {
+            let address = listen_as(with(1, listener), false, None).await;
+            let echoed = echo(&address, &with(2, caller), request::Kind::Describe(Empty {}), Vec::new()).await;
+            assert_eq!(echoed.err(), (!connects).then_some(PeerError::WrongSecret), "{caller:?} to {listener:?}");
+        }
     }
 }
 
