@@ -2,7 +2,8 @@
 //! data directory of a stopped node.
 //!
 //! Files:
-//! - Start and stop: `node` starts the services and listeners; `serve` has the signals and the ready line.
+//! - Start and stop: `node` starts the services and listeners; `serve` has the signals and the ready line, and
+//!   `systemd` reports the state to systemd.
 //! - Applying the settings: `engine_options`, `kafka_listeners`, `issuer_settings`, `access_at_startup` (the first administrator),
 //!   `connector_settings` (the list of the kinds of sources) and `declare_connectors` (sources and sinks of the
 //!   configuration file).
@@ -46,6 +47,7 @@ mod retention_holds;
 mod serve;
 mod sql_process;
 mod stopped_shard;
+mod systemd;
 
 pub use daybook::FollowFile;
 pub use daybook_state::apply::{Mismatch, MismatchKind};
@@ -58,3 +60,4 @@ pub use restore::{Restored, restore, restore_from_bucket};
 pub use restored_erasures::{ExportedErasures, RepeatedErasures};
 pub use serve::{AfterServe, ServeOptions, serve, stop_requested};
 pub use sql_process::run_sql_process;
+pub use systemd::Notifier;

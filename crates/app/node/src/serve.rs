@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use anyhow::{Context, bail};
+use daybook_http_api::Addresses;
 use daybook_session::STACK_BYTES;
 use daybook_settings::Settings;
 use futures::FutureExt;
@@ -12,7 +13,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 use crate::member::{Ending, LocalMember};
-use crate::node::{Node, catch_up, install_metrics, open_member};
+use crate::node::{Node, catch_up, install_metrics, open_member, operator_options};
+use crate::systemd::Notifier;
 
 /// macOS reports no hard limit of open files, but refuses a soft limit above this one; see its setrlimit(2).
 const FILES_WITHOUT_HARD_LIMIT: u64 = 10_240;
@@ -59,12 +61,15 @@ pub fn serve(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
         settings.sources.clear();
         settings.defined_sinks.clear();
     }
+
+    let notifier = if options.is_supervised { Notifier::default() } else { Notifier::from_environment()? };
+    notifier.status("recovering its data, or waiting for other members; the log has details");
     crate::follow_bucket::prepare(&mut settings)?;
-    runtime.block_on(run(&settings, options))
+    runtime.block_on(run(&settings, options, &notifier))
 }
 
-async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<AfterServe> {
-    let stop = stop_requested(options.is_supervised)?.shared();
+async fn run(settings: &Settings, options: ServeOptions, notifier: &Notifier) -> anyhow::Result<AfterServe> {
+    let stop = stop_requested(options.is_supervised)?.map(|()| notifier.stopping()).shared();
     let metrics = install_metrics()?;
     let member = tokio::select! {
         member = open_member(settings, options.is_supervised) => member?,
@@ -74,6 +79,7 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
     let has_caught_up = tokio::select! {
         caught_up = catch_up(settings, &member, &metrics) => caught_up.map(|()| true)?,
         () = member.must_stop() => false,
+        () = report_readiness(notifier, settings, &member, None) => false,
         () = stop.clone() => false,
     };
     let mut restarts_follower = false;
@@ -89,13 +95,18 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
             () = node.member.must_stop() => {}
             () = stop.clone() => {}
         }
+        let has_tls = settings.tls.certificate.is_some();
+        let addresses = Addresses { kafka: node.kafka, http: node.http, sql: node.sql, has_tls };
         tokio::select! {
+            // A server that is about to stop must not report that it is ready.
+            biased;
             () = node.member.must_stop() => {}
             Some(()) = OptionFuture::from(node.follower.as_ref().map(|follower| follower.must_restart())) => {
                 restarts_follower = true;
             }
             () = report_voters(&node.member), if options.is_supervised => {}
             () = stop.clone() => {}
+            () = report_readiness(notifier, settings, &node.member, Some(addresses)) => {}
         }
         node.stop().await?
     } else {
@@ -140,6 +151,17 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
             Ok(AfterServe::Exit)
         }
     }
+}
+
+/// Passes the answer of `/readyz` to systemd. Never returns.
+async fn report_readiness(
+    notifier: &Notifier,
+    settings: &Settings,
+    member: &LocalMember,
+    addresses: Option<Addresses>,
+) {
+    let options = operator_options(settings, member, addresses, String::new);
+    notifier.report_readiness(|| options.readiness_problem()).await
 }
 
 /// Prints the number of working voters repeatedly, until the supervisor stops reading. It has no credentials to ask for them.

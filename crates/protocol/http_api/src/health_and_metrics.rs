@@ -35,6 +35,14 @@ pub struct ShardView {
     pub waiting_for: Arc<dyn Fn() -> Option<String> + Send + Sync>,
 }
 
+impl OperatorOptions {
+    /// The first reason that `/readyz` gives, or `None` if the node is ready.
+    pub fn readiness_problem(&self) -> Option<String> {
+        let (status, text) = readiness(self);
+        (status != StatusCode::OK).then(|| text.lines().next().unwrap_or_default().to_owned())
+    }
+}
+
 /// The routes, including the fallback for unknown paths. Routers merged with this one must not have their own fallback.
 pub fn routes(options: OperatorOptions) -> Routes {
     for (number, shard) in options.shards.iter().enumerate() {

@@ -81,6 +81,9 @@ impl LocalCluster<'_> {
             format!("{}={}", port.name(), addresses.join(","))
         });
         print_line(&format!("daybook ready {} data={}", fields.join(" "), self.settings.data.display()))?;
+        let notifier = daybook_node::Notifier::from_environment()?;
+        tokio::spawn(async move { notifier.report_readiness(|| None).await });
+
         while !self.members.is_empty() {
             sleep(POLL_INTERVAL).await;
             self.members.retain_mut(|member| {
