@@ -90,8 +90,10 @@ spec:
           readinessProbe:
             httpGet: { path: /readyz, port: http }
             timeoutSeconds: 5
+          # The server reads the memory limit, and allows half of it to its SQL process.
           resources:
-            requests: { cpu: 500m, memory: 2Gi }
+            requests: { cpu: 500m, memory: 4Gi }
+            limits: { memory: 4Gi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -50,6 +50,7 @@ pub const TASKS: &[Task] = &[
     ("suite promises", "tests/promises/run", "holds, hidden data, row locks and queues behave as in the original"),
     ("suite promotion", "tests/cluster/promotion", "promotes standbys, and lets the lost region return"),
     ("suite packaging", "packaging/check", "the packages and the manifests for one node"),
+    ("suite packaging-chart", "packaging/check-chart", "upgrades, backups and regions of the Helm chart, as processes"),
     ("suite packaging-cluster", "packaging/check-cluster", "the Helm chart and the Compose file for three members"),
     ("suite postgres-regression", "tests/suites/postgres", "the queries of PostgreSQL's regression suite"),
     ("suite postgres-versions", "tests/postgres/run", "change capture from other versions of PostgreSQL"),

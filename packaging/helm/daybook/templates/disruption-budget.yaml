@@ -1,9 +1,12 @@
+{{- range include "daybook.groups" . | fromJsonArray }}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{ include "daybook.labels" . }}
+  name: {{ .name }}
+  labels: {{ toJson .selector }}
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {{ include "daybook.labels" . }}
+    matchLabels: {{ toJson .selector }}
+{{- end }}

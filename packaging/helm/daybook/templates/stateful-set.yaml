@@ -1,84 +1,75 @@
-{{- if not (has (int .Values.members) (list 3 5)) }}
-{{- fail "members must be 3 or 5; for a single node, use packaging/kubernetes.yaml" }}
-{{- end }}
+{{- range $group := include "daybook.groups" . | fromJsonArray }}
+{{- $isMain := ne $group.role "serving" }}
+{{- $restores := and $isMain $.Values.restore }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{ include "daybook.labels" . }}
+  name: {{ $group.name }}
+  labels: {{ toJson $group.selector }}
 spec:
-  serviceName: {{ .Release.Name }}-members
-  replicas: {{ .Values.members }}
+  serviceName: {{ $.Release.Name }}-members
+  # A restore produces one node, which the others join later.
+  replicas: {{ if $restores }}1{{ else if $.Values.restore }}0{{ else }}{{ $group.members }}{{ end }}
   # No member becomes ready alone. Updates still replace one member at a time.
   podManagementPolicy: Parallel
   selector:
-    matchLabels: {{ include "daybook.labels" . }}
+    matchLabels: {{ toJson $group.selector }}
   template:
     metadata:
-      labels: {{ include "daybook.labels" . }}
+      labels: {{ toJson $group.selector }}
     spec:
-      serviceAccountName: {{ .Values.serviceAccountName | quote }}
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
-      {{- if .Values.topologyKey }}
+      {{- include "daybook.pod" $ | nindent 6 }}
+      serviceAccountName: {{ $.Values.serviceAccountName | quote }}
+      nodeSelector: {{ toJson $group.nodeSelector }}
+      tolerations: {{ toJson $group.tolerations }}
+      {{- if and $isMain $.Values.topologyKey }}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: {{ .Values.topologyKey | quote }}
+            - topologyKey: {{ $.Values.topologyKey | quote }}
               labelSelector:
-                matchLabels: {{ include "daybook.labels" . }}
+                matchLabels: {{ toJson $group.selector }}
+      {{- end }}
+      {{- if $.Values.racks }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: {{ $isMain | ternary "DoNotSchedule" "ScheduleAnyway" }}
+          labelSelector:
+            matchLabels: {{ toJson $group.selector }}
       {{- end }}
       # After SIGTERM, a member hands over, uploads its last entries and writes a checkpoint.
       terminationGracePeriodSeconds: 120
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
+      {{- if $restores }}
+      initContainers:
+        - name: restore
+          {{- include "daybook.container" $ | nindent 10 }}
+          args: {{ concat (list "restore" "--data" "/var/lib/daybook") (toStrings $.Values.restore) | toJson }}
+          env:
+            {{- include "daybook.environment" (list $ $group) | nindent 12 }}
+          resources: {{ toJson $group.resources }}
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/daybook }
+            - { name: tmp, mountPath: /tmp }
+            {{- if $.Values.backup.claim }}
+            - { name: backup, mountPath: /backup, readOnly: true }
+            {{- end }}
+      {{- end }}
       containers:
         - name: daybook
-          image: {{ .Values.image | quote }}
+          {{- include "daybook.container" $ | nindent 10 }}
           args: [serve]
           env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef: { fieldPath: metadata.name }
-            - name: DAYBOOK_KAFKA_ADVERTISED
-              value: $(POD_NAME).{{ include "daybook.domain" . }}:9092
-            - name: DAYBOOK_CLUSTER_ADVERTISED
-              value: $(POD_NAME).{{ include "daybook.domain" . }}:2114
-            - { name: DAYBOOK_CLUSTER_LISTEN, value: "0.0.0.0:2114" }
-            - { name: DAYBOOK_CLUSTER_JOIN, value: {{ include "daybook.join" . | quote }} }
-            - { name: DAYBOOK_CLUSTER_BOOTSTRAP, value: {{ .Values.bootstrap | quote }} }
-            - name: DAYBOOK_CLUSTER_SECRET
-              valueFrom:
-                secretKeyRef: { name: {{ .Values.secret | quote }}, key: cluster-secret }
-            - name: DAYBOOK_SECURITY_ADMIN_PASSWORD
-              valueFrom:
-                secretKeyRef: { name: {{ .Values.secret | quote }}, key: admin-password }
-            - { name: DAYBOOK_TLS_CERTIFICATE, value: /etc/daybook/tls/tls.crt }
-            - { name: DAYBOOK_TLS_KEY, value: /etc/daybook/tls/tls.key }
-            - { name: DAYBOOK_TLS_CLUSTER_CA, value: /etc/daybook/tls/ca.crt }
-            # For commands that run in the container.
-            - { name: DAYBOOK_CA, value: /etc/daybook/tls/ca.crt }
-            - name: DAYBOOK_HTTP
-              value: $(POD_NAME).{{ include "daybook.domain" . }}:2113
-            {{- range $key, $value := .Values.settings }}
-            - { name: DAYBOOK_{{ $key | replace "." "_" | upper }}, value: {{ $value | quote }} }
-            {{- end }}
-            {{- range .Values.env }}
-            - {{ toJson . }}
-            {{- end }}
+            {{- include "daybook.environment" (list $ $group) | nindent 12 }}
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: http, containerPort: 2113 }
             - { name: sql, containerPort: 5433 }
             - { name: cluster, containerPort: 2114 }
+            {{- if $.Values.external.domain }}
+            - { name: kafka-external, containerPort: 9094 }
+            {{- end }}
           # The HTTP port opens when the node is a member and has read its directory. A repair can first copy all data.
           startupProbe:
             httpGet: { path: /healthz, port: http, scheme: HTTPS }
@@ -95,26 +86,40 @@ spec:
             httpGet: { path: /readyz, port: http, scheme: HTTPS }
             periodSeconds: 3
             timeoutSeconds: 5
-          resources: {{ toJson .Values.resources }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
+          resources: {{ toJson $group.resources }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/daybook }
             - { name: tls, mountPath: /etc/daybook/tls, readOnly: true }
             - { name: tmp, mountPath: /tmp }
+            {{- if $.Values.hasSecretsKey }}
+            - { name: keys, mountPath: /etc/daybook/keys, readOnly: true }
+            {{- end }}
       volumes:
+        # The Secret can also contain the key of the CA, which a member must not get.
         - name: tls
-          secret: { secretName: {{ .Values.tlsSecret | quote }} }
+          secret:
+            secretName: {{ $.Values.tlsSecret | quote }}
+            items: [{ key: tls.crt, path: tls.crt }, { key: tls.key, path: tls.key }, { key: ca.crt, path: ca.crt }]
         - { name: tmp, emptyDir: {} }
+        {{- if $.Values.hasSecretsKey }}
+        - name: keys
+          secret:
+            secretName: {{ $.Values.secret | quote }}
+            items: [{ key: secrets-key, path: secrets-key }]
+        {{- end }}
+        {{- if and $restores $.Values.backup.claim }}
+        - name: backup
+          persistentVolumeClaim: { claimName: {{ $.Values.backup.claim | quote }} }
+        {{- end }}
+  # Kubernetes keeps these claims when the set shrinks. Otherwise scaling to 0 would delete all data.
   volumeClaimTemplates:
     - metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.storageClassName }}
+        {{- with $.Values.storageClassName }}
         storageClassName: {{ quote . }}
         {{- end }}
         resources:
-          requests: { storage: {{ .Values.storage | quote }} }
+          requests: { storage: {{ $group.storage | quote }} }
+{{- end }}

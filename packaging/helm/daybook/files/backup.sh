@@ -1,0 +1,3 @@
+# Updates the backup in DIRECTORY.
+choose_member
+daybook backup "$DIRECTORY"
