@@ -13,8 +13,6 @@ use crate::{Command, Outcome, Stage, SyncLog};
 
 /// Maximum proposals queued for the proposer; each may hold many commands. Bytes have a separate limit.
 const PROPOSALS_WAITING_MAX: usize = 4096;
-/// A barrier has no effect, so it is repeated if the leader changes while it is in flight.
-const BARRIER_RETRIES_MAX: usize = 3;
 
 /// A handle through which commands reach one shard. Clones share the shard's bound on bytes in flight.
 #[derive(Clone, Debug)]
@@ -39,7 +37,7 @@ pub struct Proposal {
     pub term: Option<Term>,
     /// See [`Terms::replicas`].
     pub replicas: usize,
-    /// It has no commands, and needs no entry if the shard has no other member.
+    /// It has no commands and gets no entry. See [`ProposalSender::read_barrier`].
     pub is_barrier: bool,
     /// Notified at [`Stage::Written`].
     pub written: Option<Arc<Notify>>,
@@ -170,15 +168,13 @@ impl ProposalSender {
     }
 
     /// Waits until this member has applied every write that any member confirmed before the call, and returns an LSN
-    /// that includes them. Concurrent calls share one entry. Fails if no leader with a quorum is reached in time.
+    /// that includes them. It writes nothing. Fails if no leader with a quorum is reached in time.
     pub async fn read_barrier(&self) -> Result<Lsn, ProposeError> {
-        for _ in 0..=BARRIER_RETRIES_MAX {
-            match self.enqueue(Vec::new(), Terms::default(), true).await?.await {
-                Err(ProposeError::Unknown) => {}
-                result => return result.map(|applied| applied.lsn),
-            }
+        match self.enqueue(Vec::new(), Terms::default(), true).await?.await {
+            // The shard has stopped meanwhile. A barrier has no effect that could be unknown.
+            Err(ProposeError::Unknown) => Err(ProposeError::NotLeader),
+            result => result.map(|applied| applied.lsn),
         }
-        Err(ProposeError::NotLeader)
     }
 
     async fn enqueue(

@@ -66,9 +66,9 @@ impl<M: ApplyTarget> Consensus<M> {
     async fn ask_leader(&self, leader: MemberId, forward: Forward) -> Result<(Lsn, usize), ProposeError> {
         let options = self.options();
         let term = forward.term;
-        // A barrier can be repeated, so it does not wait long for a message that may be lost.
-        let is_barrier = forward.entry.commands.is_empty();
-        let mut deadline = Instant::now() + if is_barrier { options.lease() } else { options.leader_wait };
+        // An empty entry can be repeated, so it does not wait long for a message that may be lost.
+        let is_empty = forward.entry.commands.is_empty();
+        let mut deadline = Instant::now() + if is_empty { options.lease() } else { options.leader_wait };
         // The address is known from the leader's appends.
         let mut call = self.peers.call(&Member { id: leader, address: "".into() });
         call.send(Lane::Log, Body::Forward(forward));

@@ -12,7 +12,7 @@
 //! - `message.rs`, `network.rs`, `peers.rs`, `receive.rs`: messages between members.
 //! - `election.rs`, `leadership.rs`: elections, resigning and handing over.
 //! - `probe.rs`, `fitness_to_lead.rs`, `clock.rs`: members that should not lead, and wrong clocks.
-//! - `forward.rs`: forwarding to the leader.
+//! - `forward.rs`, `read_index.rs`: forwarding to the leader, and linearizable reads.
 //! - `change_members.rs`, `membership.rs`: adding and removing members, and their encoding.
 //! - `lost_state.rs`, `witness.rs`: a lost log or vote.
 //! - `learner_restart.rs`, `follow.rs`: a standby that starts without a leader, and a follower of a bucket.
@@ -40,6 +40,7 @@ mod openraft_state_machine;
 mod options;
 mod peers;
 mod probe;
+mod read_index;
 mod receive;
 mod runtime;
 mod start;

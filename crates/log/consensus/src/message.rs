@@ -56,6 +56,8 @@ pub(crate) enum Body {
     Resigned,
     Probe,
     Forward(Forward),
+    /// Asks the leader which entry a read must wait for.
+    ReadIndex,
     Answer(Answer),
 }
 
@@ -92,12 +94,14 @@ pub(crate) enum Answer {
         lsn: Lsn,
         first: u32,
     },
-    /// The forwarded commands were not appended.
+    /// The forwarded commands were not appended, or the read index is not confirmed.
     Refused,
     /// The forwarded commands may have been appended.
     Unknown,
     /// The forwarded commands were not appended, because the leader's disk is full.
     DiskFull,
+    /// No entry after this one was committed when the request arrived.
+    ReadIndex(Lsn),
 }
 
 #[derive(Clone, Debug)]
@@ -181,6 +185,7 @@ fn write_body(out: &mut Writer, body: &Body) {
             out.u32(forward.replicas);
             forward.entry.encode().into_iter().for_each(|part| out.rest(part));
         }
+        Body::ReadIndex => out.u8(8),
         Body::Answer(answer) => write_answer(out, answer),
     }
 }
@@ -207,6 +212,7 @@ fn read_body(from: &mut Reader, sender: u64) -> Result<Body, DecodeError> {
             replicas: from.u32()?,
             entry: Entry::decode(from.rest())?,
         }),
+        8 => Body::ReadIndex,
         tag => Body::Answer(read_answer(from, tag)?),
     })
 }
@@ -287,6 +293,10 @@ fn write_answer(out: &mut Writer, answer: &Answer) {
         Answer::Refused => out.u8(22),
         Answer::Unknown => out.u8(23),
         Answer::DiskFull => out.u8(24),
+        Answer::ReadIndex(lsn) => {
+            out.u8(25);
+            out.u64(lsn.0);
+        }
     }
 }
 
@@ -311,6 +321,7 @@ fn read_answer(from: &mut Reader, tag: u8) -> Result<Answer, DecodeError> {
         22 => Answer::Refused,
         23 => Answer::Unknown,
         24 => Answer::DiskFull,
+        25 => Answer::ReadIndex(Lsn(read_position(from)?)),
         tag => return Err(DecodeError::UnknownTag { tag }),
     })
 }

@@ -64,7 +64,7 @@ pub(crate) struct Contact {
     led_term: u64,
     /// Since then its connection broke, or it resigned.
     pub is_lost: bool,
-    /// When the peer last forwarded commands or a read barrier.
+    /// When the peer last forwarded commands or asked for the read index.
     pub forwarded_at: Option<Instant>,
 }
 
@@ -175,6 +175,10 @@ impl Peers {
             Body::Forward(_) => {
                 contact.forwarded_at = Some(Instant::now());
                 &self.log_room
+            }
+            Body::ReadIndex => {
+                contact.forwarded_at = Some(Instant::now());
+                &self.control_room
             }
             _ => &self.control_room,
         };

@@ -64,6 +64,7 @@ impl<M: ApplyTarget> Consensus<M> {
             }
             Body::Probe => self.status().ok().map(|_| Answer::Probed(self.probed())),
             Body::Forward(forward) => self.serve_forward(from.id, call, forward).await,
+            Body::ReadIndex => Some(self.confirm_read_index().await.map_or(Answer::Refused, Answer::ReadIndex)),
             Body::Resigned | Body::Answer(_) => None,
         }
     }
@@ -152,7 +153,9 @@ impl<M: ApplyTarget> Consensus<M> {
     /// could end the term. The answer acknowledges no entry, and can therefore be given earlier.
     async fn follows_while_syncing(&self, leader: Vote) -> bool {
         tokio::time::sleep(self.options().heartbeat_interval / 2).await;
-        self.metrics(|metrics| metrics.vote == leader)
+
+        // Reads rely on this answer. The metrics can lack a vote that this member has just granted, but the log cannot.
+        self.metrics(|metrics| metrics.vote == leader) && self.log.term().0 <= leader.leader_id.term
     }
 
     /// openraft assumes that committed entries match. That is false if a majority has lost acknowledged writes.

@@ -10,7 +10,7 @@
 //! Files:
 //! - `shard.rs`, `options.rs`, `storage.rs`: starting a shard, and opening its files.
 //! - `proposer.rs`, `queue.rs`, `in_flight_entries.rs`, `log_time.rs`: batching commands into entries.
-//! - `forward.rs`: forwarding to the leader.
+//! - `forward.rs`, `read_rounds.rs`: forwarding to the leader, and read barriers.
 //! - `apply.rs`, `replay.rs`: the callers of apply, in a running and in a stopped shard.
 //! - `checkpoint_trigger.rs`, `archived_log.rs`: when a checkpoint starts, and how much log is kept.
 //! - `checkpoint.rs`, `flush.rs`: writing state and records to their files.
@@ -35,6 +35,7 @@ mod options;
 mod proposer;
 mod publish;
 mod queue;
+mod read_rounds;
 mod repair_log;
 mod replay;
 mod shard;

@@ -21,6 +21,7 @@ use crate::in_flight_entries::InFlightEntries;
 use crate::log_time::LogTime;
 use crate::publish::Publisher;
 use crate::queue::{ProposalQueue, Queued};
+use crate::read_rounds::ReadRounds;
 use crate::repair_log::purge_damage;
 
 pub(crate) struct Proposer {
@@ -42,6 +43,7 @@ pub(crate) struct Accepted {
     queue: ProposalQueue,
     flight: Arc<InFlightEntries>,
     forwarding: Option<BoxFuture<'static, Result<(), Vec<Queued>>>>,
+    reads: ReadRounds,
     /// The time of the last proposed entry, which may not be applied yet.
     time: Option<TimestampMs>,
     /// When a stop was requested. No more proposals are accepted.
@@ -91,6 +93,7 @@ impl Proposer {
 
         self.work.flight.abandon();
         self.work.forwarding = None;
+        self.work.reads.end(None);
         self.consensus.stop().await;
 
         if let Err(stopped) = served {
@@ -122,6 +125,11 @@ impl Proposer {
             }
             self.checkpoints.check(&consensus, &self.status, now).await?;
 
+            // Callers rely on this: a member that has passed a barrier has caught up.
+            if self.publisher.caught_up {
+                self.work.reads.begin(&consensus, self.status);
+            }
+
             let mut wake_at = tick_at;
             if !self.status.is_leader {
                 self.forward_next();
@@ -133,10 +141,10 @@ impl Proposer {
                 wake_at = now + ROOM_CHECK_INTERVAL;
             }
 
-            let Accepted { queue, flight, forwarding, closed_at, .. } = &mut self.work;
+            let Accepted { queue, flight, forwarding, reads, closed_at, .. } = &mut self.work;
             let is_open = closed_at.is_none();
             let seen = self.status;
-            if !is_open && queue.first().is_none() && flight.is_empty() && forwarding.is_none() {
+            if !is_open && queue.first().is_none() && flight.is_empty() && forwarding.is_none() && reads.is_empty() {
                 return Ok(());
             }
 
@@ -164,6 +172,11 @@ impl Proposer {
                                 operations.push(async move { (completion, operation.run(&consensus, &wal, &archived, fits).await) }.boxed());
                             }
                             Some(result) = OptionFuture::from(forwarding.as_mut()) => self.forwarded(result)?,
+                            Some(index) = OptionFuture::from(reads.running.as_mut()) => {
+                                // First, so that the readers also see the current status.
+                                self.refresh()?;
+                                self.work.reads.end(index);
+                            }
                             Some(result) = OptionFuture::from(repair.as_mut()) => {
                                 repair = None;
                                 result?;
@@ -223,6 +236,8 @@ impl Proposer {
             proposal.refuse(ProposeError::ReadOnly);
         } else if is_fenced_out || (self.status.is_alone && !self.status.is_leader) {
             proposal.refuse(ProposeError::NotLeader);
+        } else if proposal.is_barrier {
+            self.work.reads.push(Queued { proposal, since: now });
         } else if self.checkpoints.space.refuses(&proposal.commands) {
             proposal.refuse(ProposeError::DiskFull);
         } else {
@@ -247,6 +262,7 @@ impl Proposer {
         let is_overdue = self.work.closed_at.is_some_and(|at| now >= at + options.election_timeout);
         let limit = if is_overdue { Default::default() } else { options.leader_wait };
         self.work.flight.expire(limit);
+        self.work.reads.refuse(&ProposeError::NotLeader, |barrier| now >= barrier.since + limit);
         if !self.status.is_leader {
             self.work.queue.refuse(&ProposeError::NotLeader, |queued| now >= queued.since + limit);
         }
@@ -308,10 +324,10 @@ impl Proposer {
     fn forward_next(&mut self) {
         let Some(leader) = self.status.leader.filter(|_| self.work.forwarding.is_none()) else { return };
         let replicas = self.work.queue.first().map(|first| first.replicas);
-        // An empty batch is a barrier. When it is applied here, this member has caught up.
-        let needs_barrier = !self.publisher.caught_up && self.work.closed_at.is_none();
+        // A member has caught up when it has applied an entry that it has proposed itself, which can be empty.
+        let needs_entry = !self.publisher.caught_up && self.work.closed_at.is_none();
         // A member that needs a snapshot would never apply the entry, and so never learn the outcomes.
-        if (replicas.is_some() || needs_barrier) && self.consensus.snapshot_needed().is_none() {
+        if (replicas.is_some() || needs_entry) && self.consensus.snapshot_needed().is_none() {
             let batch = self.work.queue.take_batch(|proposal| Some(proposal.replicas) == replicas).collect();
             self.work.forwarding = Some(forward(Arc::clone(&self.consensus), self.status, leader, batch).boxed());
         }
@@ -368,6 +384,7 @@ impl Proposer {
     async fn refuse_all(&mut self, error: ProposeError) {
         loop {
             self.work.queue.refuse(&error, |_| true);
+            self.work.reads.refuse(&error, |_| true);
 
             let proposal = tokio::select! {
                 biased;

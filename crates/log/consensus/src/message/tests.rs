@@ -41,6 +41,7 @@ fn every_kind(term: u64, lsn: u64, flag: bool) -> impl Iterator<Item = Message> 
         Body::Transfer(TransferLeaderRequest::new(Vote::new_committed(term, 1), 2, last)),
         Body::Resigned,
         Body::Probe,
+        Body::ReadIndex,
         Body::Forward(Forward { session: lsn, term: Term(term), replicas: 3, entry: entry() }),
     ];
     let answers = [
@@ -61,6 +62,7 @@ fn every_kind(term: u64, lsn: u64, flag: bool) -> impl Iterator<Item = Message> 
         Answer::Committed { lsn: Lsn(lsn), first: 4 },
         Answer::Refused,
         Answer::Unknown,
+        Answer::ReadIndex(Lsn(lsn)),
     ];
     requests.into_iter().chain(answers.map(Body::Answer)).map(message)
 }

@@ -62,6 +62,9 @@ pub struct Network {
     inbound: BTreeMap<usize, Inbound>,
     /// Sender and receiver.
     pub cut: BTreeSet<(usize, usize)>,
+    /// Sender and receiver. Their messages wait for [`Group::deliver_held`].
+    pub holds: BTreeSet<(usize, usize)>,
+    held: Vec<(usize, Bytes)>,
     pub delay: Duration,
     pub duplicates: bool,
     /// The number of messages on the lane of the log.
@@ -235,6 +238,15 @@ impl Group {
         self.network.lock().cut.extend((0..self.nodes.len()).flat_map(|other| [(node, other), (other, node)]));
     }
 
+    /// Delivers the messages that were held so far, even if their link has been cut since.
+    pub fn deliver_held(&self) {
+        let held = std::mem::take(&mut self.network.lock().held);
+        assert!(!held.is_empty());
+        for (to, message) in held {
+            self.shard(to).inbound().deliver(message).unwrap();
+        }
+    }
+
     pub fn heal(&self) {
         self.network.lock().cut.clear();
     }
@@ -313,7 +325,9 @@ impl Transport for Wire {
         if message.len() > 1024 {
             network.captured = message.clone();
         }
-        if !network.cut.contains(&(self.from, to)) {
+        if network.holds.contains(&(self.from, to)) {
+            network.held.push((to, message));
+        } else if !network.cut.contains(&(self.from, to)) {
             for _ in 0..=u8::from(network.duplicates) {
                 let _ = self.queue.send((Instant::now() + network.delay, to, message.clone()));
             }

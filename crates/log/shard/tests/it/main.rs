@@ -7,3 +7,4 @@ mod log_size;
 mod members;
 mod power_loss;
 mod proposals;
+mod reads;

@@ -1,4 +1,4 @@
-//! Forwarding, read barriers, replicas and acknowledgement stages.
+//! Forwarding, replicas and acknowledgement stages.
 
 use std::time::Duration;
 
@@ -34,27 +34,6 @@ async fn fenced_proposals_are_not_forwarded_and_others_wait_for_a_limited_time()
     assert_eq!(timeout(11 * SECOND, group.write(1, 99)).await, Ok(Err(ProposeError::NotLeader)));
     group.heal();
     group.write_all(1, 0..1).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_barrier_waits_for_confirmed_writes_and_is_shared() {
-    let group = Group::of(3).await;
-    group.isolate(2);
-    group.write_all(0, 0..5).await;
-    group.heal();
-    let sender = group.shard(2).sender();
-    let lsns = join_all((0..20).map(|_| sender.read_barrier())).await;
-    assert_eq!(group.values(2).len(), 5);
-    assert!(lsns.iter().all(|lsn| lsn.is_ok() && *lsn == lsns[0]));
-    group.isolate(0);
-    assert_eq!(group.shard(0).sender().read_barrier().await, Err(ProposeError::NotLeader));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_barrier_of_a_single_node_writes_nothing() {
-    let group = Group::of(1).await;
-    let written = group.submit(0, 0, Terms::default()).await.await.unwrap();
-    assert_eq!(group.shard(0).sender().read_barrier().await, Ok(written.lsn));
 }
 
 #[tokio::test(start_paused = true)]
