@@ -43,6 +43,8 @@ pub(crate) enum HttpRefusal {
     PublicLimit,
     #[error("this user has too many connections; close some, or raise the CONNECTION LIMIT of its role")]
     UserConnections,
+    #[error("this member is starting, and may not know these credentials yet; try again, or use another member")]
+    Starting,
     #[error(transparent)]
     Outdated(#[from] Outdated),
     #[error(transparent)]
@@ -52,6 +54,16 @@ pub(crate) enum HttpRefusal {
 }
 
 impl HttpRefusal {
+    /// The refusal of a member that has not caught up, and so can lack users, tokens and roles. Clients do not repeat a
+    /// request after a final refusal. The failure is still counted and limited, so that passwords cannot be guessed.
+    pub fn while_starting(self) -> Self {
+        match self {
+            Self::SignIn(SignInError::Required | SignInError::Expired | SignInError::Malformed { .. }) => self,
+            Self::SignIn(_) => Self::Starting,
+            _ => self,
+        }
+    }
+
     pub fn into_response(self, client: ClientKind) -> Response {
         let (status, code, kind) = match self {
             Self::ForeignOrigin => (StatusCode::FORBIDDEN, Code::PermissionDenied, "foreign-origin"),
@@ -64,7 +76,7 @@ impl HttpRefusal {
             | Self::SignIn(SignInError::TooManyFailures) => {
                 (StatusCode::TOO_MANY_REQUESTS, Code::ResourceExhausted, "too-many-requests")
             }
-            Self::Outdated(_) | Self::SignIn(SignInError::Unavailable) => {
+            Self::Starting | Self::Outdated(_) | Self::SignIn(SignInError::Unavailable) => {
                 (StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable, "unavailable")
             }
             Self::SignIn(_) => (StatusCode::UNAUTHORIZED, Code::Unauthenticated, "unauthenticated"),

@@ -150,6 +150,8 @@ impl Admission {
             true => self.admit_end_user(request, route).await,
             false => self.admit(request, route).await,
         };
+        let response =
+            if self.site.routes.is_starting() { response.map_err(HttpRefusal::while_starting) } else { response };
         let response = response.unwrap_or_else(|refusal| refusal.into_response(kind));
         if let Some(route) = route {
             route.count(response.status(), started);

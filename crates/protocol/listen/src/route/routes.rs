@@ -153,6 +153,11 @@ impl RouteTable {
         self.by_path.at(path).ok()?.value.iter().find(|route| route.method == method).map(Arc::as_ref)
     }
 
+    /// See [`Routes::while_starting`].
+    pub fn is_starting(&self) -> bool {
+        self.is_incomplete
+    }
+
     /// Who may request a path that has no declared route: normally only administrators. For the registry's paths, a
     /// sign-in is enough, because its clients try optional paths and expect the status 404.
     pub fn permission_of_undeclared(&self, path: &str) -> Permission {
