@@ -90,7 +90,7 @@ pub use records::{BatchRange, Fetched, Piece, ReadError};
 pub use records_by_offset::{PickedRecord, RecordPicker};
 pub use relay::{Relay, Stager, Staging};
 pub use repeated_errors::is_new_error;
-pub use replication::Outdated;
+pub use replication::{Outdated, voters_of};
 pub use routing::Shards;
 pub use spread_read::{RemoteReplicas, ReplicaAnswer, ReplicaRead};
 pub use statistics::{BatchSummary, PartitionLayout};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use daybook_command::{Listeners, ProposeError, Role};
-use daybook_types::{LeaderEpoch, NodeId, PartitionId};
+use daybook_types::{LeaderEpoch, NodeId, NodeRole, PartitionId};
 use thiserror::Error;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -12,6 +12,8 @@ use crate::handle::ShardHandle;
 
 /// Of several voters, a majority is at least this many.
 const MAJORITY_MIN: usize = 2;
+/// Further members remain learners. More voters would slow down every write.
+const VOTERS_MAX: usize = 5;
 
 /// Why a member that [is outdated](ShardHandle::is_outdated) refuses a client.
 #[derive(Clone, Copy, Debug, Error)]
@@ -44,6 +46,14 @@ impl ShardHandle {
     /// Whether the shard has, or has had, other members. True for every data shard.
     pub fn is_replicated(&self) -> bool {
         self.is_data_shard() || !self.member_infos().is_empty()
+    }
+
+    /// Whether members have joined that are about to get a vote.
+    pub fn awaits_voters(&self) -> bool {
+        let roles = self.member_roles();
+        let map = self.shard_map().borrow().clone();
+        let eligible = roles.nodes_with(NodeRole::Voter).filter(|node| !map.draining.contains(node)).count();
+        self.members().iter().filter(|member| member.role == Role::Voter).count() < voters_of(eligible)
     }
 
     /// Whether the shard is replicated and this node does not lead it.
@@ -164,6 +174,12 @@ impl ShardHandle {
         }
         Ok(())
     }
+}
+
+/// How many of `members` vote. An even number would tolerate no more failures than the odd number below it.
+pub fn voters_of(members: usize) -> usize {
+    let possible = members.min(VOTERS_MAX);
+    if possible.is_multiple_of(2) { possible.saturating_sub(1) } else { possible }
 }
 
 fn above_majority(configured: usize, replicas: usize, in_sync: usize) -> Result<usize, ProposeError> {

@@ -19,12 +19,15 @@ use daybook_types::{LeaderEpoch, NodeId, NodeRole, PartitionId};
 use crate::advertised_addresses::Arrival;
 use crate::broker::{Broker, Caller, Endpoint};
 use crate::error_code::ErrorCode;
+use crate::refusal::Refusal;
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::BrokerId;
 use crate::wire::{ResponseEncoder, text};
 
 /// A member remains a broker until it has been silent for this long, which covers an election and a restart.
 const BROKER_SILENCE_MAX: Duration = Duration::from_secs(30);
+/// How long a request for more replicas waits for the votes of new members.
+const VOTERS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// A standby with this label is listed as a broker and as a replica, so that consumers in its rack can fetch from it.
 const FETCH_LABEL: &str = "kafka-fetch";
 
@@ -242,6 +245,26 @@ impl Cluster {
             true => self.main.members().iter().map(|member| broker_id(member.id.node)).collect(),
             false => self.replicas.clone(),
         }
+    }
+
+    /// Refuses replicas that are not possible. While further voters are joining, the code is one that clients retry.
+    pub fn refuse_replicas(&self, code: ErrorCode, message: String) -> Refusal {
+        if !self.awaits_replicas() {
+            return Refusal::new(code, message);
+        }
+        Refusal::new(ErrorCode::RequestTimedOut, format!("{message} until further members have their votes; try again"))
+    }
+
+    /// Waits for a short time if [`Self::assignable`] is about to grow. Clients see a new broker before it has its vote.
+    pub async fn wait_for_replicas(&self, timeout_ms: i32) {
+        let limit = Duration::from_millis(timeout_ms.max(0) as u64 / 2).min(VOTERS_WAIT_MAX);
+        let mut status = self.main.status();
+        let joined = async { while self.awaits_replicas() && status.changed().await.is_ok() {} };
+        let _ = tokio::time::timeout(limit, joined).await;
+    }
+
+    fn awaits_replicas(&self) -> bool {
+        !self.main.has_data_shards() && self.main.awaits_voters()
     }
 
     pub fn assignable_text(&self) -> String {

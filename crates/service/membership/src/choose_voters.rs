@@ -6,11 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use daybook_command::{MemberId, MemberStatus, Role};
-use daybook_handle::{MemberRoles, ShardMap};
+use daybook_handle::{MemberRoles, ShardMap, voters_of};
 use daybook_types::NodeRole;
-
-/// Further members remain learners. More voters would slow down every write.
-const VOTERS_MAX: usize = 5;
 
 /// The racks of the members that have one.
 pub(crate) type Racks = BTreeMap<MemberId, String>;
@@ -20,12 +17,6 @@ pub(crate) type Racks = BTreeMap<MemberId, String>;
 pub(crate) struct Plan {
     pub voters: BTreeSet<MemberId>,
     pub remove: Option<MemberId>,
-}
-
-/// How many of `members` vote. An even number would tolerate no more failures than the odd number below it.
-pub fn voters_of(members: usize) -> usize {
-    let possible = members.min(VOTERS_MAX);
-    if possible.is_multiple_of(2) { possible.saturating_sub(1) } else { possible }
 }
 
 /// The change that the leader makes by itself, if any.

@@ -16,8 +16,9 @@ use daybook_types::{Lsn, NodeId, NodeRole, ShardId};
 use crate::can_stop::ReplicaAnswer;
 use crate::change::ChangeError::{self, Refused};
 use crate::change::Refusal;
-use crate::choose_voters::{voters, voters_of};
+use crate::choose_voters::voters;
 use crate::replicas::replicas;
+use crate::voters_of;
 
 /// An operator's request.
 #[derive(Clone, Debug)]

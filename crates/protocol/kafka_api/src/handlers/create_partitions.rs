@@ -92,7 +92,7 @@ fn plan(
     for assignment in asked.assignments.iter().flatten() {
         if !cluster.accepts_assignment(&assignment.broker_ids) {
             let message = format!("partitions can only be on {}", cluster.assignable_text());
-            return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+            return Err(cluster.refuse_replicas(ErrorCode::InvalidReplicaAssignment, message));
         }
     }
     let added = asked.count - current;

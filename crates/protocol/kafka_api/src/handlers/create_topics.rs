@@ -38,6 +38,12 @@ struct Plan {
 }
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: CreateTopicsRequest) -> CreateTopicsResponse {
+    let cluster = Cluster::of(broker);
+    let replicas = cluster.assignable().len() as i16;
+    if request.topics.iter().any(|topic| topic.replication_factor > replicas || !topic.assignments.is_empty()) {
+        cluster.wait_for_replicas(request.timeout_ms).await;
+    }
+
     let mut outcomes = plans(broker, caller, request.topics);
     if !request.validate_only {
         let planned = outcomes.iter_mut().filter(|(_, outcome)| outcome.is_ok());
@@ -141,13 +147,21 @@ fn partitions(options: &Options, cluster: &Cluster, asked: &CreatableTopic) -> R
 
 /// Any possible factor is accepted, but every voter of a shard stores its partitions.
 fn check_replication_factor(cluster: &Cluster, asked: i16) -> Result<(), Refusal> {
-    let message = match asked {
-        -1 | 1 => return Ok(()),
-        ..=0 => "the replication factor has to be positive, or -1 for the server's default".to_owned(),
-        _ if asked as usize <= cluster.assignable().len() => return Ok(()),
-        _ => format!("can't replicate a partition {asked} times: the cluster has only {}", cluster.assignable_text()),
-    };
-    Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message))
+    match asked {
+        -1 | 1 => Ok(()),
+        ..=0 => {
+            let message = "the replication factor has to be positive, or -1 for the server's default";
+            Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message))
+        }
+        _ if asked as usize <= cluster.assignable().len() => Ok(()),
+        _ => {
+            let message = format!(
+                "can't replicate a partition {asked} times: the cluster has only {}",
+                cluster.assignable_text()
+            );
+            Err(cluster.refuse_replicas(ErrorCode::InvalidReplicationFactor, message))
+        }
+    }
 }
 
 /// Checks a manual assignment: consecutive partitions from 0, each on voters. Returns the partition count.
@@ -168,7 +182,8 @@ fn check_assignments(cluster: &Cluster, asked: &CreatableTopic) -> Result<i32, R
             return Err(invalid(format!("partition {partition_index} is assigned twice")));
         }
         if !cluster.accepts_assignment(broker_ids) {
-            return Err(invalid(format!("partition {partition_index} can only be on {}", cluster.assignable_text())));
+            let message = format!("partition {partition_index} can only be on {}", cluster.assignable_text());
+            return Err(cluster.refuse_replicas(ErrorCode::InvalidReplicaAssignment, message));
         }
     }
     let count = i32::try_from(seen.len()).map_err(|_| invalid("too many partitions".to_owned()))?;
