@@ -13,10 +13,12 @@ use daybook_segment::PartitionStore;
 use daybook_state::apply::DerivedState;
 use daybook_types::{Lsn, NodeId, NodeRole, PartitionId, SendSync, ShardId, Term, TimestampMs, TopicId, TopicName};
 use daybook_world::{Clock, RealClock};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use crate::abilities::{Ability, Work};
 use crate::data_shards::DataShards;
 use crate::erasures::OwnErasures;
 use crate::member_reports::MemberReport;
@@ -45,6 +47,7 @@ pub(crate) struct LogChannels {
     follows_bucket: bool,
     pub reports: watch::Sender<Arc<BTreeMap<NodeId, MemberReport>>>,
     pub own_sources: watch::Sender<BTreeMap<String, String>>,
+    pub own_abilities: Mutex<BTreeMap<Work, Ability>>,
     pub is_isolated: watch::Sender<bool>,
     pub is_outdated: watch::Sender<bool>,
     pub node_description: OnceLock<String>,
@@ -62,6 +65,7 @@ impl ShardHandle {
             follows_bucket: false,
             reports: watch::Sender::default(),
             own_sources: watch::Sender::default(),
+            own_abilities: Default::default(),
             is_isolated: watch::Sender::default(),
             is_outdated: watch::Sender::default(),
             node_description: OnceLock::new(),
@@ -90,6 +94,7 @@ impl ShardHandle {
             runtime,
             reports,
             own_sources,
+            own_abilities: Default::default(),
             is_isolated,
             is_outdated: watch::Sender::default(),
             node_description,

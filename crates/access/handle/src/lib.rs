@@ -10,7 +10,7 @@
 //! Files:
 //! - `routing.rs`, `handle.rs`: finding a shard, proposing, and the lowest stage of a write.
 //! - `client.rs`: the interface for SQL; a new read is one row in `client/query.rs`.
-//! - `leader_service.rs`, `leases.rs`: work that only one member may do.
+//! - `leader_service.rs`, `leases.rs`, `abilities.rs`: work that only one member may do, and which members can do it.
 //! - `applied_state.rs`, `statistics.rs`, `replication.rs`, `member_reports.rs`: reads of metadata.
 //! - `records.rs`, `records_by_offset.rs`, `watch.rs`, `decoding_threads.rs`: reading records, waiting for them, and where they are
 //!   decoded.
@@ -22,6 +22,7 @@
 //! - `hidden_events.rs`, `event_topic_conversion.rs`: which events a stream has, and which topics can get streams.
 //! - `erasures.rs`: when an erasure counts as done.
 
+mod abilities;
 mod aborted_records;
 mod append_lsns;
 mod applied_state;
@@ -52,6 +53,7 @@ mod token;
 mod visible;
 mod watch;
 
+pub use abilities::{Abilities, Ability, AbilityChecks, Work, WorkCheck, WorkKind};
 pub use aborted_records::Isolation;
 pub use applied_state::PartitionEnds;
 pub use client::{Answer, ProposalTerms, Query, QueryError, ShardClient, ShardConnection};

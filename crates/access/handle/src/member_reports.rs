@@ -8,9 +8,9 @@ use daybook_command::MemberStatus;
 use daybook_types::{Lsn, NodeId, Offset, PartitionId, ShardId};
 use serde::{Deserialize, Serialize};
 
-use crate::DefinitionId;
 use crate::erasures::LocationReport;
 use crate::handle::ShardHandle;
+use crate::{Ability, DefinitionId, Work};
 
 /// Begins the keys of sinks in [`MemberReport::sources`]. No name of a source can contain it.
 const SINK_PREFIX: char = '\0';
@@ -36,6 +36,8 @@ pub struct MemberReport {
     /// The status of each source that runs on it, as JSON, by `NAME-LSN` of its definition.
     /// It also carries [`Self::sink_lag_ms`].
     pub sources: BTreeMap<String, String>,
+    /// The results of its checks of work that fails, or that has failed on some member.
+    pub abilities: BTreeMap<Work, Ability>,
     /// The progress of erasures.
     pub places: Vec<LocationReport>,
     /// `None` until it has reported.
@@ -118,6 +120,11 @@ pub struct MissedOffsets {
 }
 
 impl MemberReport {
+    /// Whether some work of a leader avoids this member.
+    pub fn is_avoided_as_leader(&self) -> bool {
+        self.abilities.iter().any(|(work, ability)| work.kind.is_for_leader() && *ability == Ability::Avoided)
+    }
+
     /// The lag of a placed sink, if this member has its input.
     pub fn sink_lag_ms(&self, sink: DefinitionId) -> Option<u64> {
         self.sources.get(&format!("{SINK_PREFIX}{sink}"))?.parse().ok()

@@ -9,7 +9,7 @@
 //! when columns or options change. It can drop a target in the middle of a call.
 //!
 //! - What a target receives and returns: `batch`, `refusals`, `position`, `error`
-//! - Its options: `options`, `tls`
+//! - Its options: `options`, `tls`; whether a member has a route to it: `reach_servers`
 //! - Which sink and which cluster may write to it: `ownership`
 //! - Sinks with several tables: `group`, `separate`
 //! - The targets that a connection allows: `target_names`
@@ -26,6 +26,7 @@ mod group;
 mod options;
 mod ownership;
 mod position;
+mod reach_servers;
 mod refusals;
 mod separate;
 mod tls;
@@ -49,6 +50,7 @@ pub use group::{Delivery, RefusedRows, TargetGroup};
 pub use options::TargetOptions;
 pub use ownership::{SinkCluster, TAKE_OVER_OPTION, check_owner};
 pub use position::{Epoch, ParkedAppend, ParkedAppends, SinkPosition, WriteVersion};
+pub use reach_servers::reach_servers;
 pub use refusals::BatchRefusals;
 pub use separate::SeparateTargets;
 

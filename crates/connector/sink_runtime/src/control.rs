@@ -21,6 +21,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::abilities::check_abilities;
 use crate::fault::Fault;
 use crate::lost_records::{HAS_LOST_RECORDS, is_passed};
 use crate::parking::Parked;
@@ -56,6 +57,7 @@ impl Sinks {
         let environment = Environment { shard: shard.clone(), views, policy, scratch, kinds };
         let supervisor = Supervisor::start(shard, environment, Handle::current());
         tokio::spawn(report_lags(Arc::downgrade(&supervisor)));
+        tokio::spawn(check_abilities(Arc::downgrade(&supervisor)));
         Self(supervisor)
     }
 

@@ -12,7 +12,7 @@
 //! is input: it is checked first, and a wrong report is an error.
 //!
 //! - Statements about sinks: `control`
-//! - One sink and its retries: `runner`, `fault`
+//! - One sink and its retries: `runner`, `fault`; a member that cannot run it: `abilities`
 //! - What a sink reads: `upserts`, `append_records`, `append_growing_result`, `records`; incomplete tables in `incomplete_tables`
 //! - The common LSN of several tables: `upserts/changes`; loads and their cursors in `upserts/load`
 //! - When a sink commits, and where it continues: `writer`, `writer/resume`, `progress`, `table_progress`
@@ -22,6 +22,7 @@
 //! - Targets that have lost rows: `upserts/check_target`, `writer/check_target`
 //! - Tables that do not stop the others: `stopped_tables`
 
+mod abilities;
 mod append_growing_result;
 mod append_records;
 mod control;

@@ -99,8 +99,10 @@ impl<M: ApplyTarget> Consensus<M> {
             return Ok(());
         }
 
-        let cause =
-            format!("member {member} has a wrong clock, a full disk or damaged files; see its log, or choose another");
+        let cause = format!(
+            "member {member} has a wrong clock, a full disk or damaged files, or cannot reach the bucket or a source; see \
+             its log, or choose another"
+        );
         Err(ControlError::Refused { cause })
     }
 

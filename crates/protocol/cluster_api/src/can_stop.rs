@@ -81,10 +81,11 @@ impl Local {
     }
 
     /// Judges whether the cluster keeps working if `node` stops. Fails only if `node` is not a member. Without a
-    /// leader, the answer is no, except for a serving member.
+    /// leader, the answer is no, except for a serving member, which is judged by the last reports.
     pub(crate) async fn can_stop(&self, node: NodeId) -> Result<CanStop, ChangeError> {
         if self.main.shard.member_roles().role(node) == NodeRole::Serving {
-            return Ok(CanStop { can_stop: true, risks: Vec::new(), blocked_topics: 0 });
+            let risks = stop_risks(&Safety::recorded(&self.main.shard), node);
+            return Ok(CanStop { can_stop: risks.is_empty(), risks, blocked_topics: 0 });
         }
 
         let mut blocked_topics = 0;

@@ -1,11 +1,12 @@
-//! What a member reports about itself as a whole: views, sources, scavenges and erasures. Shard 0 carries it.
+//! What a member reports about itself as a whole: views, sources, abilities, scavenges and erasures. Shard 0 carries it.
 
+use daybook_handle::WorkKind;
 use parking_lot::Mutex;
 
 use crate::local::Local;
 use crate::peer::wire::Report;
 use crate::replica_reports::DiskUsage;
-use crate::report_encoding::{encode_location, encode_view};
+use crate::report_encoding::{encode_ability, encode_location, encode_view};
 
 impl Local {
     /// Measures this member's disk usage and exchanges reports with the other members, until shard 0 stops.
@@ -15,6 +16,8 @@ impl Local {
             if let Some(views) = self.views.get() {
                 views.holds().set_reports(self.main.stored_offsets.lock().clone());
             }
+            let lacks_source = self.main.shard.is_avoided_by(WorkKind::Source);
+            self.main.control.set_unfit_to_lead("it cannot run a source", lacks_source);
             self.with_replicas(self.node_report(), &usage.lock())
         };
         tokio::select! {
@@ -31,6 +34,7 @@ impl Local {
             views: self.views.get().into_iter().flat_map(|views| views.reports()).map(encode_view).collect(),
             stored_offsets: self.views.get().map(|views| views.holds().report()).unwrap_or_default(),
             sources: self.main.shard.own_source_reports().into_iter().collect(),
+            abilities: self.main.shard.own_abilities().into_iter().map(encode_ability).collect(),
             locations: self.main.shard.own_locations().into_iter().map(encode_location).collect(),
             incarnations: self.replicas_to_judge().into_iter().collect(),
             ..Report::default()

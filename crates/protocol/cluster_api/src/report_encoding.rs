@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use daybook_handle::{LocationReport, MemberReport, MissedOffsets, Presence, ReplicaReport, Scavenged, ViewReport};
+use daybook_handle::{
+    Ability, DefinitionId, LocationReport, MemberReport, MissedOffsets, Presence, ReplicaReport, Scavenged, ViewReport,
+    Work, WorkKind,
+};
 use daybook_types::{Lsn, Offset, ShardId, TopicId};
 
 use crate::local_shard::partition_of;
-use crate::peer::wire::{CompactedPartition, Report, ReportedLocation, ReportedReplica, ReportedView};
+use crate::peer::wire::{CompactedPartition, Report, ReportedAbility, ReportedLocation, ReportedReplica, ReportedView};
 
 pub(crate) fn encode_view((name, view): (String, ViewReport)) -> ReportedView {
     ReportedView {
@@ -67,11 +70,29 @@ fn decode_location(reported: ReportedLocation) -> LocationReport {
     LocationReport { place: location, topics, done: Lsn(done), reason, is_out_of_reach, rewrites, discards_history }
 }
 
+pub(crate) fn encode_ability((work, ability): (Work, Ability)) -> ReportedAbility {
+    ReportedAbility {
+        kind: work.kind as u32,
+        definition_created: work.definition.map(|id| id.created.0),
+        definition_number: work.definition.map_or(0, |id| id.number),
+        ability: ability as u32,
+    }
+}
+
+/// `None` for what a newer release has added.
+fn decode_ability(reported: &ReportedAbility) -> Option<(Work, Ability)> {
+    let kind = WorkKind::ALL.into_iter().find(|known| *known as u32 == reported.kind)?;
+    let ability = Ability::ALL.into_iter().find(|known| *known as u32 == reported.ability)?;
+    let id = |created| DefinitionId { created: Lsn(created), number: reported.definition_number };
+    Some((Work { kind, definition: reported.definition_created.map(id) }, ability))
+}
+
 pub(crate) fn decode(report: &Report) -> MemberReport {
     let compacted =
         |entry: &CompactedPartition| Some((partition_of(&entry.topic_id, entry.index)?, Offset(entry.offset)));
     MemberReport {
         sources: report.sources.clone().into_iter().collect(),
+        abilities: report.abilities.iter().filter_map(decode_ability).collect(),
         places: report.locations.iter().cloned().map(decode_location).collect(),
         in_sync: report.in_sync,
         applied: report.applied_lsn.map(Lsn),

@@ -18,7 +18,7 @@ use crate::placement_status::PlacementRow;
 use crate::requests::ToMember;
 use crate::secret_keys::missing_key_hint;
 use crate::shard_status::ShardRow;
-use crate::status_hints::hints;
+use crate::status_hints::{ability_hints, hints};
 
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A standby can receive shard 0 in time, and yet be unable to apply it because one of its data shards is behind.
@@ -53,7 +53,7 @@ pub struct ClusterStatus {
     pub switching_shards: Vec<u32>,
     /// What has the option `members`, as far as the client may see it. `None` if the SQL process does not answer.
     pub placements: Option<Vec<PlacementRow>>,
-    /// Why data is not divided evenly among the members, which members lack the key of a secret, and what to do about it.
+    /// Why data is not divided evenly among the members, which members lack a key or cannot do some work, and what to do.
     pub hints: Vec<String>,
 }
 
@@ -117,7 +117,7 @@ impl Local {
         let last = members.iter().filter_map(|member| member.lsn).max().unwrap_or(0);
         members.iter_mut().for_each(|member| member.lag = member.lsn.map(|lsn| last - lsn));
 
-        let mut hints = hints(&self.main.shard);
+        let mut hints = [ability_hints(&self.main.shard), hints(&self.main.shard)].concat();
         for (node, described) in &descriptions {
             hints.extend(described.as_ref().ok().and_then(|answer| missing_key_hint(node.0, &answer.missing_keys)));
         }

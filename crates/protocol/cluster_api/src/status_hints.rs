@@ -1,7 +1,9 @@
-//! What `daybook cluster status` and the console say if data is not divided among the members.
+//! What `daybook cluster status` and the console say if data is not divided among the members, or if work avoids a member.
+
+use std::collections::BTreeMap;
 
 use daybook_command::REPLICAS;
-use daybook_handle::ShardHandle;
+use daybook_handle::{Ability, ShardHandle};
 use daybook_membership::placement_problems;
 use daybook_types::NodeRole;
 
@@ -35,6 +37,24 @@ pub(crate) fn hints(main: &ShardHandle) -> Vec<String> {
         "{topics} not in the data shards; to spread a topic, run `daybook topic alter TOPIC --config \
          daybook.spread=true`, or set it to false to keep the topic on all members"
     ));
+    hints
+}
+
+/// One sentence for each member and kind of work that avoids it.
+pub(crate) fn ability_hints(main: &ShardHandle) -> Vec<String> {
+    let mut counts = BTreeMap::<_, usize>::new();
+    for (work, members) in main.abilities() {
+        for (node, _) in members.into_iter().filter(|(_, ability)| *ability == Ability::Avoided) {
+            *counts.entry((node, work.kind)).or_default() += 1;
+        }
+    }
+
+    let mut hints = Vec::new();
+    for ((node, kind), count) in counts {
+        let work = kind.describe(count);
+        hints
+            .push(format!("node {node} cannot {work}, so other members are preferred for that; its log has the cause"));
+    }
     hints
 }
 

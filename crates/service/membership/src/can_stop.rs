@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_command::{MemberStatus, REPLICAS, Role};
-use daybook_handle::{MemberReport, MemberRoles, Presence, ShardHandle, ShardInfo};
+use daybook_handle::{Abilities, Ability, MemberReport, MemberRoles, Presence, ShardHandle, ShardInfo, WorkKind};
 use daybook_types::{Lsn, NodeId, NodeRole, ShardId};
 
 use crate::replicas::is_moving;
@@ -21,8 +21,10 @@ pub struct Safety {
     shards: BTreeMap<ShardId, Quorum>,
     /// The members that can vote, and are not being removed.
     staying: BTreeSet<NodeId>,
-    /// For each member, the number of materialized views that no other member in sync has.
-    sole_views: BTreeMap<NodeId, usize>,
+    /// For each member, the materialized views that no other member in sync has.
+    sole_views: BTreeMap<NodeId, SoleViews>,
+    /// For each member and kind of work, how many works only that member is known to be able to do.
+    sole_work: BTreeMap<(NodeId, WorkKind), usize>,
     /// For each member at whose address a newer one has joined, as after a new disk, that newer member.
     successors: BTreeMap<NodeId, NodeId>,
 }
@@ -42,6 +44,15 @@ pub struct Risk {
     pub shard: ShardId,
     /// A complete statement for the operator.
     pub reason: String,
+}
+
+/// Numbers of materialized views.
+#[derive(Clone, Copy, Debug, Default)]
+struct SoleViews {
+    /// They may be lost without the member.
+    irreplaceable: usize,
+    /// They can be built again, but cannot be read while the member is stopped.
+    replaceable: usize,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -98,7 +109,8 @@ impl Safety {
         let staying = members.iter().map(|member| member.id.node).filter(stays).collect();
 
         let sole_views = sole_views(&main.member_reports(), &roles);
-        Self { shards, staying, sole_views, successors }
+        let sole_work = sole_work(&main.abilities(), &roles);
+        Self { shards, staying, sole_views, sole_work, successors }
     }
 
     /// Adds the answers of one member. `answer` is called for each shard in which that member votes.
@@ -122,14 +134,27 @@ impl Safety {
     }
 
     /// Answers whether every shard keeps a majority, with all its data, if `node` stops or loses its disk. The result
-    /// is empty if so. A shard in which `node` has no vote is not affected, even if it is already down.
+    /// is empty if so, and if all its views and work can continue elsewhere. A shard in which `node` has no vote is not
+    /// affected, even if it is already down.
     pub fn stop_risks(&self, node: NodeId) -> Vec<Risk> {
-        self.risks(node, |id, quorum| {
+        let mut risks = self.risks(node, |id, quorum| {
             if quorum.is_changing && (quorum.voters.contains_key(&node) || quorum.wanted.contains(&node)) {
                 return Some(format!("the voters of shard {id} are changing"));
             }
             quorum.lacking_majority(id, node, quorum.voters.len())
-        })
+        });
+
+        if let Some(count) = self.sole_views.get(&node).map(|views| views.replaceable).filter(|count| *count > 0) {
+            let reason = format!(
+                "no other running member has {count} of the tables and materialized views; start another member with their label"
+            );
+            risks.push(Risk { shard: MAIN, reason });
+        }
+        for ((_, kind), count) in self.sole_work.iter().filter(|((able, _), _)| *able == node) {
+            let reason = format!("no other member can {}; see daybook cluster status", kind.describe(*count));
+            risks.push(Risk { shard: MAIN, reason });
+        }
+        risks
     }
 
     /// Like [`Self::stop_risks`], for a member that is removed. Its vote is then no longer counted.
@@ -202,7 +227,7 @@ impl Safety {
         let of_shard = |(id, quorum): (&ShardId, &Quorum)| Some(Risk { shard: *id, reason: reason(*id, quorum)? });
         let mut risks: Vec<_> = self.shards.iter().filter_map(of_shard).collect();
 
-        if let Some(count) = self.sole_views.get(&node) {
+        if let Some(count) = self.sole_views.get(&node).map(|views| views.irreplaceable).filter(|count| *count > 0) {
             let reason = format!("no other member has finished building or copying {count} of the materialized views");
             risks.push(Risk { shard: MAIN, reason });
         }
@@ -277,9 +302,9 @@ impl Voter {
 }
 
 /// A view whose input was removed cannot be built again, so its last complete state is data.
-fn sole_views(reports: &BTreeMap<NodeId, MemberReport>, roles: &MemberRoles) -> BTreeMap<NodeId, usize> {
+fn sole_views(reports: &BTreeMap<NodeId, MemberReport>, roles: &MemberRoles) -> BTreeMap<NodeId, SoleViews> {
     let mut holders: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
-    for (node, report) in reports.iter().filter(|(_, report)| report.in_sync) {
+    for (node, report) in reports.iter().filter(|(_, report)| report.in_sync && !report.is_disconnected) {
         for (name, _) in report.views.iter().filter(|(_, view)| view.is_live) {
             holders.entry(name).or_default().push(*node);
         }
@@ -291,14 +316,34 @@ fn sole_views(reports: &BTreeMap<NodeId, MemberReport>, roles: &MemberRoles) -> 
         of_voters.any(|(_, report)| report.views.get(name).is_some_and(|view| view.presence == presence))
     };
 
-    let mut counts = BTreeMap::new();
+    let mut counts = BTreeMap::<NodeId, SoleViews>::new();
     for (name, nodes) in holders {
+        let [node] = nodes[..] else { continue };
+        let views = counts.entry(node).or_default();
+
         // What a voter does not keep can be built again. A serving member is needed only while the voters copy from it.
-        if let [node] = nodes[..]
-            && !is_on_a_voter(name, Presence::Elsewhere)
+        if !is_on_a_voter(name, Presence::Elsewhere)
             && (roles.role(node) != NodeRole::Serving || is_on_a_voter(name, Presence::Arriving))
         {
-            *counts.entry(node).or_default() += 1;
+            views.irreplaceable += 1;
+        } else {
+            views.replaceable += 1;
+        }
+    }
+    counts
+}
+
+/// Counts only work that avoids some member. For other work, a missing result does not mean that a member is unable.
+fn sole_work(abilities: &Abilities, roles: &MemberRoles) -> BTreeMap<(NodeId, WorkKind), usize> {
+    let mut counts = BTreeMap::new();
+    for (work, members) in abilities {
+        let possible = || members.iter().filter(|(node, _)| work.kind.is_possible_for(roles.role(**node)));
+        let able = Vec::from_iter(possible().filter(|(_, ability)| **ability == Ability::Able).map(|(node, _)| *node));
+
+        if let [node] = able[..]
+            && possible().any(|(_, ability)| *ability == Ability::Avoided)
+        {
+            *counts.entry((node, work.kind)).or_default() += 1;
         }
     }
     counts

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use daybook_command::Role;
-use daybook_handle::ShardHandle;
+use daybook_handle::{MemberReport, ShardHandle};
 use daybook_types::{NodeId, NodeRole};
 use tokio::time::Instant;
 
@@ -36,7 +36,9 @@ pub(crate) fn preferred_successor(main: &ShardHandle) -> Option<NodeId> {
 
     let reports = main.member_reports();
     let map = main.shard_map().borrow().clone();
-    let works = |node| reports.get(&node).is_some_and(|report| !report.is_disk_full && !report.is_disconnected);
+    let is_fit =
+        |report: &MemberReport| !report.is_disk_full && !report.is_disconnected && !report.is_avoided_as_leader();
+    let works = |node| reports.get(&node).is_some_and(is_fit);
     let stays = |node| roles.role(node) == NodeRole::Voter && !map.draining.contains(&node);
 
     let voters = main.members().into_iter().filter(|member| member.role == Role::Voter && member.in_sync);

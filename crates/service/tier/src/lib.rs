@@ -12,6 +12,7 @@
 //! Where to look:
 //!
 //! - Starting, and the periodic work: `tier.rs`, `worker.rs`.
+//! - A member that cannot reach the bucket: `write_check.rs`.
 //! - Uploading segments and the log: `split.rs`, `chunk.rs`, `upload.rs`, `archive_log.rs`.
 //! - Reading from the bucket: `disk.rs`, `cache.rs`.
 //! - Which segments leave the disk, and which objects leave the bucket: `worker/evict.rs`, `delete_expired.rs`,
@@ -46,6 +47,7 @@ mod tier;
 mod transfer;
 mod upload;
 mod worker;
+mod write_check;
 
 pub use disk::DamagedChunks;
 pub use error::{RestoreError, SplitError, TierError};

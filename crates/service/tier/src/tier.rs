@@ -59,6 +59,8 @@ pub struct Tier {
     pub(crate) claimed_term: Mutex<Term>,
     /// Another copy of this directory has written entries, which can have the terms and LSNs of this one's.
     pub(crate) has_other_history: Arc<AtomicBool>,
+    /// The names of the threads whose last round has failed.
+    pub(crate) failing_tasks: Mutex<BTreeSet<&'static str>>,
 }
 
 /// The disk of a stopped node, including the segments in its bucket. It never writes to the bucket.
@@ -107,6 +109,7 @@ impl Tier {
             point_needed: AtomicU64::new(0),
             rules_stored_to: AtomicU64::new(0),
             claimed_term: Mutex::default(),
+            failing_tasks: Mutex::default(),
         })))
     }
 
@@ -169,6 +172,7 @@ impl Tier {
         signal: StopSignal,
     ) -> impl Future<Output = ()> + use<> {
         let stop = Stop::default();
+        let checking = Arc::clone(&self).check_writes(main.clone(), control.clone());
         let mut status = shard.status();
         let (leading, led) = tokio::sync::watch::channel(None);
         let mut archiver = Archiver { tier: Arc::clone(&self), shard: shard.clone(), wal, position: None };
@@ -217,6 +221,7 @@ impl Tier {
                 biased;
                 () = note_terms => {}
                 () = signal.wait() => {}
+                () = checking => {}
             }
 
             running.stop.request_stop();
@@ -277,7 +282,12 @@ fn repeat(task: &'static str, tier: &Tier, stop: &Stop, mut round: impl FnMut() 
     let interval = Duration::from_millis(tier.options.interval_ms);
     let shard = tier.shard.0;
     let labels = [vec![Label::new("task", task)], tier.labels()].concat();
-    let set_failing = |is: bool| metrics::gauge!("daybook_tier_failing", labels.clone()).set(f64::from(is));
+    let set_failing = |is: bool| {
+        metrics::gauge!("daybook_tier_failing", labels.clone()).set(f64::from(is));
+        let mut failing = tier.failing_tasks.lock();
+        failing.remove(task);
+        failing.extend(is.then_some(task));
+    };
 
     let mut failures = 0_u64;
     let mut reported = None::<Instant>;

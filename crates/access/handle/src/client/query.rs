@@ -20,9 +20,9 @@ use thiserror::Error;
 
 use super::ShardClient;
 use crate::{
-    BLOCKING_BYTES_MAX, BatchRange, Cut, ErasureLocation, EventLocation, HidingCut, Located, LocationReport,
-    MemberReport, NearestCut, Order, PartitionEnds, PastPosition, PickedRecord, ReadError, RecordPicker, ShardHandle,
-    StoredForm, Stream, TopicHistory, VisibleEvents,
+    Abilities, Ability, BLOCKING_BYTES_MAX, BatchRange, Cut, ErasureLocation, EventLocation, HidingCut, Located,
+    LocationReport, MemberReport, NearestCut, Order, PartitionEnds, PastPosition, PickedRecord, ReadError,
+    RecordPicker, ShardHandle, StoredForm, Stream, TopicHistory, VisibleEvents, Work, WorkKind,
 };
 
 /// An answer exceeds this by at most one batch or record.
@@ -138,6 +138,9 @@ daybook_net::ipc::requests! {
 
     /// The last lease that was taken for each definition. The leader runs those that have none.
     Leases pub fn leases() -> BTreeMap<DefinitionId, StoredLease> = shard.derived.leases();
+    Abilities pub fn abilities() -> Abilities = shard.abilities();
+    ReportAbilities pub(crate) fn report_abilities(kind: WorkKind, results: BTreeMap<Work, Ability>) -> () =
+        shard.report_abilities(kind, results);
     ReportSinkLags pub fn report_sink_lags(lags: Vec<(DefinitionId, u64)>) -> () = shard.report_sink_lags(lags);
     Sink pub fn sink(name: String) -> StoredSink = shard.sink(&name);
     /// The parked rows of a sink, by id.

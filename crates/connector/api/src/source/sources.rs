@@ -12,9 +12,12 @@ use daybook_connector_statements::source::{
     SourceState, SourceStatus, SqlError, UpstreamTable, Verified, VerifyRequest,
 };
 use daybook_event_store::EventStore;
-use daybook_handle::{Definition, DefinitionKind, ShardHandle, StopSignal, connection_name};
+use daybook_handle::{
+    AbilityChecks, Definition, DefinitionKind, Definitions, ShardHandle, StopSignal, Work, WorkCheck, WorkKind,
+    connection_name,
+};
 use daybook_text::sqlstate;
-use daybook_types::Lsn;
+use daybook_types::{Lsn, NodeRole};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -70,7 +73,13 @@ impl Sources {
 
     /// Reports to the other members until the node stops, and then ends all sources.
     pub async fn serve(self, stop: StopSignal) {
-        stop.cancel(self.keep_reporting()).await;
+        let serving = async {
+            tokio::select! {
+                () = self.keep_reporting() => {}
+                () = self.check_abilities() => {}
+            }
+        };
+        stop.cancel(serving).await;
         if timeout(STOP_TIMEOUT, self.supervisor.close()).await.is_err() {
             tracing::error!("a source did not stop in time");
         }
@@ -151,6 +160,41 @@ impl Sources {
                 () = sleep(REPORT_INTERVAL), if has_sources => {}
             }
         }
+    }
+
+    /// Finds out whether a source that fails on the leader could run on this member (decision 281). Never returns.
+    async fn check_abilities(&self) {
+        let mut checks = AbilityChecks::new(WorkKind::Source);
+        loop {
+            sleep(AbilityChecks::INTERVAL).await;
+            let shard = self.shard();
+            if !shard.is_replicated() {
+                continue;
+            }
+
+            let definitions = shard.definitions();
+            let may_lead = shard.own_role() == NodeRole::Voter;
+            let sources = definitions.of_kind(DefinitionKind::Source).filter(|_| may_lead);
+            let all = sources.filter_map(|stored| self.work_check(stored, &definitions)).collect();
+            checks.run(&shard.clone().into(), all).await;
+        }
+    }
+
+    /// `None` for a source that must not connect now.
+    fn work_check(&self, stored: &Definition, definitions: &Definitions) -> Option<WorkCheck> {
+        let environment = &self.supervisor.environment;
+        let source =
+            environment.parse(stored).filter(|source| !source.paused && source.promotion != Promotion::Done)?;
+        if (environment.owner_loss)(stored, definitions).is_some() {
+            return None;
+        }
+
+        let state = self.local_status(&stored.name).map(|status| status.state);
+        let is_failing =
+            environment.is_enabled && matches!(state, Some(SourceState::Retrying { .. } | SourceState::Stopped { .. }));
+        let sources = self.clone();
+        let check = async move { sources.examine(&source, false).await.map(drop).map_err(|error| error.message) };
+        Some(WorkCheck { work: Work::source(stored.id), name: stored.name.clone(), is_failing, check: Box::pin(check) })
     }
 
     fn local_status(&self, name: &str) -> Option<SourceStatus> {

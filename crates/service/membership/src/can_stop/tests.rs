@@ -1,7 +1,7 @@
 //! Which members the cluster can do without.
 
 use daybook_command::{MemberId, ReportShard};
-use daybook_handle::ViewReport;
+use daybook_handle::{ViewReport, Work};
 use daybook_types::Term;
 
 use super::*;
@@ -157,8 +157,23 @@ fn the_only_member_with_a_complete_view_cannot_stop() {
 
     let mut without = report(true, false);
     without.views.values_mut().for_each(|view| view.presence = Presence::Elsewhere);
-    assert_eq!(can_stop(&with_reports([report(true, true), without.clone(), without])), [1, 2, 3, 4]);
+    let placed = with_reports([report(true, true), without.clone(), without]);
+    assert_eq!(can_stop(&placed), [2, 3, 4]);
+    assert_eq!(can_leave(&placed), [1, 2, 3, 4]);
     assert_eq!(can_stop(&with_reports([report(true, true), report(true, true), report(true, false)])), [1, 2, 3, 4]);
+}
+
+#[test]
+fn the_only_member_that_can_reach_the_bucket_cannot_stop() {
+    use Ability::{Able, Avoided, Unable};
+    let with_abilities = |reported: [Ability; 3]| {
+        let abilities = Abilities::from([(Work::BUCKET, nodes(&[1, 2, 3]).into_iter().zip(reported).collect())]);
+        Safety { sole_work: sole_work(&abilities, &MemberRoles::default()), ..healthy() }
+    };
+
+    assert_eq!(can_stop(&with_abilities([Avoided, Able, Avoided])), [1, 3, 4]);
+    assert_eq!(can_stop(&with_abilities([Avoided, Able, Able])), [1, 2, 3, 4]);
+    assert_eq!(can_stop(&with_abilities([Avoided, Unable, Unable])), [1, 2, 3, 4]);
 }
 
 #[test]

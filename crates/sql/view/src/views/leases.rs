@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use daybook_handle::{Definition, DefinitionId, HeldLease, LeaseKeeper};
+use daybook_handle::{Ability, Definition, DefinitionId, HeldLease, LeaseKeeper, Work};
 use daybook_sql_catalog::CatalogItem;
 use daybook_types::{NodeId, NodeRole};
 
@@ -20,20 +20,44 @@ impl Views {
         let placement = definitions.all().any(|item| item.label().is_some()).then(|| self.placement());
         let leader = shard.leader().map(|leader| leader.node);
         let leases = shard.leases();
+        let abilities = shard.abilities();
 
         let candidates_of = |stored: &&Definition| {
             let holder = leases.get(&stored.id).map(|lease| lease.holder);
             let is_placed = placement.as_ref().is_some_and(|placement| placement.assignment(stored.id).is_some());
-            if !is_placed && (holder.is_none() || holder == leader) {
+            let checked = abilities.get(&Work::sink(stored.id));
+            let avoiding = checked.filter(|members| members.values().any(|ability| *ability == Ability::Avoided));
+            if !is_placed && avoiding.is_none() && (holder.is_none() || holder == leader) {
                 return (stored.id, Vec::from_iter(leader));
             }
 
             // The leader has run it without taking a lease, unless it was placed from the beginning.
             let holder = holder.or(leader.filter(|_| stored.altered > stored.created));
-            (stored.id, self.candidates(&definitions.item_of(stored), holder, leader))
+            let candidates = self.candidates(&definitions.item_of(stored), holder, leader);
+            let able = avoiding.and_then(|members| self.able_among(&candidates, stored.id, members));
+            (stored.id, able.unwrap_or(candidates))
         };
         let candidates = BTreeMap::from_iter(wanted.iter().map(candidates_of));
         keeper.poll(wanted, |stored, node| candidates[&stored.id].contains(&node))
+    }
+
+    /// The candidates for a sink that avoids some members. `None` if no member is known to be a better choice.
+    fn able_among(
+        &self,
+        candidates: &[NodeId],
+        sink: DefinitionId,
+        members: &BTreeMap<NodeId, Ability>,
+    ) -> Option<Vec<NodeId>> {
+        // The holder stays although it is unable now, because the target may be down for all members.
+        let holder = self.shard().lease_holder(sink);
+        let is_able = |node: &NodeId| match members.get(node) {
+            Some(Ability::Able) => true,
+            Some(Ability::Avoided) => false,
+            Some(Ability::Unable) | None => holder == Some(*node),
+        };
+
+        let able = Vec::from_iter(candidates.iter().copied().filter(is_able));
+        (!able.is_empty()).then_some(able)
     }
 
     fn candidates(&self, item: &CatalogItem, holder: Option<NodeId>, leader: Option<NodeId>) -> Vec<NodeId> {
