@@ -213,6 +213,18 @@ def test_an_access_list_is_refused_on_every_path():
         app.sql(conversion)
 
 
+def test_writing_back_metadata_does_not_delete_a_recreated_stream():
+    with event_store() as (_, store):
+        append(store, "file-1", "old")
+        store.delete_stream("file-1", current_version=0)
+        append(store, "file-1", "new")
+
+        metadata = store.get_stream_metadata("file-1")[0] | {"$maxCount": 100}
+        assert "deletes the stream" in refusal(lambda: store.set_stream_metadata("file-1", metadata=metadata))
+        store.set_stream_metadata("file-1", metadata=metadata | {"$tb": 1})
+        assert [event.stream_position for event in store.get_stream("file-1")] == [1]
+
+
 def test_a_source_stops_at_an_access_list():
     with event_store() as (old, _), event_store() as (app, store):
         # A second Daybook stands for KurrentDB. It gets the list while the topic is an ordinary one.

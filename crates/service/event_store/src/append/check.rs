@@ -28,14 +28,30 @@ pub(super) fn check(append: &mut Append) -> Result<(), AppendError> {
         check_events(events)?;
         if stream.described().is_some() {
             for event in events.iter().filter(|event| event.event_type == header::METADATA_TYPE) {
-                StreamSettings::parse(&event.data)
+                let settings = StreamSettings::parse(&event.data)
                     .map_err(|fault| AppendError::Metadata { cause: fault.to_string() })?;
+                if settings.is_deleted() {
+                    refuse_accidental_deletion(&event.data)?;
+                }
                 StreamSettings::refuse_access_list(stream.as_str().as_bytes(), &event.data)
                     .map_err(|fault| AppendError::Metadata { cause: fault.to_string() })?;
             }
         }
     }
     check_events(&mut append.events)
+}
+
+/// The metadata of a soft deletion stays the latest one when its stream is written again. A client that reads it, changes
+/// another field and writes the result would delete the new events too.
+fn refuse_accidental_deletion(metadata: &[u8]) -> Result<(), AppendError> {
+    let without_spaces = metadata.iter().copied().filter(|byte| !byte.is_ascii_whitespace());
+    if without_spaces.eq(StreamSettings::deleted_json().bytes()) {
+        return Ok(());
+    }
+
+    let cause = "this $tb deletes the stream, and can be left from an earlier deletion; to change other fields, set $tb to \
+                 the first version to keep; to delete the stream, use a delete request";
+    Err(AppendError::Metadata { cause: cause.to_owned() })
 }
 
 fn check_events(events: &mut [NewEvent]) -> Result<(), AppendError> {
