@@ -225,6 +225,28 @@ def test_writing_back_metadata_does_not_delete_a_recreated_stream():
         assert [event.stream_position for event in store.get_stream("file-1")] == [1]
 
 
+def test_new_metadata_does_not_reveal_a_deleted_stream():
+    labels = "SELECT data #>> '{}' AS label FROM events('file') WHERE type = 'Noted'"
+    with event_store() as (app, store):
+        append(store, "file-1", "old 0", "old 1")
+        app.sql(f"CREATE MATERIALIZED VIEW labels AS {labels}", "SELECT * FROM labels")
+        store.delete_stream("file-1", current_version=1)
+
+        for metadata in [{"$maxCount": 100}, {"$tb": 0}]:
+            store.set_stream_metadata("file-1", metadata=metadata)
+            assert labels_of(store.get_stream("file-1")) == []
+            assert labels_of(store.get_stream("$ce-file", resolve_links=True)) == []
+            app.expect("SELECT * FROM labels", [])
+
+        app.run("stream", "scavenge")
+        app.expect(labels, [])
+        [(while_empty,)] = app.sql("SHOW daybook.lsn")
+        append(store, "file-1", "new")
+        assert labels_of(store.get_stream("file-1")) == ["new"]
+        app.expect("SELECT * FROM labels", [("new",)])
+        app.expect(f"{labels} AS OF LSN {while_empty}", [])
+
+
 def test_a_source_stops_at_an_access_list():
     with event_store() as (old, _), event_store() as (app, store):
         # A second Daybook stands for KurrentDB. It gets the list while the topic is an ordinary one.

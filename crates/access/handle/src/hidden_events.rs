@@ -135,13 +135,12 @@ impl<'a> StreamEvents<'a> {
         }
 
         // Earlier settings matter only if they have deleted the stream, and the index no longer shows that.
-        let mut following = next;
         let mut is_latest = true;
         let metadata_end = metadata.first_version(|event| cut.has_event(event))?.0;
         for version in (metadata_end.saturating_sub(METADATA_EVENTS_MAX)..metadata_end).rev() {
             let Some((position, settings)) = metadata.settings_at(StreamVersion(version))? else { continue };
             let appended = self.first_version(|event| event.position < position)?;
-            let is_recreated = settings.is_deleted() && appended < following;
+            let is_recreated = settings.is_deleted() && (appended < next || !is_latest);
 
             if std::mem::take(&mut is_latest) {
                 let truncate_before = settings.truncate_before.filter(|_| !is_recreated);
@@ -153,7 +152,6 @@ impl<'a> StreamEvents<'a> {
             if is_recreated || !is_created_later {
                 break;
             }
-            following = appended;
         }
         Ok(state)
     }

@@ -114,7 +114,16 @@ impl<'a> ScavengeFilter<'a> {
         // After partitions are added to a topic, later events of a stream may be in another partition.
         let last =
             stream.last.filter(|location| location.partition == self.partition.index).map(|location| location.offset);
-        let is_metadata = name.strip_prefix(METADATA_PREFIX.as_bytes()).is_some_and(|described| !described.is_empty());
+        let described = name.strip_prefix(METADATA_PREFIX.as_bytes()).filter(|described| !described.is_empty());
+        let is_metadata = described.is_some();
+
+        // The last event of a stream is always kept. While an earlier deletion hides it, `AS OF` needs that record too.
+        if let Some(described) = described
+            && self.index.stream(self.partition.topic, described)?.is_some_and(|stream| stream.is_recreated_empty())
+        {
+            return Ok(KEEPS_ALL);
+        }
+
         let first = stream.first();
         let from = if stream.is_tombstoned || is_metadata || first == stream.next {
             self.end

@@ -64,6 +64,19 @@ impl Stream {
         self.created_version.max(self.settings.first_kept(self.next)).min(self.next)
     }
 
+    /// Whether new metadata has recreated the stream after a soft deletion, and no event has followed.
+    pub fn is_recreated_empty(&self) -> bool {
+        self.last.is_some() && self.created_version == self.next
+    }
+
+    /// As in KurrentDB, new metadata recreates a soft-deleted stream without its events.
+    pub(crate) fn replace_settings(&mut self, settings: StreamSettings) {
+        if !self.is_tombstoned && self.settings.is_deleted() && !settings.is_deleted() {
+            self.created_version = self.next;
+        }
+        self.settings = settings;
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(48);
         out.put_u8(STREAM_FORMAT_VERSION);

@@ -416,8 +416,7 @@ impl EventStreams {
         }
 
         if let (Some(settings), Some(name)) = (fact.settings, name.and(fact.described())) {
-            let touched = self.touch(memory, topic, name)?;
-            touched.stream.settings = settings;
+            self.touch(memory, topic, name)?.stream.replace_settings(settings);
             self.chain(&[xxh3_64(name), settings.truncate_before.map_or(0, |version| version.0)]);
         }
 
