@@ -66,6 +66,35 @@ def test_a_sink_that_compaction_passes_is_lost_until_a_user_accepts_that():
         app.wait_for_rows(IS_LOST.format("out"), [(False,)])
 
 
+def test_a_sink_reports_the_undelivered_records_of_a_deleted_topic():
+    def recreate(key):
+        app.run("topic", "delete", "people")
+        people = Topic(app, "people")
+        people.send((key, 1))
+        return people
+
+    with Deployment(settings=SETTINGS) as app:
+        paused_copy(app)
+        people = recreate("cyd")
+        app.sql("ALTER SINK out RESUME", WAIT)
+        app.expect(STATUS, HEALTHY)
+
+        pause(app)
+        people.send(("lost", 1), ("lost", 2))
+        recreate("dan")
+        app.wait_for_rows(IS_LOST.format("out"), [(True,)])
+
+        app.sql("ALTER SINK out RESUME", WAIT, "ALTER SINK out RETRY", WAIT)
+        app.restart()
+        app.sql(WAIT)
+        [(reason,)] = app.sql("SELECT reason FROM daybook.parked_rows")
+        assert "up to 2 of its records" in reason, reason
+        assert [key for key, _ in copied(app)] == ["ann", "bob", "cyd", "dan"]
+
+        app.sql("ALTER SINK out SKIP ALL", "ALTER SINK out PAUSE", "ALTER SINK out RESUME", WAIT)
+        app.wait_for_rows(STATUS, HEALTHY)
+
+
 @long_tier
 def test_a_compaction_before_a_sink_or_a_view_is_created_is_not_a_loss():
     with Deployment(settings=SETTINGS) as app:

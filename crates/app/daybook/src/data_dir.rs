@@ -16,7 +16,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 /// Version of everything below the data directory. Any other is refused.
-const FORMAT_VERSION: u32 = 6;
+const FORMAT_VERSION: u32 = 7;
 
 /// The shard that every data directory holds. All others are data shards.
 pub const SHARD: ShardId = ShardId(0);

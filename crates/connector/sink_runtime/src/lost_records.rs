@@ -69,6 +69,10 @@ pub(crate) fn loss_in(chunk: &Chunk, partition: PartitionId, from: Offset, known
 
 /// Whether retention, a request or compaction has passed the position of a sink that is not reading now.
 pub(crate) fn is_passed(shard: &ShardClient, sink: &CatalogItem, stored: &StoredSink, progress: &Progress) -> bool {
+    if progress.unreported_deletions(stored) > 0 {
+        return true;
+    }
+
     let Some(needed) = &stored.needed else { return false };
     let history = shard.topic_history(needed.topic);
     let (reached, offsets) = progress.committed.as_ref().map_or((Lsn(0), &[][..]), |at| (at.lsn, &at.offsets[..]));
@@ -93,6 +97,11 @@ pub(crate) fn is_passed(shard: &ShardClient, sink: &CatalogItem, stored: &Stored
 }
 
 impl Progress {
+    /// How many undelivered offsets were deleted with their topic since the sink last parked an entry for that.
+    pub fn unreported_deletions(&self, stored: &StoredSink) -> u64 {
+        stored.deleted_offsets.saturating_sub(self.deleted_offsets.unwrap_or(0))
+    }
+
     /// How far the partition was compacted when the sink began to read it.
     pub fn compacted_before_start(&self, partition: PartitionId) -> Offset {
         self.compacted.get(&partition.index.0).copied().unwrap_or_default()

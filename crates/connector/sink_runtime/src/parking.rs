@@ -47,6 +47,8 @@ pub(crate) enum RowId {
     Computed(Origin, RowKey),
     /// Not a row. It reports that the target has lost rows that were appended, and can only be skipped.
     EmptiedTarget,
+    /// Not a row. It reports that the topic was deleted with undelivered records, and can only be skipped.
+    DeletedTopic,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -93,7 +95,7 @@ impl RowId {
         match self {
             Self::Upsert(key) => Some((ONLY_TABLE, key)),
             Self::TableUpsert(table, key) => Some((table, key)),
-            Self::Append(_) | Self::Computed(..) | Self::EmptiedTarget => None,
+            Self::Append(_) | Self::Computed(..) | Self::EmptiedTarget | Self::DeletedTopic => None,
         }
     }
 
@@ -130,13 +132,13 @@ impl Parked {
 
     /// Whether it stands for records that were removed before the sink read them.
     pub fn is_loss(&self) -> bool {
-        self.origin().is_some_and(|origin| origin.ordinal == LOST_RECORDS)
+        self.row == RowId::DeletedTopic || self.origin().is_some_and(|origin| origin.ordinal == LOST_RECORDS)
     }
 
     fn bytes(&self) -> usize {
         let id_bytes = match &self.row {
             RowId::Upsert(values) | RowId::TableUpsert(_, values) | RowId::Computed(_, values) => values.len(),
-            RowId::Append(_) | RowId::EmptiedTarget => 0,
+            RowId::Append(_) | RowId::EmptiedTarget | RowId::DeletedTopic => 0,
         };
         self.shown.len() + self.reason.len() + id_bytes
     }
@@ -183,7 +185,9 @@ impl Parking {
     /// Describes the parked appends for the position in the target.
     pub fn appends(&self) -> ParkedAppends {
         let mut appends = ParkedAppends::default();
-        for parked in self.rows.values().rev().filter(|parked| parked.row != RowId::EmptiedTarget) {
+        for parked in
+            self.rows.values().rev().filter(|parked| !matches!(parked.row, RowId::EmptiedTarget | RowId::DeletedTopic))
+        {
             // A sink has either only appends or only upserts.
             let Some(origin) = parked.origin() else { break };
             if appends.latest.len() < LISTED_MAX {

@@ -48,6 +48,9 @@ pub(crate) struct Progress {
     /// Whether a parked row stands for records that were removed before the sink read them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_lost_records: bool,
+    /// The part of [`StoredSink::deleted_offsets`] for which the sink has parked an entry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted_offsets: Option<u64>,
     /// The last commit that is known to have succeeded, advanced over input that needed no write. `None` during a load.
     pub committed: Option<SinkPosition>,
     /// Takes the place of `committed` while a table lacks a part of its load.

@@ -95,10 +95,13 @@ impl TargetWriter {
 
         let began = Instant::now();
         if let Some(loss) = self.connection.target.take_loss(0) {
-            self.park_loss(format!(
-                "the target can lack appended rows, because {loss}. To accept the loss, remove its entry in \
+            self.park_loss(
+                RowId::EmptiedTarget,
+                format!(
+                    "the target can lack appended rows, because {loss}. To accept the loss, remove its entry in \
                  daybook.parked_rows with ALTER SINK … SKIP. If rows are removed on purpose, set check_interval = 'off'"
-            ))?;
+                ),
+            )?;
             // Until the next commit, the target would report the loss to each new connection.
             self.note_written(0, 0);
         }
@@ -130,13 +133,14 @@ impl TargetWriter {
              entry in daybook.parked_rows with ALTER SINK … SKIP"
         );
         self.progress.has_appended = false;
-        self.park_loss(reason)
+        self.park_loss(RowId::EmptiedTarget, reason)
     }
 
-    fn park_loss(&mut self, reason: String) -> Result<(), Fault> {
+    /// Parks an entry that stands for rows which the target lacks, until a user skips it.
+    pub(super) fn park_loss(&mut self, row: RowId, reason: String) -> Result<(), Fault> {
         tracing::error!(sink = self.connection.log.name, reason, "the target of a sink has lost rows");
         let entry = Parked {
-            row: RowId::EmptiedTarget,
+            row,
             order_key: None,
             is_waiting: false,
             is_delete: false,

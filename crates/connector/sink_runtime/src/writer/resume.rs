@@ -61,6 +61,7 @@ impl TargetWriter {
         writer.position = position;
         writer.settle_parked(found.map(|found| found.version).unwrap_or_default());
         writer.park_lost_rows(lost_rows)?;
+        writer.park_deleted_records(&stored)?;
         writer.save().await?;
         Ok(writer)
     }
@@ -178,6 +179,20 @@ impl TargetWriter {
         Ok(())
     }
 
+    fn park_deleted_records(&mut self, stored: &StoredSink) -> Result<(), Fault> {
+        let count = self.progress.unreported_deletions(stored);
+        if count == 0 {
+            return Ok(());
+        }
+
+        self.progress.deleted_offsets = Some(stored.deleted_offsets);
+        let reason = format!(
+            "the topic was deleted while up to {count} of its records were not delivered; correct the target, and then \
+             remove this entry with ALTER SINK … SKIP"
+        );
+        self.park_loss(RowId::DeletedTopic, reason)
+    }
+
     /// Removes the parked rows that the target's last commit has delivered, and the appends that will be read again.
     pub(super) fn settle_parked(&mut self, committed: WriteVersion) {
         let (_, delivered) =
@@ -188,6 +203,7 @@ impl TargetWriter {
 
         self.parking.deliver_where(|id, parked| match parked.row {
             RowId::EmptiedTarget => offsets.is_empty(),
+            RowId::DeletedTopic => false,
             _ => delivered.binary_search(&id).is_ok() || parked.origin().map_or(!self.input.is_upserts(), is_ahead),
         });
         self.parking.remove_delivered();

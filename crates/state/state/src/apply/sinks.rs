@@ -1,9 +1,10 @@
 //! Sinks: their progress, and the records of those that write to a topic.
 
+use daybook_catalog::Topic;
 use daybook_command::state_machine::EntryId;
 use daybook_command::{DefinitionKind, SinkRefusal, UpdateSink};
 use daybook_kv::KvError;
-use daybook_types::TimestampMs;
+use daybook_types::{Offset, TimestampMs};
 
 use crate::apply::state::ShardState;
 
@@ -47,8 +48,16 @@ impl ShardState {
     pub(crate) fn warn_sinks_of_lost_entries(&self) {
         let catalog = self.derived.catalog();
         self.derived.sinks.write().note_lost_entries(self.applied, |topic| {
-            let ids = catalog.topic_by_id(topic).into_iter().flat_map(|topic| topic.partition_ids());
-            ids.filter_map(|id| Some(self.partitions.get(&id)?.cut().end)).collect()
+            catalog.topic_by_id(topic).map(|topic| self.end_offsets_of(topic)).unwrap_or_default()
         });
+    }
+
+    /// A sink cannot find this loss by itself, because the partitions are gone when it looks.
+    pub(crate) fn warn_sinks_of_deletion(&self, topic: &Topic) {
+        self.derived.sinks.write().note_deleted_topic(topic.id, &self.end_offsets_of(topic));
+    }
+
+    fn end_offsets_of(&self, topic: &Topic) -> Vec<Offset> {
+        topic.partition_ids().filter_map(|id| Some(self.partitions.get(&id)?.cut().end)).collect()
     }
 }

@@ -91,6 +91,7 @@ impl ShardState {
         self.derived.sources.write().forget_released(topic.name.as_str());
         self.delete_schema_history(id);
         self.pass_on_derivations(&topic);
+        self.warn_sinks_of_deletion(&topic);
         self.decide_deletion(&topic);
         self.delete_partitions(&topic);
         self.publish_offsets(at, time, Some(&topic));

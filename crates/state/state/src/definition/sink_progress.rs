@@ -39,6 +39,8 @@ pub struct StoredSink {
     pub parked_edited: Lsn,
     /// Set if entries were lost after `progress` was stored: the ends of the needed partitions in what remained.
     pub restored_ends: Option<Vec<Offset>>,
+    /// How many offsets the sink still needed in topics that were deleted. It only grows.
+    pub deleted_offsets: u64,
     #[codec(skip)]
     pub parked_count: u64,
     /// The LSN of the last [`SinkChange::Mark`]. A restore moves it to the last entry that remained.
@@ -144,6 +146,18 @@ impl SinkProgress {
             self.changed.extend([(name.to_owned(), *id), (to.to_owned(), *id)]);
         }
         self.sinks.insert(to.to_owned(), (sink, rows));
+    }
+
+    /// Records what the sinks of a deleted topic had not delivered. `ends` has the end of each of its partitions.
+    pub fn note_deleted_topic(&mut self, topic: TopicId, ends: &[Offset]) {
+        for (name, (sink, _)) in &mut self.sinks {
+            let Some(needed) = sink.needed.as_ref().filter(|needed| needed.topic == topic) else { continue };
+            for (index, end) in ends.iter().enumerate() {
+                let from = needed.from.get(index).copied().unwrap_or_default().min(*end);
+                sink.deleted_offsets = sink.deleted_offsets.saturating_add(end.0.abs_diff(from.0));
+            }
+            self.changed.insert((name.clone(), HEAD));
+        }
     }
 
     /// Records that the targets can contain rows of the entries after `last`, which were lost.
