@@ -199,7 +199,8 @@ impl Cluster {
         let Some(spread) = self.main.spread_leader(id) else {
             let replicas = self.replicas.clone();
             let in_sync = self.in_sync.clone();
-            return PartitionBrokers { leader: self.leader.node, leader_epoch: self.leader_epoch, replicas, in_sync };
+            let leader_epoch = epoch_in_main_shard(&self.main, id, LeaderEpoch(self.leader_epoch)).0;
+            return PartitionBrokers { leader: self.leader.node, leader_epoch, replicas, in_sync };
         };
 
         let leader = spread.node.map(broker_id).filter(|node| self.endpoint(*node).is_some()).unwrap_or(BrokerId(-1));
@@ -367,7 +368,11 @@ pub(crate) async fn confirm_offsets(main: &ShardHandle) -> Result<(), ErrorCode>
 }
 
 pub(crate) fn leader_epoch(main: &ShardHandle, id: PartitionId) -> LeaderEpoch {
-    main.spread_leader(id).map_or_else(|| main.leader_epoch(), |leader| leader.epoch)
+    main.spread_leader(id).map_or_else(|| epoch_in_main_shard(main, id, main.leader_epoch()), |leader| leader.epoch)
+}
+
+fn epoch_in_main_shard(main: &ShardHandle, id: PartitionId, of_shard: LeaderEpoch) -> LeaderEpoch {
+    main.catalog().topic_by_id(id.topic).map_or(of_shard, |topic| topic.leader_epoch(of_shard))
 }
 
 /// A handle that never forwards. A forwarded write could be applied after the client has retried it at the new leader, and

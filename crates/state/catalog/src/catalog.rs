@@ -7,7 +7,7 @@ use daybook_command::{
     AlterConfigs, AlterTopicConfigs, ConfigsRefusal, CreatePartitions, CreateTopic, DeleteTopic, DerivedFrom,
     TopicRefusal,
 };
-use daybook_types::{SendSync, TopicId, TopicName};
+use daybook_types::{LeaderEpoch, SendSync, TopicId, TopicName};
 
 use crate::dynamic_configs::DynamicConfigs;
 use crate::internal_topic::{AUDIT_RETENTION, AUDIT_TOPIC, RESERVED_NAMES, offsets_topic_configs};
@@ -105,6 +105,12 @@ impl Catalog {
         let is_automatic = configs.remove(crate::AUTOMATIC_CONFIG).is_some();
         Ok(self
             .put(Topic { is_automatic, ..Topic::new(command.id, command.name.clone(), command.partitions, configs) }))
+    }
+
+    /// Like [`Self::create`], with [`Topic::epoch_base`].
+    pub fn create_above(&mut self, command: &CreateTopic, epoch_base: LeaderEpoch) -> Result<Arc<Topic>, TopicRefusal> {
+        let topic = self.create(command)?;
+        Ok(self.put(Topic { epoch_base, ..Topic::clone(&topic) }))
     }
 
     pub fn delete(&mut self, command: DeleteTopic) -> Result<Arc<Topic>, TopicRefusal> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use daybook_command::{DerivedFrom, ReadOnlyTopic};
 use daybook_types::codec::DecodeError;
-use daybook_types::{PartitionId, PartitionIndex, TopicId, TopicName};
+use daybook_types::{LeaderEpoch, PartitionId, PartitionIndex, TopicId, TopicName};
 
 use crate::TopicSettings;
 
@@ -33,12 +33,28 @@ pub struct Topic {
     pub derived_from: DerivedFrom,
     /// Whether the server has created it because a client used its name, and no user has changed it since.
     pub is_automatic: bool,
+    /// Is added to the leader epochs of the main shard. It is 0 unless the topic has replaced a spread one (decision 277).
+    pub epoch_base: LeaderEpoch,
 }
 
 impl Topic {
     pub fn new(id: TopicId, name: TopicName, partitions: i32, configs: BTreeMap<String, String>) -> Self {
         let settings = TopicSettings::of(&configs, &BTreeMap::new());
-        Self { id, name, partitions, configs, settings, derived_from: DerivedFrom::default(), is_automatic: false }
+        Self {
+            id,
+            name,
+            partitions,
+            configs,
+            settings,
+            derived_from: DerivedFrom::default(),
+            is_automatic: false,
+            epoch_base: LeaderEpoch(0),
+        }
+    }
+
+    /// The leader epoch of its partitions while they are in the main shard, and that has the epoch `main`.
+    pub fn leader_epoch(&self, main: LeaderEpoch) -> LeaderEpoch {
+        LeaderEpoch(main.0.saturating_add(self.epoch_base.0))
     }
 
     pub fn partition(&self, index: i32) -> Option<PartitionId> {
@@ -82,13 +98,14 @@ impl Topic {
             out.put(&self.configs);
             out.put(&self.derived_from);
             out.put(&self.is_automatic);
+            out.put(&self.epoch_base);
         })
     }
 
     pub fn decode(id: TopicId, bytes: Bytes) -> Result<Self, DecodeError> {
         daybook_types::codec::decode(bytes, FORMAT_VERSION, |from| {
             let topic = Self::new(id, from.get()?, from.get()?, from.get()?);
-            Ok(Self { derived_from: from.get()?, is_automatic: from.get()?, ..topic })
+            Ok(Self { derived_from: from.get()?, is_automatic: from.get()?, epoch_base: from.get()?, ..topic })
         })
     }
 }

@@ -40,7 +40,7 @@ fn counts(partition: &Partition, header: &BatchHeader) -> bool {
 
 pub(crate) fn circumstances(at: EntryId, time: TimestampMs, topic: &Topic) -> AppendContext {
     let log_append_time = topic.settings.timestamp_kind == TimestampKind::LogAppendTime;
-    AppendContext { leader_epoch: leader_epoch(at.term), time, log_append_time }
+    AppendContext { leader_epoch: topic.leader_epoch(leader_epoch(at.term)), time, log_append_time }
 }
 
 impl ShardState {

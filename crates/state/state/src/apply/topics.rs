@@ -8,7 +8,7 @@ use daybook_command::{
     AlterConfigs, AlterTopicConfigs, ConfigsRefusal, CreatePartitions, CreateTopic, DeleteTopic, DerivedFrom,
     SpreadConflict, TopicRefusal,
 };
-use daybook_types::{Offset, PartitionId, TimestampMs, TopicId};
+use daybook_types::{LeaderEpoch, Offset, PartitionId, TimestampMs, TopicId};
 
 use crate::apply::ShardState;
 
@@ -28,11 +28,16 @@ impl ShardState {
             (is_spread, _) => is_spread?,
         };
 
-        if let Some(unused) = self.replaced_by(create).filter(|_| !is_spread) {
-            self.delete_in_favor_of(at, time, unused, create.id);
-        }
-
-        let topic = self.change_catalog(|catalog| catalog.create(create))?;
+        let topic = match self.replaced_by(create).filter(|_| !is_spread) {
+            Some(unused) => {
+                // librdkafka ignores a leader whose epoch is lower than before, even if the topic has a new id.
+                let epochs = unused.partition_ids().filter_map(|id| self.partitions.get(&id)?.spread_epoch());
+                let epoch_base = epochs.max().unwrap_or(LeaderEpoch(0));
+                self.delete_in_favor_of(at, time, unused.id, create.id);
+                self.change_catalog(|catalog| catalog.create_above(create, epoch_base))?
+            }
+            None => self.change_catalog(|catalog| catalog.create(create))?,
+        };
         self.create_partitions(topic.partition_ids());
 
         if is_spread {
@@ -46,8 +51,8 @@ impl ShardState {
     }
 
     /// The topic that a consumer has created before the first append to a category, if `create` is the event topic of
-    /// that append (decision 277). A spread topic cannot be converted, because its leader epochs would decrease.
-    fn replaced_by(&self, create: &CreateTopic) -> Option<TopicId> {
+    /// that append (decision 277). A spread topic cannot be converted, because no partition returns to the main shard.
+    fn replaced_by(&self, create: &CreateTopic) -> Option<Arc<Topic>> {
         let catalog = self.derived.catalog();
         let topic = catalog.topic(create.name.as_str())?;
 
@@ -63,7 +68,7 @@ impl ShardState {
             && topic.partition_ids().all(is_empty)
             && !self.derived.transactions.read().involves_topic(topic.id)
             && self.check_not_captured(topic.id).is_ok();
-        is_replaced.then_some(topic.id)
+        is_replaced.then(|| Arc::clone(topic))
     }
 
     /// Deletes an empty topic, and gives the positions of its groups to the topic that replaces it. A group that begins

@@ -74,13 +74,13 @@ impl Partition {
         self.spread.as_ref().map(|(placement, _)| *placement)
     }
 
-    /// Stores all later records in `shard`. `main_epoch` is the leader epoch of the main shard. No transaction may be
+    /// Stores all later records in `shard`. `main_epoch` is its leader epoch in the main shard. No transaction may be
     /// open, and no compacted records may remain.
     ///
     /// If the partition leaves an abandoned shard and has earlier records in the main shard, these stay. The offsets
     /// after them become a gap in `shard`.
     pub fn spread_to(&mut self, shard: ShardId, queue: Arc<DecisionQueue>, main_epoch: LeaderEpoch) {
-        let epoch = self.spread.as_ref().map_or(main_epoch, |(placement, old)| placement.epoch(old.lock().term));
+        let epoch = self.spread_epoch().unwrap_or(main_epoch);
         let stored = self.stored();
         let from = self.placement().filter(|_| self.has_unspread_records()).map_or(stored.end, |before| before.from);
         let placement = Placement { shard, from, epoch_base: LeaderEpoch(epoch.0.saturating_add(1)) };
@@ -101,6 +101,11 @@ impl Partition {
         self.changed.partition = true;
         self.changed.placement = true;
         self.log.wake();
+    }
+
+    /// The present leader epoch, if the partition is in a data shard.
+    pub fn spread_epoch(&self) -> Option<LeaderEpoch> {
+        self.spread.as_ref().map(|(placement, queue)| placement.epoch(queue.lock().term))
     }
 
     /// Restores the placement from a checkpoint.

@@ -77,6 +77,7 @@ fn find(main: &ShardHandle, caller: &Caller, rack: &str, partitions: &[(Partitio
             false => Err(ErrorCode::NotLeaderOrFollower),
         };
 
+        let main_epoch = topic.map_or(main_epoch, |topic| topic.leader_epoch(main_epoch));
         targets.extend(of_topic.iter().map(|(at, wanted)| {
             let id = topic.and_then(|topic| topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition));
             let spread_epoch = id.ok().filter(|_| has_data_shards).and_then(|id| Some(main.spread_leader(id)?.epoch));

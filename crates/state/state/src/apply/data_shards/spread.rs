@@ -100,7 +100,7 @@ impl ShardState {
         for &(id, shard) in assigned {
             let queue = self.queue(shard);
             if let Some(partition) = self.partitions.get_mut(&id) {
-                partition.spread_to(shard, queue, self.derived.leader_epoch());
+                partition.spread_to(shard, queue, topic.leader_epoch(self.derived.leader_epoch()));
                 self.changed.partitions.insert(id);
             }
         }
