@@ -73,8 +73,8 @@ pub use daybook_state::definition::{
     SequencesOfDefinition, StoredLease, StoredParkedRow, StoredSink, connection_name, policy_name, property_key,
 };
 pub use daybook_state::event_stream::{
-    EventLocation, FirstEvent, InMemory, Located, Order, STREAM_OF_STREAMS, StoreEpoch, Stream, StreamId, StreamIndex,
-    StreamWatch,
+    EventLocation, FirstEvent, InMemory, Located, Order, PositionGaps, STREAM_OF_STREAMS, StoreEpoch, Stream, StreamId,
+    StreamIndex, StreamWatch,
 };
 pub use daybook_state::partition::{AbortedTransaction, PartitionCut, Placement, ProducerWindow};
 pub use daybook_state::transaction::{Open, Phase, Transactional, Transactions};

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use daybook_types::{Lsn, ShardId, TimelineId, TimelineLsn, Timelines};
+use daybook_types::{LeaderEpoch, Lsn, Offset, PartitionId, ShardId, TimelineId, TimelineLsn, Timelines};
 
 use crate::client::ShardClient;
 use crate::handle::ShardHandle;
@@ -43,6 +43,12 @@ impl ShardHandle {
     /// The history of the cluster. Only shard 0 has it.
     pub fn timelines(&self) -> Arc<Timelines> {
         self.derived.timelines().or_else(|| self.derived.first_timeline.get().cloned()).unwrap_or_default()
+    }
+
+    /// The offset from which a restore or a promotion has lost the records of `epoch`. `None` for an epoch of the
+    /// current timeline.
+    pub fn end_of_lost_epoch(&self, partition: PartitionId, epoch: LeaderEpoch) -> Option<Offset> {
+        self.derived.lost_epochs.read().end_of(partition, epoch)
     }
 
     /// Names the first timeline after the cluster. Only the first call has an effect.

@@ -270,12 +270,13 @@ fn verify_derived_state(
     verify_streams(&derived, verified)
 }
 
-/// Checks the stream index: positions have no gaps, every location is within its partition, and every stream has one
+/// Checks the stream index: only timelines have skipped positions, every location is within its partition, and every stream has one
 /// location per version.
 fn verify_streams(derived: &DerivedState, verified: &mut Verified) -> anyhow::Result<()> {
     const BLOCK: usize = 1000;
     let index = derived.streams();
-    let mut next = Position(0);
+    let gaps = index.gaps();
+    let mut next = gaps.first_from(Position(0));
     loop {
         let found = index.located(next, Order::Ascending, BLOCK)?;
         if found.is_empty() {
@@ -283,7 +284,7 @@ fn verify_streams(derived: &DerivedState, verified: &mut Verified) -> anyhow::Re
         }
         for located in found {
             ensure!(located.position == next, "the stream index has no event at position {next}");
-            next = next.next();
+            next = gaps.first_from(next.next());
             let Some(id) = located.partition_id() else { continue };
             let end = derived.log(id).context("the stream index refers to an unknown partition")?.look(|tail| tail.end);
             ensure!(
@@ -296,7 +297,7 @@ fn verify_streams(derived: &DerivedState, verified: &mut Verified) -> anyhow::Re
     }
     let end = *index.end().borrow();
     ensure!(next == end, "the stream index ends at position {next}, but the checkpoint records {end}");
-    verified.events = end.0;
+    verified.events = gaps.events_in(Position(0)..end);
     for topic in index.topics().into_keys() {
         let mut after = Vec::new();
         loop {

@@ -53,6 +53,7 @@ pub use daybook::FollowFile;
 pub use daybook_state::apply::{Mismatch, MismatchKind};
 pub use erasure_routes::{EraseAnswer, EraseRequest, ErasureReport, HeaderSelector, OffsetSelector};
 pub use follow_bucket::begin_following;
+pub use new_history::UNRECOGNIZED_READERS;
 pub use node::Node;
 pub use offline_user::put_user_offline;
 pub use recover::{Recovery, recover};

@@ -3,29 +3,35 @@
 //! Clients can still hold identities that the lost entries gave out. The node therefore begins a new timeline.
 //! Each data shard is brought to the state that shard 0 expects (decision 129).
 
+mod lost_time;
+
 use std::ops::Range;
 use std::sync::Arc;
 
 use anyhow::Context;
 use daybook::{DataDir, SHARD};
 use daybook_command::state_machine::{EntryId, StateMachine};
-use daybook_command::{Entry, Member};
+use daybook_command::{DefinitionKind, Entry, Member, SequenceValue};
 use daybook_kv::{Op, Space};
 use daybook_membership::Prefix;
 use daybook_shard::{MemberId, Storage, record_kind};
 use daybook_state::apply::{MEMBERS_KEY, Mismatch, NewTimeline, ShardState};
 use daybook_tier::TierOptions;
 use daybook_types::{Lsn, NodeId, ShardId, TimelineId, TimestampMs};
+use daybook_view::SqlCatalog;
 use daybook_wal::{Record, Salvage};
 use daybook_world::{Clock, Disk, RealClock, RealDisk};
 
+pub(crate) use self::lost_time::LostTime;
 use crate::stopped_shard::{StoppedShard, WHOLE_LOG};
 
 /// A producer id has only nine bits of its timeline, which two restores of one backup can share. The other bits follow the
 /// clock. If that is behind the log, they continue from the counter, of which each restore skips a random part.
 const SKIPPED_PRODUCER_IDS: Range<i64> = 1 << 24..1 << 26;
-/// A term is Kafka's leader epoch, and clients ignore a leader whose epoch is below one that they have seen.
-const SKIPPED_TERMS: u64 = 1000;
+
+/// What each command that begins a timeline says about the readers that cannot be protected.
+pub const UNRECOGNIZED_READERS: &str = "new writes use the offsets and stream versions of lost writes again; reset each reader \
+    that stores the version of one stream, or an offset without its leader epoch, outside Daybook";
 
 /// Returns a data shard whose checkpoint is as close to the given entry as possible; `None` if there is no copy of it.
 pub(crate) type ReplicaSource<'a> = &'a mut dyn FnMut(ShardId, Lsn) -> anyhow::Result<Option<StoppedShard>>;
@@ -46,6 +52,7 @@ pub(crate) fn begin(
 ) -> anyhow::Result<Vec<Mismatch>> {
     let node = NodeId(data.node_id);
     let mut state = ShardState::restore(&main.kv)?;
+    let lost = LostTime::after(main, TimestampMs(RealClock.now_ms()))?;
     let positions = state.data_shard_positions();
     let mut mismatches = Vec::new();
 
@@ -59,34 +66,66 @@ pub(crate) fn begin(
             let (member, entry) = state.adopt_data_shard(id, node, last_entry(&shard)?);
             store(&shard, replica, entry)?;
             data.set_incarnation(id, member.incarnation)?;
-            make_sole_voter(data, &shard, member, &[])
+            make_sole_voter(data, &shard, member, &[], lost)
         };
         adopt().with_context(|| format!("can't prepare data shard {id}"))?;
     }
 
     // Last, so that a repetition still has the decisions for the replicas.
     Prefix::of_checkpoint(node, &main.kv)?.store(&main.kv)?;
-    state.begin_timeline(new_timeline(origin, TimestampMs(RealClock.now_ms())));
+    begin_timeline(&mut state, main, origin, lost)?;
     // Without a checkpoint, new members would replay the log and miss the timeline.
     if positions.is_empty() && Storage::checkpoint_id(&main.kv)?.is_some() {
-        main.kv.commit(state.take_checkpoint().ops)?;
+        let mut content = state.take_checkpoint();
+        for deferred in content.deferred_ops {
+            content.ops.extend(deferred(&main.kv)?);
+        }
+        main.kv.commit(content.ops)?;
     } else {
         let last = last_entry(main)?;
         store(main, state, EntryId { lsn: last.lsn.next(), ..last })?;
     }
 
     main.kv.commit(vec![Op::Remove { space: Space::Meta, key: MEMBERS_KEY.into() }])?;
-    make_sole_voter(data, main, MemberId { node, incarnation: data.incarnation }, &[])?;
+    make_sole_voter(data, main, MemberId { node, incarnation: data.incarnation }, &[], lost)?;
     Ok(mismatches)
 }
 
-/// A timeline with a random id, for a state that the cluster `origin` has written.
-pub(crate) fn new_timeline(origin: &str, now: TimestampMs) -> NewTimeline {
-    NewTimeline {
+/// Begins a timeline in `state`, which is the checkpoint of `main` after its data shards were aligned. The cluster
+/// `origin` has written it. Every restore, recovery, repair and promotion calls this.
+pub(crate) fn begin_timeline(
+    state: &mut ShardState,
+    main: &StoppedShard,
+    origin: &str,
+    lost: LostTime,
+) -> anyhow::Result<()> {
+    let (last_term, _) = Storage::checkpoint_id(&main.kv)?.unwrap_or_default();
+    state.begin_timeline(NewTimeline {
         first: TimelineId::first_of(origin),
         random: rand::random(),
-        now,
+        now: lost.until,
         skipped_producer_ids: rand::random_range(SKIPPED_PRODUCER_IDS),
+        last_term,
+        skipped_terms: lost.terms(),
+        skipped_positions: lost.values(),
+    });
+    skip_identity_values(state, lost);
+    Ok(())
+}
+
+/// Other systems can know the ids of lost rows, so new rows must not get them.
+fn skip_identity_values(state: &mut ShardState, lost: LostTime) {
+    let definitions = SqlCatalog::new(Arc::clone(&state.derived().definitions().borrow()));
+    for item in definitions.of_kind(DefinitionKind::Table) {
+        let Ok(table) = item.table() else { continue };
+        for column in &table.columns {
+            let Some(identity) = column.identity else { continue };
+            let limit = if identity.increment > 0 { identity.max } else { identity.min };
+            let unused = SequenceValue { value: identity.start, is_called: false };
+            state.change_sequence(item.id, &column.id.to_string(), |counter| {
+                lost.skip(counter.unwrap_or(unused), identity.increment, limit)
+            });
+        }
     }
 }
 
@@ -108,9 +147,10 @@ pub(crate) fn make_sole_voter(
     shard: &StoppedShard,
     member: MemberId,
     members: &[Member],
+    lost: LostTime,
 ) -> anyhow::Result<()> {
     Storage::make_sole_voter_of(&shard.kv, member, members)?;
-    Storage::skip_terms(&shard.kv, SKIPPED_TERMS)?;
+    Storage::skip_terms(&shard.kv, lost.terms())?;
     empty_log(data, shard)
 }
 

@@ -174,7 +174,7 @@ impl EventStore {
         self.shard.wait_applied(lsn).await;
     }
 
-    /// Position after the last event.
+    /// The position that the next event gets.
     pub fn end(&self) -> Position {
         *self.shard.streams().end().borrow()
     }

@@ -20,7 +20,7 @@
 //! - `steps.rs`, `as_of_history.rs`: which records are visible at an LSN, and how far back `AS OF` reads.
 //! - `append_lsns.rs`: the order of records in different partitions.
 //! - `data_shards.rs`: spreading topics, ordering and placing their batches, and recovering data shards.
-//! - `timelines.rs`, `promotion.rs`: a new history after entries were lost.
+//! - `timelines.rs`, `lost_epochs.rs`, `promotion.rs`: a new history after entries were lost.
 //! - `kind.rs`, `kinds.rs`, `stored.rs`, `checkpoint.rs`, `digest.rs`: what checkpoints store and what members compare.
 
 mod access;
@@ -39,6 +39,7 @@ mod events;
 mod kind;
 mod kinds;
 mod leases;
+mod lost_epochs;
 mod mirrors;
 mod offsets_topic;
 mod partitions;
@@ -68,6 +69,7 @@ pub use data_shards::{Mismatch, MismatchKind, RecoveryPlan, SKIPPED_BATCHES, Sha
 pub use derived::{DerivedState, leader_epoch};
 pub use digest::Digest;
 pub use kinds::members::MEMBERS_KEY;
+pub use lost_epochs::LostEpochs;
 pub use restore_error::RestoreError;
 pub use state::ShardState;
 pub use steps::{Cuts, STEPS_MAX, StepChanges, Steps};

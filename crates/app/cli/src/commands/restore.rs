@@ -217,7 +217,7 @@ fn report(
             &format!("\nthe first start applies {} before it serves clients", counted(erasures as u64, "erasure"));
     }
 
-    let lines = [&[result], warnings].concat();
+    let lines = [&[result, daybook_node::UNRECOGNIZED_READERS.to_owned()], warnings].concat();
     print(
         session,
         origin,

@@ -13,7 +13,7 @@ use daybook_types::{Lsn, NodeId, ShardId};
 use super::{complete, open_shard, usable_replica};
 use crate::lost_writes::Baseline;
 use crate::member::StoppedMember;
-use crate::new_history::{last_entry, make_sole_voter, new_timeline, store};
+use crate::new_history::{self, LostTime, last_entry, make_sole_voter, store};
 use crate::recover::remove_replication_files;
 use crate::stopped_shard::StoppedShard;
 
@@ -33,7 +33,8 @@ pub(super) fn begin_timeline(member: &StoppedMember, plan: &PromotionPlan) -> an
     };
     let members: Vec<_> = plan.addresses.iter().filter_map(to_member).collect();
     remove_replication_files(&data.path, SHARD)?;
-    make_sole_voter(data, &main, MemberId { node: NodeId(data.node_id), incarnation: data.incarnation }, &members)?;
+    let own = MemberId { node: NodeId(data.node_id), incarnation: data.incarnation };
+    make_sole_voter(data, &main, own, &members, LostTime::after(&main, plan.id.time())?)?;
 
     complete(member, [member.file.get().promotions, vec![plan.id]].concat())
 }
@@ -43,10 +44,11 @@ fn change_states(member: &StoppedMember, main: &StoppedShard, plan: &PromotionPl
     let node = NodeId(member.data.node_id);
     let mut kept = Prefix { gaps: plan.gaps.clone(), ..Prefix::of_checkpoint(node, &main.kv)? };
     let mut state = ShardState::restore(&main.kv)?;
+    let lost = LostTime::after(main, plan.id.time())?;
 
     let mut mismatches = Vec::new();
     for (id, at) in state.data_shard_positions() {
-        let found = promote_replica(member, &mut state, id, at, plan);
+        let found = promote_replica(member, &mut state, id, at, plan, lost);
         let found = found.with_context(|| format!("can't prepare data shard {id}"))?;
         if !found.is_empty() && !kept.gaps.contains(&id) {
             kept.gaps.push(id);
@@ -62,7 +64,7 @@ fn change_states(member: &StoppedMember, main: &StoppedShard, plan: &PromotionPl
     Baseline::new(kept, &state.derived(), &mismatches).store(&main.kv, plan.id)?;
 
     state.promote_member(node)?;
-    state.begin_timeline(new_timeline(&member.data.cluster_id, plan.id.time()));
+    new_history::begin_timeline(&mut state, main, &member.data.cluster_id, lost)?;
     state.pause_connectors();
     let last = last_entry(main)?;
     store(main, state, EntryId { lsn: last.lsn.next(), ..last })
@@ -74,6 +76,7 @@ fn promote_replica(
     id: ShardId,
     at: Lsn,
     plan: &PromotionPlan,
+    lost: LostTime,
 ) -> anyhow::Result<Vec<Mismatch>> {
     let data = &member.data;
     let node = NodeId(data.node_id);
@@ -90,6 +93,6 @@ fn promote_replica(
     store(&shard, replica, entry)?;
     data.set_incarnation(id, identity.incarnation)?;
     remove_replication_files(&data.path, id)?;
-    make_sole_voter(data, &shard, identity, &[])?;
+    make_sole_voter(data, &shard, identity, &[], lost)?;
     Ok(mismatches)
 }

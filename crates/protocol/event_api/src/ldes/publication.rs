@@ -17,7 +17,7 @@ pub(crate) struct Publication {
     /// Limited to the rights of the client.
     pub store: EventStore,
     pub topic: Arc<Topic>,
-    /// Ends the name of each page, because a new timeline uses positions again. Empty in the first timeline.
+    /// Ends the name of each page, because cached pages can have the events of a lost timeline. Empty in the first timeline.
     pub timeline: String,
     data_context: Option<Value>,
 }
@@ -63,7 +63,7 @@ impl Publication {
             stream["ldes:timestampPath"] = json!({ "@id": RECORDED });
         }
 
-        let mut root = self.node(name, stream, &format!("{name}/"), &PageRange::below_root(self.store.end()));
+        let mut root = self.node(name, stream, &format!("{name}/"), &PageRange::below_root(&self.store));
         if let Some(policy) = self.retention_policy()? {
             root["ldes:retentionPolicy"] = policy;
         }

@@ -7,7 +7,7 @@ use std::fmt;
 
 use daybook_catalog::Topic;
 use daybook_event_store::{AllFrom, Direction, EventStore, Filter, ReadError, Recorded};
-use daybook_handle::{Located, Order, ShardHandle};
+use daybook_handle::{Located, Order, PositionGaps, ShardHandle};
 use daybook_listen::route::{Problem, blocking};
 use daybook_types::{Position, TopicId};
 
@@ -44,8 +44,8 @@ impl PageRange {
         (range.to.0.is_multiple_of(alignment) && range.to_string() == text).then_some(range)
     }
 
-    pub fn below_root(end: Position) -> Vec<Self> {
-        Self { from: Position(0), to: end }.split(TOP_POSITIONS)
+    pub fn below_root(store: &EventStore) -> Vec<Self> {
+        Self { from: Position(0), to: store.end() }.split(TOP_POSITIONS, &store.shard().streams().gaps())
     }
 
     pub async fn read(self, store: &EventStore, topic: &Topic) -> Result<PageContent, Problem> {
@@ -55,7 +55,7 @@ impl PageRange {
         let mut content = PageContent { events: Vec::new(), links: Vec::new(), is_complete: self.to <= end };
 
         match self.to.0 - self.from.0 {
-            TOP_POSITIONS => content.links = assigned.split(BRANCH_POSITIONS),
+            TOP_POSITIONS => content.links = assigned.split(BRANCH_POSITIONS, &store.shard().streams().gaps()),
             BRANCH_POSITIONS => {
                 let shard = store.shard().clone();
                 let topic = topic.id;
@@ -82,9 +82,16 @@ impl PageRange {
         Ok(content)
     }
 
-    /// The last part can extend beyond this range.
-    fn split(self, width: u64) -> Vec<Self> {
-        (self.from.0..self.to.0).step_by(width as usize).map(|from| Self::around(Position(from), width)).collect()
+    /// The last part can extend beyond this range. Parts that have only skipped positions are omitted.
+    fn split(self, width: u64, gaps: &PositionGaps) -> Vec<Self> {
+        let mut parts = Vec::new();
+        let mut next = gaps.first_from(self.from);
+        while next < self.to {
+            let part = Self::around(next, width);
+            next = gaps.first_from(part.to);
+            parts.push(part);
+        }
+        parts
     }
 
     fn around(position: Position, width: u64) -> Self {

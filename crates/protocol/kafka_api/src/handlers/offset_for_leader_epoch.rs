@@ -1,11 +1,12 @@
 //! OffsetForLeaderEpoch (KIP-320): the end offset of a leader epoch, with which clients detect log truncation.
 //!
-//! The log is never truncated here, because an offset exists only once it is committed. The log end offset is therefore
-//! returned for every epoch up to the current one. The end must be confirmed, because that of a follower can be behind
-//! what the client has read.
+//! An election never truncates the log, because an offset exists only once it is committed. The log end offset is therefore
+//! returned for every epoch of the current timeline. The end must be confirmed, because that of a follower can be behind
+//! what the client has read. An epoch from before a restore or a promotion ends where the next timeline began.
 
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;
+use daybook_types::LeaderEpoch;
 
 use crate::broker::{Broker, Caller};
 use crate::brokers_and_leaders::{confirm_offsets, leader_epoch};
@@ -57,10 +58,12 @@ fn end(
     let ends = shard.partition(partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let current = leader_epoch(shard, partition);
     check_leader_epoch(asked.current_leader_epoch, current)?;
-    match asked.leader_epoch {
-        epoch if (0..=current.0).contains(&epoch) => Ok((epoch, ends.end_offset.0)),
-        _ => Ok((UNDEFINED, UNDEFINED.into())),
+    if !(0..=current.0).contains(&asked.leader_epoch) {
+        return Ok((UNDEFINED, UNDEFINED.into()));
     }
+
+    let lost_from = shard.end_of_lost_epoch(partition, LeaderEpoch(asked.leader_epoch));
+    Ok((asked.leader_epoch, lost_from.unwrap_or(ends.end_offset).0))
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

@@ -67,7 +67,7 @@ fn in_stream(store: &EventStore, topic: &str, stream: &StreamName, backlog: &Bac
 }
 
 fn in_all(store: &EventStore, only_topic: Option<&str>, backlog: &Backlog) -> Option<Counted> {
-    let unread = store.end().0.saturating_sub(backlog.next);
+    let unread = store.shard().streams().gaps().events_in(Position(backlog.next)..store.end());
     if unread <= backlog.uncertainty {
         return None;
     }

@@ -79,6 +79,7 @@ pub struct DerivedState {
     term: AtomicU64,
     pub(crate) rules: RwLock<RulesVersion>,
     pub(crate) timelines: RwLock<Option<Arc<Timelines>>>,
+    pub lost_epochs: RwLock<super::LostEpochs>,
     /// The history while [`Self::timelines`] is `None`. It follows from the cluster id, so apply must not read it.
     pub first_timeline: OnceLock<Arc<Timelines>>,
 }
@@ -124,6 +125,7 @@ impl DerivedState {
             term: AtomicU64::new(0),
             rules: RwLock::new(RulesVersion::INITIAL),
             timelines: RwLock::default(),
+            lost_epochs: RwLock::default(),
             first_timeline: OnceLock::new(),
         }
     }

@@ -64,6 +64,7 @@ pub(crate) struct Changed {
     pub definitions: BTreeSet<String>,
     /// Whether the schema `public` or the former names have changed.
     pub has_definition_values: bool,
+    pub has_new_timeline: bool,
     pub access: AccessChanges,
     pub recent_keys: BTreeSet<PartitionId>,
     pub row_locks: BTreeSet<TopicId>,

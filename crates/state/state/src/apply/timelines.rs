@@ -1,13 +1,16 @@
-//! Begins a timeline in the state of a stopped shard 0 that has lost entries (decisions 72 and 157).
+//! Begins a timeline in the state of a stopped shard 0 that has lost entries (decisions 72, 157 and 285).
 
 use std::sync::Arc;
 
-use daybook_types::{TimelineId, Timelines, TimestampMs};
+use daybook_command::{DefinitionId, SequenceValue};
+use daybook_types::{LeaderEpoch, Term, TimelineId, Timelines, TimestampMs};
 
+use crate::apply::derived::leader_epoch;
+use crate::apply::lost_epochs::TimelineStart;
 use crate::apply::state::ShardState;
 
 /// What a new timeline takes from outside the state.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct NewTimeline {
     /// The first timeline of the cluster that wrote the state. It is used only if the state has no other timeline yet.
     pub first: TimelineId,
@@ -15,6 +18,12 @@ pub struct NewTimeline {
     pub random: u64,
     pub now: TimestampMs,
     pub skipped_producer_ids: i64,
+    /// The term of the last entry of shard 0 that is kept.
+    pub last_term: Term,
+    /// The caller raises the term of every shard by this number.
+    pub skipped_terms: u64,
+    /// The positions of `$all` that the lost events can have.
+    pub skipped_positions: u64,
 }
 
 impl ShardState {
@@ -30,6 +39,37 @@ impl ShardState {
         self.counters.next_producer_id += new.skipped_producer_ids;
         self.derived.transactions.write().fence_all();
         self.warn_sinks_of_lost_entries();
+        self.streams.skip_positions(new.skipped_positions);
+        self.derived.lost_epochs.write().push(self.timeline_start(&new));
+        self.changed.has_new_timeline = true;
+    }
+
+    /// Replaces the counter of an identity column for a new timeline. `change` gets `None` if it was never used.
+    pub fn change_sequence(
+        &mut self,
+        table: DefinitionId,
+        column: &str,
+        change: impl FnOnce(Option<SequenceValue>) -> SequenceValue,
+    ) {
+        let mut all = self.derived.sequences.write();
+        let mut sequences = all.of(table);
+        // If the table has too many counters, the lost entries could not use this one either.
+        if sequences.set("", column, Some(change(sequences.get(column)))).is_ok() {
+            all.put(table, sequences);
+        }
+    }
+
+    fn timeline_start(&self, new: &NewTimeline) -> TimelineStart {
+        let skipped = leader_epoch(Term(new.skipped_terms));
+        let first_after = |last: LeaderEpoch| LeaderEpoch(last.0.saturating_add(skipped.0));
+        let of_main = leader_epoch(new.last_term);
+
+        let catalog = self.derived.catalog();
+        let partitions = self.partitions.iter().filter_map(|(id, partition)| {
+            let last = partition.spread_epoch().unwrap_or(catalog.topic_by_id(id.topic)?.leader_epoch(of_main));
+            Some((*id, (first_after(last), partition.stored().end)))
+        });
+        TimelineStart { epoch: first_after(of_main), partitions: partitions.collect() }
     }
 
     /// What the current timeline adds to the counter of producer ids.

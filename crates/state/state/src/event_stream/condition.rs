@@ -19,10 +19,7 @@ impl StreamIndex {
     pub fn last_match(&self, condition: &AppendCondition) -> Result<Option<Position>, KvError> {
         let end = *self.end.borrow();
         let least = condition.after.map_or(Position(0), |after| Position(after.0.saturating_add(1)));
-        if end <= least {
-            return Ok(None);
-        }
-        let last = Position(end.0 - 1);
+        let Some(last) = self.gaps.read().last_before(end).filter(|last| *last >= least) else { return Ok(None) };
         if condition.items.is_empty() {
             return Ok(Some(last));
         }

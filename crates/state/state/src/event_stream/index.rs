@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::event_stream::generation::{Generation, Touched, stream_key};
+use crate::event_stream::position_gaps::PositionGaps;
 use crate::event_stream::stored::Stream;
 use crate::event_stream::topics::{EventTopic, EventTopics, TopicNumber};
 use crate::event_stream::waiters::Waiters;
@@ -54,6 +55,7 @@ pub struct StreamIndex {
     pub(crate) kv: Option<Arc<Store>>,
     pub(crate) topics: RwLock<EventTopics>,
     pub(crate) end: watch::Sender<Position>,
+    pub(crate) gaps: RwLock<PositionGaps>,
     /// Whether an index is being built.
     pub(crate) building: watch::Sender<bool>,
     /// Event topics whose keys were all removed by a checkpoint.
@@ -93,12 +95,18 @@ impl StreamIndex {
             kv,
             topics: RwLock::new(topics),
             end: watch::Sender::new(end),
+            gaps: RwLock::default(),
             swept: Mutex::default(),
             waiters: Arc::default(),
         }
     }
 
-    /// Watches the position after the last event.
+    /// The positions that restores and promotions have skipped. They do not change while the shard runs.
+    pub fn gaps(&self) -> PositionGaps {
+        self.gaps.read().clone()
+    }
+
+    /// Watches the position that the next event gets.
     pub fn end(&self) -> watch::Receiver<Position> {
         self.end.subscribe()
     }

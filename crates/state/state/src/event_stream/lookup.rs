@@ -165,7 +165,7 @@ impl StreamIndex {
         match order {
             Order::Ascending => {
                 let found = self.stored_ascending(from, memory_from, limit)?;
-                // Unreachable, because stored positions have no gaps. Even so, the reader must make progress.
+                // The store has nothing if a new timeline has skipped all positions from `from` up to those in memory.
                 if found.is_empty() { self.located(memory_from, order, limit) } else { Ok(found) }
             }
             Order::Descending => {

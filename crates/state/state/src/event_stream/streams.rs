@@ -20,6 +20,7 @@ use crate::event_stream::expected_version_and_retries::{StreamDecision, fits, ju
 use crate::event_stream::first_events::{FirstEvent, STREAM_OF_STREAMS};
 use crate::event_stream::generation::{Generation, STREAM_KEY_BYTES_MAX, Touched};
 use crate::event_stream::index::{Memory, StreamIndex};
+use crate::event_stream::position_gaps::PositionGaps;
 use crate::event_stream::stored::{EventLocation, Stream, StreamId};
 use crate::event_stream::term::IndexTerm;
 use crate::event_stream::topics::{EventTopic, EventTopics, TopicNumber};
@@ -113,12 +114,28 @@ impl EventStreams {
             let topic = TopicId::from_bytes(id);
             topics.put(topic, EventTopic::decode(value).map_err(|source| RestoreError::Topic { topic, source })?);
         }
-        let (counters, dropped) = match kv.get(Space::Meta, COUNTERS_KEY)? {
+        let (counters, gaps, dropped) = match kv.get(Space::Meta, COUNTERS_KEY)? {
             Some(bytes) => decode_counters(bytes).ok_or(RestoreError::Counters)?,
             None => Default::default(),
         };
 
-        Ok(Self::new(Some(Arc::clone(kv)), topics, counters, dropped))
+        let streams = Self::new(Some(Arc::clone(kv)), topics, counters, dropped);
+        *streams.index.gaps.write() = gaps;
+        Ok(streams)
+    }
+
+    /// Leaves the next `count` positions unused. No event may have been indexed since the last checkpoint.
+    pub fn skip_positions(&mut self, count: u64) {
+        if count == 0 {
+            return;
+        }
+        let next = self.counters.next_position.plus(count);
+        let before = std::mem::replace(&mut self.index.memory.write().active, Generation::new(next));
+        assert!(before.is_empty(), "the positions of one generation are consecutive");
+
+        self.index.gaps.write().push(self.counters.next_position..next);
+        self.index.end.send_replace(next);
+        self.counters.next_position = next;
     }
 
     fn new(kv: Option<Arc<Store>>, topics: EventTopics, counters: Counters, dropped: BTreeSet<TopicNumber>) -> Self {
@@ -491,7 +508,7 @@ impl EventStreams {
             .collect();
         drop(topics);
 
-        let value = encode_counters(self.counters, &self.dropped);
+        let value = encode_counters(self.counters, &self.index.gaps(), &self.dropped);
         ops.push(Op::Put { space: Space::Meta, key: Bytes::from_static(COUNTERS_KEY), value });
 
         let mut memory = self.index.memory.write();
@@ -560,17 +577,18 @@ fn sweep(kv: &Store, topic: TopicNumber, ops: &mut Vec<Op>) -> Result<(), KvErro
     Ok(())
 }
 
-fn encode_counters(counters: Counters, dropped: &BTreeSet<TopicNumber>) -> Bytes {
+fn encode_counters(counters: Counters, gaps: &PositionGaps, dropped: &BTreeSet<TopicNumber>) -> Bytes {
     daybook_types::codec::encode(COUNTERS_FORMAT_VERSION, |out| {
         out.put(&counters);
+        out.put(gaps);
         ToEnd::write(dropped, out);
     })
 }
 
-fn decode_counters(bytes: Bytes) -> Option<(Counters, BTreeSet<TopicNumber>)> {
+fn decode_counters(bytes: Bytes) -> Option<(Counters, PositionGaps, BTreeSet<TopicNumber>)> {
     let mut from = Reader::new(bytes);
     if from.u8() != Ok(COUNTERS_FORMAT_VERSION) {
         return None;
     }
-    Some((from.get().ok()?, ToEnd::read(&mut from).ok()?))
+    Some((from.get().ok()?, from.get().ok()?, ToEnd::read(&mut from).ok()?))
 }

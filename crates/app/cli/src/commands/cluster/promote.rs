@@ -83,6 +83,7 @@ fn print_report(report: &PromotionReport) -> anyhow::Result<()> {
         print_line(&format!("warning: {warning}"))?;
     }
     if report.state == PromotionState::Done {
+        print_line(daybook_node::UNRECOGNIZED_READERS)?;
         print_line("sources and sinks are paused until you run `daybook cluster resume`")?;
     }
     Ok(())

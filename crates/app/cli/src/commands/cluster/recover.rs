@@ -68,5 +68,6 @@ fn print_report(found: &Recovery, has_bucket: bool) -> anyhow::Result<()> {
     }
 
     let Some(id) = &found.new_cluster_id else { return Ok(()) };
+    print_line(daybook_node::UNRECOGNIZED_READERS)?;
     print_line(&format!("it is now the only member of the new cluster {id}; start it, and let empty nodes join it"))
 }

@@ -1,4 +1,4 @@
-//! The history of timelines, as one value. A cluster in its first timeline stores nothing.
+//! The history of timelines, and where the partitions began in each. A cluster in its first timeline stores nothing.
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -9,13 +9,14 @@ use daybook_kv::Store;
 use daybook_types::Timelines;
 use daybook_types::codec::{DecodeError, Reader};
 
-use crate::apply::RestoreError;
 use crate::apply::digest::KindHasher;
 use crate::apply::kind::Kind;
 use crate::apply::state::ShardState;
 use crate::apply::stored::{get_meta, put_meta};
+use crate::apply::{LostEpochs, RestoreError};
 
 const KEY: &str = "timelines";
+const EPOCHS_KEY: &str = "lost epochs";
 const FORMAT_VERSION: u8 = 1;
 
 pub(super) struct TimelinesKind;
@@ -27,15 +28,19 @@ impl Kind for TimelinesKind {
 
     fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
         *state.derived.timelines.write() = get_meta(kv, KEY, decode)?.map(Arc::new);
+        *state.derived.lost_epochs.write() = get_meta(kv, EPOCHS_KEY, LostEpochs::decode)?.unwrap_or_default();
         Ok(())
     }
 
     fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
-        content.ops.extend(state.derived.timelines().map(|timelines| put_meta(KEY, encode(&timelines))));
+        if std::mem::take(&mut state.changed.has_new_timeline) {
+            content.ops.extend(state.derived.timelines().map(|timelines| put_meta(KEY, encode(&timelines))));
+            content.ops.push(put_meta(EPOCHS_KEY, state.derived.lost_epochs.read().encode()));
+        }
     }
 
     fn digest(&self, state: &ShardState, out: &mut KindHasher) {
-        state.derived.timelines().hash(out);
+        state.derived.timelines().map(|timelines| (timelines, state.derived.lost_epochs.read().clone())).hash(out);
     }
 }
 

@@ -47,7 +47,7 @@ fn a_new_timeline_has_other_producer_ids_at_the_same_time_and_fences_the_lost_on
         first: TimelineId(1),
         random: 2,
         now: TimestampMs(3),
-        skipped_producer_ids: 0,
+        ..NewTimeline::default()
     });
     let kv = Arc::new(Store::in_memory());
     kv.commit(stopped.take_checkpoint().ops).unwrap();

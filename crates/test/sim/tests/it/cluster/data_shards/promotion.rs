@@ -53,6 +53,7 @@ pub(super) async fn promote(old: &Sharded, workload: &Workload) -> (Arc<Sharded>
         random: random(0..u64::MAX),
         now: TimestampMs(true_time_ms()),
         skipped_producer_ids: 1 << 24,
+        ..NewTimeline::default()
     };
     let shards = begin_timeline(old, &kept, &peers, timeline);
 

@@ -1,0 +1,54 @@
+//! Estimates which numbers the lost entries can have given out, so that a new timeline skips them (decision 285).
+//!
+//! Nothing is known about those entries, except that they were written between the last kept entry and now. So each
+//! estimate is that time, multiplied by a rate that no cluster sustains, plus a reserve for wrong clocks. If one backup is
+//! restored twice, the second restore thereby also skips what the first one has used.
+
+use daybook_command::SequenceValue;
+use daybook_shard::Storage;
+use daybook_types::TimestampMs;
+
+use crate::stopped_shard::StoppedShard;
+
+/// About half a year. It keeps a wrong clock from using up the 31 bits of Kafka's leader epoch.
+const SECONDS_MAX: u64 = 1 << 24;
+const RESERVE_SECONDS: u64 = 1000;
+/// Of events, and of the values of one counter. JavaScript's numbers then hold all positions for 285 years.
+const VALUES_PER_SECOND: u64 = 1_000_000;
+/// A counter skips at most this fraction of its remaining values. That matters only for `integer` and `smallint`.
+const REMAINING_VALUES_DIVISOR: i128 = 16;
+
+/// The time in which the lost entries were written.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LostTime {
+    pub until: TimestampMs,
+    seconds: u64,
+}
+
+impl LostTime {
+    /// The time from the checkpoint of shard 0 to `until`.
+    pub fn after(main: &StoppedShard, until: TimestampMs) -> anyhow::Result<Self> {
+        let elapsed_ms = until.0.saturating_sub(Storage::checkpoint_time(&main.kv)?.0).max(0).unsigned_abs();
+        Ok(Self { until, seconds: (elapsed_ms / 1000).min(SECONDS_MAX) + RESERVE_SECONDS })
+    }
+
+    /// One election in each second. A term is Kafka's leader epoch, and clients ignore a leader whose epoch is below one
+    /// that they have seen.
+    pub fn terms(self) -> u64 {
+        self.seconds
+    }
+
+    pub fn values(self) -> u64 {
+        self.seconds * VALUES_PER_SECOND
+    }
+
+    /// Advances a counter that moves toward `limit` in steps of `increment`.
+    pub fn skip(self, counter: SequenceValue, increment: i64, limit: i64) -> SequenceValue {
+        let distance = i128::from(limit) - i128::from(counter.value);
+        let remaining = distance.checked_div(increment.into()).unwrap_or(0);
+        let steps = (remaining / REMAINING_VALUES_DIVISOR).clamp(0, self.values().into());
+
+        // The result is between the present value and the limit, so it fits.
+        SequenceValue { value: (i128::from(counter.value) + steps * i128::from(increment)) as i64, ..counter }
+    }
+}
