@@ -12,6 +12,7 @@ use daybook_connector_api::sink::{SinkMode, TargetError, TargetGroup, TargetKind
 use daybook_connector_statements::sink::{
     ConnectorPolicy, ParkedRow, SinkControl, SinkDefinition, SinkOptions, SinkState, SinkStatus, Verification,
 };
+use daybook_connector_statements::source::SourceControl;
 use daybook_handle::{DefinitionId, DefinitionKind, ShardClient, StoredSink};
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::{SqlError, sqlstate};
@@ -50,11 +51,12 @@ impl Sinks {
     pub fn start(
         shard: ShardClient,
         views: Views,
+        sources: Option<Arc<dyn SourceControl>>,
         policy: ConnectorPolicy,
         scratch: PathBuf,
         kinds: Option<&'static [TargetKind]>,
     ) -> Self {
-        let environment = Environment { shard: shard.clone(), views, policy, scratch, kinds };
+        let environment = Environment { shard: shard.clone(), views, sources, policy, scratch, kinds };
         let supervisor = Supervisor::start(shard, environment, Handle::current());
         tokio::spawn(report_lags(Arc::downgrade(&supervisor)));
         tokio::spawn(check_abilities(Arc::downgrade(&supervisor)));

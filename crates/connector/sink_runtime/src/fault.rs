@@ -21,6 +21,8 @@ pub(crate) enum Fault {
     /// A source has begun to copy a table of the input, the rights of the owner are not known yet, a definition has just
     /// changed, or the stopped tables are due for another attempt.
     Incomplete,
+    /// The target has writes that a restore has lost, and a load would remove them.
+    LostWrites(String),
 }
 
 impl Fault {
@@ -94,6 +96,7 @@ impl From<Fault> for TargetError {
         match fault {
             Fault::Target(error) => error,
             Fault::Incomplete => Self::unavailable(INCOMPLETE),
+            Fault::LostWrites(reason) => Self::Invalid(reason),
             Fault::Gap(cause) => {
                 Self::Unavailable(format!("{cause}; if this repeats, raise sql.held_changes_bytes_max"))
             }

@@ -20,6 +20,7 @@
 //! - `VERIFY`: `upserts/verify`, `target_rows`
 //! - Topics of this cluster as targets: `topic_target`, `view_changelog`
 //! - Targets that have lost rows: `upserts/check_target`, `writer/check_target`
+//! - Targets that are ahead of a restored log: `runner/after_restore`
 //! - Tables that do not stop the others: `stopped_tables`
 
 mod abilities;

@@ -1,5 +1,6 @@
 //! Runs one sink: plans it, connects and claims its target, and starts again after every fault.
 
+mod after_restore;
 mod planning;
 
 use std::convert::Infallible;
@@ -11,6 +12,7 @@ use daybook_command::{DefinitionId, NeededRecords, SinkChange, Stage};
 use daybook_connector_api::lifecycle::{Attempts, Connectors, DefinitionVersions, Leases};
 use daybook_connector_api::sink::{Epoch, SeparateTargets, SinkPosition, TargetError, TargetGroup, TargetKind};
 use daybook_connector_statements::sink::{ConnectorPolicy, SinkDefinition, SinkOptions, SinkState};
+use daybook_connector_statements::source::SourceControl;
 use daybook_handle::{Definition, DefinitionKind, Definitions, HeldLease, LeaseKeeper, ShardClient};
 use daybook_text::{SqlError, sqlstate};
 use daybook_view::{DraftError, SinkFeed, SinkPlan, Views, changelog_of};
@@ -48,6 +50,8 @@ const EPOCH_MAX: u32 = i32::MAX as u32;
 pub(crate) struct Environment {
     pub shard: ShardClient,
     pub views: Views,
+    /// `None` if the server has no sources.
+    pub sources: Option<Arc<dyn SourceControl>>,
     pub policy: ConnectorPolicy,
     pub scratch: PathBuf,
     /// `None` if this node runs only the changelogs of views.
@@ -155,6 +159,9 @@ impl Runner {
                 attempts.pause(Duration::ZERO).await;
                 continue;
             }
+            if let Fault::LostWrites(reason) = fault {
+                return self.wait_for_operator(reason).await;
+            }
             let error = TargetError::from(fault);
             let has_claimed = self.log.stored().epoch != epoch;
             let message = error.to_string();
@@ -240,6 +247,7 @@ impl Runner {
         }
         self.stopped.end_pause();
         let plans = self.plans()?;
+        self.wait_for_sources(&plans).await?;
         self.wait_for_inputs(&plans).await?;
         let (omitted_plans, plans): (Vec<_>, Vec<_>) =
             plans.into_iter().partition(|plan| self.stopped.contains(plan.table.name.as_ref()));
@@ -373,6 +381,7 @@ impl Runner {
     }
 
     async fn write(&mut self, connection: Connection, plans: Vec<SinkPlan>) -> Result<Infallible, Fault> {
+        let ahead = self.tables_with_lost_writes(&connection, &plans)?;
         let mut views = Vec::new();
         for plan in plans {
             match (plan.feed, &plan.topics[..]) {
@@ -385,7 +394,7 @@ impl Runner {
                 }
             }
         }
-        upserts::run(connection, views, self.environment.scratch_of(&self.sink), &mut self.requests).await
+        upserts::run(connection, views, &ahead, self.environment.scratch_of(&self.sink), &mut self.requests).await
     }
 
     /// Makes retention wait for a sink of appends that has never reached its target. After that, each

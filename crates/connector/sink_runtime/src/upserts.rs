@@ -81,13 +81,18 @@ pub(crate) async fn check_view(view: &KeyedView, lsn: Lsn) -> Result<(), Fault> 
     when_readable(&view.view, || view.check_failure(view.latest(lsn)?)).await
 }
 
+/// `ahead` has the tables whose target can be the only copy of writes that a restore has lost.
 pub(crate) async fn run(
     connection: Connection,
     views: Vec<KeyedView>,
+    ahead: &[usize],
     scratch: PathBuf,
     requests: &mut mpsc::Receiver<VerifyRequest>,
 ) -> Result<Infallible, Fault> {
-    let mut sink = Upserts::resume(connection, views, scratch).await?;
+    let mut sink = Upserts::resume(connection, views, scratch)?;
+    sink.refuse_to_undo_writes(ahead).await?;
+    // This also ends the protection of the target after a restore.
+    sink.writer.save().await?;
     sink.resume_checks().await?;
 
     let mut request = None;
@@ -116,9 +121,9 @@ pub(crate) async fn run(
 }
 
 impl Upserts {
-    async fn resume(connection: Connection, views: Vec<KeyedView>, scratch: PathBuf) -> Result<Self, Fault> {
+    fn resume(connection: Connection, views: Vec<KeyedView>, scratch: PathBuf) -> Result<Self, Fault> {
         let bases = Vec::from_iter(views.iter().enumerate().map(|(table, view)| basis_of(view, &connection, table)));
-        let writer = TargetWriter::resume_upserts(connection, &views, &bases).await?;
+        let writer = TargetWriter::resume_upserts(connection, &views, &bases)?;
         let TargetWriter { connection, progress, position, .. } = &writer;
 
         let mut tables = Vec::new();

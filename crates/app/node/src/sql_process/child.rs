@@ -133,7 +133,7 @@ async fn serve(
     let policy = connector_policy(settings);
     let scratch = settings.data.join(SINKS_DIR);
     let kinds = settings.node.run_sinks.then_some(crate::connector_settings::TARGET_KINDS);
-    let outputs = Sinks::start(shard.clone(), views.clone(), policy, scratch, kinds);
+    let outputs = Sinks::start(shard.clone(), views.clone(), Some(node.clone()), policy, scratch, kinds);
     let sinks = settings.node.run_sinks.then(|| outputs.clone());
     let control =
         sinks.clone().map(|local| Arc::new(MemberSinks { local, shard: shard.clone(), node: node.clone() }) as _);

@@ -49,6 +49,7 @@ impl Node {
         let sinks = Sinks::start(
             log.handle().into(),
             views.clone(),
+            None,
             ConnectorPolicy::default(),
             log.dir().join("sinks"),
             Some(KINDS),

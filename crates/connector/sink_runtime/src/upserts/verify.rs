@@ -1,10 +1,11 @@
 //! Compares a target with its input. The sink writes nothing while it compares a table, so both are at the same LSN.
 
+use arrow::array::RecordBatch;
 use daybook_connector_api::sink::{Contents, TargetError};
 use daybook_connector_statements::sink::Verification;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::Lsn;
-use daybook_view::KeyRows;
+use daybook_view::{KeyRows, SnapshotError};
 use tokio::sync::oneshot;
 
 use super::send::{CheckedRows, distinct};
@@ -50,6 +51,37 @@ impl Upserts {
         Ok(())
     }
 
+    /// Fails if a load would change any row of these tables in the target. It writes nothing.
+    pub(super) async fn refuse_to_undo_writes(&mut self, tables: &[usize]) -> Result<(), Fault> {
+        let refusal = |effect: &str| {
+            Fault::LostWrites(format!(
+                "the target has writes that Daybook has lost in a restore or a promotion, and a load would {effect}. Copy the \
+                 rows that you need from the target into Daybook, and then run ALTER SINK … RELOAD"
+            ))
+        };
+
+        let mut found = Verification::default();
+        for &table in tables {
+            if self.contents(table).is_err() {
+                return Err(refusal("replace all its rows"));
+            }
+            let input = &self.tables[table].view;
+            let view = input.view.clone().unchecked();
+            let applied = self.shard.applied();
+            let scan = || input.latest(applied).and_then(|lsn| Ok((lsn, view.scan(lsn)?)));
+            let (lsn, snapshot) = when_readable(&view, scan).await?;
+            self.compare_snapshot(table, lsn, snapshot, &mut found).await?;
+            self.tables[table].later_keys = Default::default();
+        }
+
+        match (found.extra, found.different, found.missing) {
+            (0, 0, 0) => Ok(()),
+            (extra, different, missing) => {
+                Err(refusal(&format!("delete {extra}, change {different} and add {missing} of its rows")))
+            }
+        }
+    }
+
     async fn verify(&mut self, repairs: bool) -> Result<Verification, Fault> {
         let differences = |found: &Verification| found.missing + found.different + found.extra;
         let mut found = Verification::default();
@@ -80,10 +112,21 @@ impl Upserts {
         self.writer.commit().await?;
         self.writer.save().await?;
         found.lsn = self.writer.position.lsn;
+        self.compare_snapshot(table, lsn, snapshot, found).await
+    }
 
+    /// `snapshot` has all rows of the input at `lsn`.
+    async fn compare_snapshot(
+        &mut self,
+        table: usize,
+        lsn: Lsn,
+        snapshot: impl Iterator<Item = Result<RecordBatch, SnapshotError>>,
+        found: &mut Verification,
+    ) -> Result<(), Fault> {
+        let name = self.tables[table].view.view.name();
         let scratch = self.scratch.clone();
         let stored = TargetRows::scan(self.contents(table)?, &scratch).await?;
-        let prefix = if self.id(table) == ONLY_TABLE { String::new() } else { format!("{}: ", view.name()) };
+        let prefix = if self.id(table) == ONLY_TABLE { String::new() } else { format!("{name}: ") };
         let mut comparing = Comparing { table, lsn, stored, prefix, found };
 
         for rows in snapshot {

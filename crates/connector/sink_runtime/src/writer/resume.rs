@@ -67,7 +67,8 @@ impl TargetWriter {
     }
 
     /// Decides for each table whether it continues or needs a load. `bases` has what their rows come from now.
-    pub async fn resume_upserts(connection: Connection, views: &[KeyedView], bases: &[Basis]) -> Result<Self, Fault> {
+    /// The caller must save the result.
+    pub fn resume_upserts(connection: Connection, views: &[KeyedView], bases: &[Basis]) -> Result<Self, Fault> {
         let stored = connection.log.stored();
         let delivery = connection.target.delivery();
         let mut writer = Self::new(connection, &stored, Input::Upserts)?;
@@ -113,7 +114,6 @@ impl TargetWriter {
         // A commit can have reached only some tables. A row that stays parked is sent again soon.
         let versions = writer.connection.tables.iter().map(|table| writer.tables.get(&table.id).version);
         writer.settle_parked(versions.min().filter(|_| writer.connection.omitted.is_none()).unwrap_or_default());
-        writer.save().await?;
         Ok(writer)
     }
 

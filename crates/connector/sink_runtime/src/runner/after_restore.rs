@@ -1,0 +1,124 @@
+//! Keeps a sink from returning its target to the time of a backup (decision 286).
+//!
+//! Suppose that a backup has 100 rows of a captured table, and that the database and the target now have 1,000. After the
+//! restore, a load would delete 900 correct rows. So the sink first waits until its sources have caught up. If no source
+//! can bring the lost writes back, the target is their only copy, and the sink waits for an operator.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use daybook_connector_statements::sink::SinkState;
+use daybook_connector_statements::source::{Polled, SourceControl};
+use daybook_handle::{CLOCK_TOPIC, ShardClient};
+use daybook_types::TopicId;
+use daybook_view::SinkPlan;
+use tokio::time::sleep;
+
+use super::{FAILED_PAUSE, Runner, id_of};
+use crate::fault::Fault;
+use crate::progress::{Progress, from_json};
+use crate::table_progress::StoredTables;
+use crate::writer::Connection;
+
+/// The pause between two questions to a source.
+const SOURCE_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Runner {
+    /// After a restore, waits until the captured inputs have everything that their databases have now.
+    pub(super) async fn wait_for_sources(&mut self, plans: &[SinkPlan]) -> Result<(), Fault> {
+        let Some(control) = self.environment.sources.clone() else { return Ok(()) };
+        if !self.protects_target(plans)? {
+            return Ok(());
+        }
+
+        let mut inputs = BTreeMap::<String, BTreeSet<String>>::new();
+        let topics = plans.iter().flat_map(|plan| &plan.topics);
+        for (source, topic) in topics.filter_map(|topic| captured(&self.log.shard, *topic)) {
+            inputs.entry(source).or_default().insert(topic);
+        }
+        for (source, topics) in inputs {
+            self.wait_for_source(&*control, &source, &topics).await?;
+        }
+        Ok(())
+    }
+
+    /// The tables whose target has commits that a restore has lost, and whose input no source can bring back.
+    pub(super) fn tables_with_lost_writes(
+        &self,
+        connection: &Connection,
+        plans: &[SinkPlan],
+    ) -> Result<Vec<usize>, Fault> {
+        if !self.protects_target(plans)? || !connection.target.delivery().stores_position {
+            return Ok(Vec::new());
+        }
+
+        let progress: Progress = from_json(&self.log.stored().progress)?;
+        let is_recovered = |topic: &TopicId| *topic == CLOCK_TOPIC || captured(&self.log.shard, *topic).is_some();
+        let has_lost_writes = |table: &usize| {
+            let is_ahead = connection.tables[*table].found.as_ref().is_some_and(|found| progress.is_behind(found));
+            is_ahead && !plans[*table].topics.iter().all(is_recovered)
+        };
+        Ok((0..plans.len()).filter(has_lost_writes).collect())
+    }
+
+    /// Never returns. The operator's statement changes the definition, and the supervisor then starts another run.
+    pub(super) async fn wait_for_operator(&mut self, reason: String) {
+        tracing::error!(sink = self.sink.name, reason, "sink waits for an operator");
+        loop {
+            self.report(SinkState::Waiting, reason.clone(), false).await;
+            sleep(FAILED_PAUSE).await;
+        }
+    }
+
+    /// Whether the sink has not written since a restore, and no user has asked for a load. A topic of this cluster needs no
+    /// protection, because it was restored together with the input.
+    fn protects_target(&self, plans: &[SinkPlan]) -> Result<bool, Fault> {
+        let stored = self.log.stored();
+        if stored.restored_ends.is_none() || self.sink.written_topic().is_some() {
+            return Ok(false);
+        }
+
+        let tables = StoredTables::read(&stored)?;
+        let loaded = plans.iter().filter_map(|plan| tables.get(id_of(plan)).basis).map(|basis| basis.reloads).max();
+        Ok(loaded.unwrap_or(0) == self.sink.reloads)
+    }
+
+    async fn wait_for_source(
+        &mut self,
+        control: &dyn SourceControl,
+        source: &str,
+        topics: &BTreeSet<String>,
+    ) -> Result<(), Fault> {
+        let reason = format!(
+            "after a restore or a promotion, the sink writes only when source \"{source}\" has caught up and has compared its \
+             tables; daybook.sources and daybook.source_tables show the progress. To send the present rows without \
+             waiting, run ALTER SINK … RELOAD"
+        );
+
+        let mut since = Instant::now();
+        loop {
+            self.report(SinkState::Waiting, reason.clone(), false).await;
+            if let Polled::Reached(caught_up) =
+                control.catch_up(source, since.elapsed()).await.map_err(|_| Fault::Incomplete)?
+            {
+                if caught_up.unfinished.iter().all(|table| !topics.contains(&table.topic)) {
+                    self.log.shard.wait_applied(caught_up.lsn).await;
+                    return Ok(());
+                }
+                // Only a later round can find that the comparison has ended.
+                since = Instant::now();
+            }
+
+            if self.log.shard.definitions().get(source).is_none() {
+                return Err(Fault::Incomplete);
+            }
+            sleep(SOURCE_INTERVAL).await;
+        }
+    }
+}
+
+/// The source that captures a table into this topic, and the name of the topic.
+fn captured(shard: &ShardClient, topic: TopicId) -> Option<(String, String)> {
+    let name = shard.catalog().topic_by_id(topic)?.name.to_string();
+    Some((shard.capturing_source(name.clone())?, name))
+}
