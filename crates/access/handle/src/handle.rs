@@ -53,6 +53,8 @@ pub(crate) struct LogChannels {
     pub node_description: OnceLock<String>,
     pub data_shards: DataShards,
     pub erasures: OwnErasures,
+    /// The last entry that this member has seen in the bucket while it led. `None` without a bucket.
+    pub archived: Mutex<Option<Lsn>>,
 }
 
 impl ShardHandle {
@@ -71,6 +73,7 @@ impl ShardHandle {
             node_description: OnceLock::new(),
             data_shards: DataShards::default(),
             erasures: OwnErasures::default(),
+            archived: Mutex::default(),
         };
         Self {
             id,
@@ -100,6 +103,7 @@ impl ShardHandle {
             node_description,
             data_shards,
             erasures,
+            archived: Mutex::default(),
         };
         Self { log: Arc::new(log), ..self }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use daybook_command::{Listeners, ProposeError, Role};
-use daybook_types::{LeaderEpoch, NodeId, NodeRole, PartitionId};
+use daybook_types::{LeaderEpoch, Lsn, NodeId, NodeRole, PartitionId};
 use thiserror::Error;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -25,6 +25,21 @@ const VOTERS_MAX: usize = 5;
 pub struct Outdated;
 
 impl ShardHandle {
+    /// The last entry that a standby or the bucket is known to have, and that therefore survives the loss of this region.
+    /// `None` if the cluster has neither. Only the leader's answer is current.
+    pub fn copied_outside_region(&self) -> Option<Lsn> {
+        let reports = self.member_reports();
+        let roles = self.member_roles();
+        let applied_on = |node| reports.get(&node).and_then(|report| report.applied).unwrap_or(Lsn(0));
+        let on_standbys = roles.nodes_with(NodeRole::Standby).map(applied_on).max();
+        on_standbys.max(*self.log.archived.lock())
+    }
+
+    /// Records that the bucket has the log up to `lsn`.
+    pub fn note_archived(&self, lsn: Lsn) {
+        *self.log.archived.lock() = Some(lsn);
+    }
+
     /// The id of this node.
     pub fn node(&self) -> NodeId {
         self.status().borrow().member.node

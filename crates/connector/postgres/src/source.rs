@@ -9,7 +9,7 @@
 //! (`docs/decisions/0017-copying-beside-the-changes.md`).
 //!
 //! - Options, creating and dropping a source: `kind`, `upstream`, `setup_and_cleanup`
-//! - The server: `connection`, `error`, `locks`, `slot`, `publication`, `replication_stream`
+//! - The server: `connection`, `error`, `locks`, `slot`, `slot_hold`, `publication`, `replication_stream`
 //! - One run: `capture`, `assemble_transactions`, `progress`, `stop_tables`
 //! - Tables: `catalog`, `table`, `renamed_tables`; which may be published in `replica_identity` and `set_replica_identity`;
 //!   grants in `table_facts`
@@ -45,6 +45,7 @@ mod replication_stream;
 mod set_replica_identity;
 mod setup_and_cleanup;
 mod slot;
+mod slot_hold;
 mod stop_tables;
 mod table;
 mod table_facts;

@@ -76,6 +76,7 @@ impl Archiver {
         loop {
             self.position = Some((term, last));
             self.tier.archived.set(last.1);
+            self.shard.note_archived(last.1);
             metrics::gauge!("daybook_tier_archived_lsn", self.tier.labels()).set(last.1.0 as f64);
             let mut parts = Vec::new();
             while parts.len() < TRANSFERS_MAX {

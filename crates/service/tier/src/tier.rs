@@ -171,6 +171,7 @@ impl Tier {
         pins: Pins,
         signal: StopSignal,
     ) -> impl Future<Output = ()> + use<> {
+        shard.note_archived(Lsn(0));
         let stop = Stop::default();
         let checking = Arc::clone(&self).check_writes(main.clone(), control.clone());
         let mut status = shard.status();

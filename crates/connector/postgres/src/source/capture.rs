@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use daybook_connector_api::source::SourceContext;
 use daybook_connector_statements::source::{
     ComparisonReason, CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceStatus, quote_identifier,
 };
@@ -25,7 +26,7 @@ use crate::source::copy_workers::Copier;
 use crate::source::dialect::DIALECT;
 use crate::source::error::from_server;
 use crate::source::progress::{Progress, TableProgress};
-use crate::source::replication_stream::Feed;
+use crate::source::replication_stream::{Confirmation, Feed};
 use crate::source::transaction_visibility::Snapshot;
 use crate::source::{CaptureError, catalog, failover_check, publication, set_replica_identity, slot};
 
@@ -50,6 +51,7 @@ pub struct Capture {
     /// `None` until the slot is created.
     feed: Option<Feed>,
     kept: watch::Sender<Mark>,
+    confirmation: Confirmation,
     /// The first step must be stored before the slot is created.
     is_new: bool,
     ready: VecDeque<Step>,
@@ -67,11 +69,12 @@ pub struct Capture {
 
 impl Capture {
     /// Resumes after `progress`, which comes from the last stored step and is empty for a new source. Reports its state
-    /// in `status`.
+    /// in `status`. With a `context`, changes stay in the slot until a standby or the bucket has them.
     pub fn open(
         source: &DatabaseSource,
         progress: &Bytes,
         status: watch::Sender<SourceStatus>,
+        context: Option<SourceContext>,
     ) -> Result<Self, CaptureError> {
         let mut progress = Progress::read(progress)?;
         let is_new = progress.system.is_empty();
@@ -81,11 +84,13 @@ impl Capture {
         let source = Arc::new(source.with_lineage(progress.lineage.clone()));
         let database = queries.value("SELECT current_database()")?.unwrap_or_default();
         let envelope = Envelope::new(&DIALECT, source.first_name(), &database);
+        let kept = watch::Sender::default();
         let mut capture = Self {
             assembly: Assembly::new(Arc::clone(&source), envelope, queries, progress),
             copier: Copier::new(Arc::clone(&source)),
             feed: None,
-            kept: watch::Sender::default(),
+            confirmation: Confirmation { kept: kept.subscribe(), hold: watch::Sender::default(), context },
+            kept,
             is_new,
             ready: VecDeque::new(),
             turn_ends: Instant::now(),
@@ -290,8 +295,17 @@ impl Capture {
         let lsn = self.assembly.progress.lsn;
         slot::once_free(|| connection.inner.start_replication(&self.source.slot, lsn, &options).map_err(from_server))?;
         self.kept.send_modify(|mark| mark.lsn = mark.lsn.max(lsn));
-        self.feed = Some(Feed::start(connection, self.kept.subscribe()));
+        self.look_at_slot()?;
+        self.feed = Some(Feed::start(connection, self.confirmation.clone()));
         Ok(())
+    }
+
+    /// Returns the slot and the end of the database's WAL.
+    fn look_at_slot(&mut self) -> Result<(slot::Slot, u64), CaptureError> {
+        let (slot, server_lsn) = slot::look(&mut self.assembly.connection, &self.source.slot)?;
+        let slot = slot.unwrap_or_default();
+        self.confirmation.hold.send_modify(|hold| hold.observe(&slot, self.source.wal_retained_warning_bytes));
+        Ok((slot, server_lsn))
     }
 
     /// Periodic work: checks the tables, emits the whole transactions, checks the slot, and emits a heartbeat.
@@ -307,10 +321,10 @@ impl Capture {
             self.last_copied = step.mark.number;
             self.ready.push_back(step);
         }
-        let (slot, server_lsn) = slot::look(&mut self.assembly.connection, &self.source.slot)?;
-        let slot = slot.unwrap_or_default();
+        let (slot, server_lsn) = self.look_at_slot()?;
         let retained = slot.retained_bytes;
         warnings.extend(slot.warnings(&self.source));
+        warnings.extend(self.confirmation.hold.borrow().warning());
         warnings.extend(self.assembly.progress.history.warning());
         let has_refusals = self.assembly.refusals_handled > refusals_handled;
         if self.assembly.has_column_change || self.assembly.has_unreported_tables() || has_refusals {

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use daybook_connector_api::source::SourceContext;
 use daybook_database::Mark;
 use pg_walstream::{CancellationToken, LogicalReplicationMessage, LogicalReplicationParser, parse_keepalive_message};
 use tokio::sync::mpsc::error::TryRecvError;
@@ -16,6 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use crate::source::CaptureError;
 use crate::source::connection::Connection;
 use crate::source::error::from_server;
+use crate::source::slot_hold::{Positions, SlotHold};
 
 /// Groups of messages that wait to be made into records.
 const GROUPS_WAITING_MAX: usize = 128;
@@ -38,6 +40,15 @@ pub(crate) enum Message {
     Alive { lsn: u64 },
 }
 
+/// Decides which position is confirmed to the database. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct Confirmation {
+    pub kept: watch::Receiver<Mark>,
+    pub hold: watch::Sender<SlotHold>,
+    /// `None` if the steps are not stored in a log.
+    pub context: Option<SourceContext>,
+}
+
 #[derive(Debug)]
 pub(crate) struct Feed {
     /// No group is empty.
@@ -48,9 +59,10 @@ pub(crate) struct Feed {
 
 impl Feed {
     /// Reads from a connection that is streaming.
-    pub fn start(connection: Connection, kept: watch::Receiver<Mark>) -> Self {
+    pub fn start(connection: Connection, confirmation: Confirmation) -> Self {
         let (sender, groups) = mpsc::channel(GROUPS_WAITING_MAX);
-        let pump = Pump { connection, kept, received: 0, parser: LogicalReplicationParser::with_protocol_version(1) };
+        let pump =
+            Pump { connection, confirmation, received: 0, parser: LogicalReplicationParser::with_protocol_version(1) };
         let task = tokio::spawn(async move {
             let Err(error) = pump.run(&sender).await else { return };
             // An error means that the receiver was dropped.
@@ -103,7 +115,7 @@ impl Drop for Feed {
 
 struct Pump {
     connection: Connection,
-    kept: watch::Receiver<Mark>,
+    confirmation: Confirmation,
     received: u64,
     parser: LogicalReplicationParser,
 }
@@ -118,9 +130,9 @@ impl Pump {
             let mut group = Vec::new();
             tokio::select! {
                 filled = self.fill(&mut group, &never) => if filled? {
-                    self.report().await?;
+                    self.report(true).await?;
                 },
-                _ = feedback.tick() => self.report().await?,
+                _ = feedback.tick() => self.report(false).await?,
             }
             if group.is_empty() {
                 continue;
@@ -133,7 +145,7 @@ impl Pump {
                         permit.send(Ok(group));
                         break;
                     }
-                    _ = feedback.tick() => self.report().await?,
+                    _ = feedback.tick() => self.report(false).await?,
                 }
             }
         }
@@ -175,12 +187,29 @@ impl Pump {
         }
     }
 
-    async fn report(&mut self) -> Result<(), CaptureError> {
-        let kept = self.kept.borrow().lsn;
-        self.connection
-            .inner
-            .send_standby_status_update(self.received.max(kept), kept, kept, false)
-            .await
-            .map_err(from_server)
+    /// `is_requested` is whether the database has asked for this report.
+    async fn report(&mut self, is_requested: bool) -> Result<(), CaptureError> {
+        let Confirmation { kept, hold, context } = &self.confirmation;
+        let stored = kept.borrow().lsn;
+        let received = self.received.max(stored);
+
+        let mut confirmed = stored;
+        if let Some(shard) = context.as_ref().map(SourceContext::shard) {
+            let positions =
+                Positions { received, stored, applied: shard.applied(), copied: shard.copied_outside_region() };
+            hold.send_modify(|hold| confirmed = hold.advance(positions));
+        }
+        self.send_status(received, confirmed).await?;
+
+        // A database that shuts down asks for reports until the flushed position is the end of its WAL. If the last report
+        // has no flushed position, the received one counts instead (`WalSndDone` in PostgreSQL).
+        if is_requested && confirmed < stored {
+            self.send_status(received, 0).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_status(&mut self, received: u64, flushed: u64) -> Result<(), CaptureError> {
+        self.connection.inner.send_standby_status_update(received, flushed, flushed, false).await.map_err(from_server)
     }
 }

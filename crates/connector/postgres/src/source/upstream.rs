@@ -34,7 +34,7 @@ impl Upstream for PostgresUpstream {
             examine(&source, true)?;
         }
 
-        let capture = Capture::open(&source, &writer.progress(), context.status.clone());
+        let capture = Capture::open(&source, &writer.progress(), context.status.clone(), Some(context.clone()));
         let capture = capture.map(|capture| capture.answering(context.catch_ups.clone()));
         let capture = capture.map(|capture| capture.comparing(ComparisonInputs::new(context)));
         let upstream = Self { restores: capture.as_ref().map_or(0, Capture::restores) };

@@ -87,7 +87,7 @@ impl CaptureConsumer {
 
     pub async fn step(&mut self) -> Result<Mark, CaptureError> {
         if self.capture.is_none() {
-            self.capture = Some(Capture::open(&self.source, &self.progress, self.status_out.clone())?);
+            self.capture = Some(Capture::open(&self.source, &self.progress, self.status_out.clone(), None)?);
         }
         let capture = self.capture.as_mut().unwrap();
         let step = timeout(WAIT_MAX, capture.next()).await.expect("a step comes")?;
