@@ -103,8 +103,8 @@ class TwoRegions(Cluster):
         self.standbys[0].run("cluster", "switchover", self.standby_region, *flags)
         self.primary_region = self.standby_region
 
-    def promote(self):
+    def promote(self, *flags):
         """Promotes the standbys, and returns the report. The primary region must be stopped; `settle` starts it again."""
-        report = json.loads(self.standbys[0].run("cluster", "promote", "--primary-is-stopped", "--json").stdout)
+        report = json.loads(self.standbys[0].run("cluster", "promote", "--primary-is-stopped", "--json", *flags).stdout)
         self.primary_region = self.standby_region
         return report

@@ -2,6 +2,7 @@
 //!
 //! Nothing changes until the chosen member has written its plan to its member file. It then restarts to carry it out.
 
+mod bucket_log;
 mod fence;
 mod messages;
 mod questions;
@@ -15,6 +16,7 @@ use daybook_membership::{Prefix, Refusal, is_moving, voters_of};
 use daybook_types::{NodeId, NodeRole};
 use futures::future::join_all;
 
+pub use self::bucket_log::BucketLog;
 pub use self::fence::{Later, find_later_timeline};
 pub use self::messages::{PromoteRequest, PromotionReport, PromotionState};
 use self::questions::Question;
@@ -59,15 +61,19 @@ impl Local {
         }
 
         self.require_only_region(&primary, &nodes).await?;
-        let candidates = join_all(nodes.iter().map(|node| self.ask_standby(*node, Question::Prefix))).await;
+        let candidates =
+            join_all(nodes.iter().map(|node| self.ask_standby(*node, Question::Prefix { with_bucket: false }))).await;
         let best = Prefix::best(candidates.into_iter().collect::<Result<_, _>>()?);
         let best = best.ok_or_else(|| refused("--without names all standbys of this region".to_owned()))?;
+        let with_bucket = !request.without_bucket;
         if !request.primary_is_stopped {
-            return Ok(PromotionReport::new(PromotionState::Planned, &best));
+            let kept = self.ask_standby(best.node, Question::Prefix { with_bucket }).await?;
+            return Ok(PromotionReport::new(PromotionState::Planned, &kept));
         }
 
         let peers = nodes.into_iter().filter(|node| *node != best.node).collect();
-        let kept = self.ask_standby(best.node, Question::Promote { peers, accept_gaps: request.accept_gaps }).await?;
+        let question = Question::Promote { peers, accept_gaps: request.accept_gaps, with_bucket };
+        let kept = self.ask_standby(best.node, question).await?;
         Ok(PromotionReport::new(PromotionState::Started, &kept))
     }
 

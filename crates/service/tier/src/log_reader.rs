@@ -10,7 +10,7 @@ use crate::error::RestoreError;
 use crate::history::LogPart;
 use crate::options::TierOptions;
 use crate::references::Listing;
-use crate::tier::of_shard;
+use crate::tier::{Tier, of_shard};
 
 /// A position in the log of a shard. All methods block.
 #[derive(Debug)]
@@ -20,6 +20,19 @@ pub struct LogReader {
     last: (Term, Lsn),
     /// The parts of the last listing that were not read yet.
     parts: VecDeque<LogPart>,
+}
+
+impl Tier {
+    /// A reader of the entries of this shard that follow `last`.
+    pub fn log_after(&self, last: (Term, Lsn)) -> LogReader {
+        LogReader { bucket: self.bucket.clone(), last, parts: VecDeque::new() }
+    }
+
+    /// The last entry of this shard that the bucket has in its log or as a restore point. Blocks.
+    pub fn newest_entry(&self) -> Result<Option<(Term, Lsn)>, RestoreError> {
+        let point = Listing::read(&self.bucket)?.points.last().map(|point| point.entry);
+        Ok(LogPart::list(&self.bucket)?.last().map(|part| part.last).max(point))
+    }
 }
 
 impl LogReader {

@@ -4,9 +4,11 @@
 
 use anyhow::Context;
 use daybook::SHARD;
+use daybook_cluster_api::BucketLog;
 use daybook_command::state_machine::EntryId;
 use daybook_command::{Member, MemberId};
 use daybook_membership::{Prefix, PromotionPlan};
+use daybook_shard::Storage;
 use daybook_state::apply::{Mismatch, ShardState};
 use daybook_types::{Lsn, NodeId, ShardId};
 
@@ -22,7 +24,7 @@ pub(super) fn begin_timeline(member: &StoppedMember, plan: &PromotionPlan) -> an
     let mut main = open_shard(member, SHARD)?;
     let timelines = ShardState::restore(&main.kv)?.derived().timelines().unwrap_or_default();
     if timelines.current_branch().is_none_or(|branch| branch.began != plan.id.time()) {
-        main = main.replayed_to(plan.lsn)?;
+        replay(member, &mut main, plan, plan.lsn)?;
         change_states(member, &main, plan)?;
     }
 
@@ -36,6 +38,7 @@ pub(super) fn begin_timeline(member: &StoppedMember, plan: &PromotionPlan) -> an
     let own = MemberId { node: NodeId(data.node_id), incarnation: data.incarnation };
     make_sole_voter(data, &main, own, &members, LostTime::after(&main, plan.id.time())?)?;
 
+    BucketLog::remove_files(&data.path)?;
     complete(member, [member.file.get().promotions, vec![plan.id]].concat())
 }
 
@@ -81,11 +84,15 @@ fn promote_replica(
     let data = &member.data;
     let node = NodeId(data.node_id);
     let planned = main.derived().shard_map().borrow().find(id)?.replica_on(node);
-    if planned.is_none_or(|planned| Some(planned.incarnation) != usable_replica(data, id)) {
+    let is_usable = planned.is_some_and(|planned| Some(planned.incarnation) == usable_replica(data, id));
+    if !is_usable {
         data.delete_replica(id)?;
     }
 
-    let shard = open_shard(member, id)?.replayed_to(at)?;
+    let mut shard = open_shard(member, id)?;
+    if is_usable {
+        replay(member, &mut shard, plan, at)?;
+    }
     let mut replica = ShardState::restore(&shard.kv)?;
     let mismatches = main.align_replica(id, &mut replica, shard.uncommitted_term)?;
     let (identity, entry) = main.promote_data_shard(id, node, &plan.peers, last_entry(&shard)?);
@@ -95,4 +102,16 @@ fn promote_replica(
     remove_replication_files(&data.path, id)?;
     make_sole_voter(data, &shard, identity, &[], lost)?;
     Ok(mismatches)
+}
+
+/// Applies the entries up to `last`: first those of the standby, and then those that the plan has taken from the bucket.
+fn replay(member: &StoppedMember, shard: &mut StoppedShard, plan: &PromotionPlan, last: Lsn) -> anyhow::Result<()> {
+    let later =
+        BucketLog::load(&member.data.path, plan.id, shard.id).context("can't read the entries of the bucket")?;
+    let mut entries = shard.read_log(last)?;
+    later.extend(shard.id, Storage::checkpoint_id(&shard.kv)?, &mut entries);
+    shard.uncommitted_term = shard.uncommitted_term.max(later.last(shard.id).map(|(term, _)| term));
+
+    let kept = entries.into_iter().take_while(|entry| entry.lsn <= last);
+    shard.apply(ShardState::restore(&shard.kv)?, kept.map(Ok))
 }

@@ -14,6 +14,8 @@ pub struct PromoteRequest {
     pub without: Vec<u32>,
     /// Continue even if no standby has all data shards at one LSN.
     pub accept_gaps: bool,
+    /// Do not look for later writes in the bucket.
+    pub without_bucket: bool,
 }
 
 /// From where the cluster continues.

@@ -17,7 +17,7 @@ use daybook_types::{NodeId, ShardId, TimestampMs};
 use daybook_world::{Clock, RealClock};
 use tokio::task::spawn_blocking;
 
-use super::refused;
+use super::{BucketLog, refused};
 use crate::local::Local;
 use crate::local_shard::{LocalShard, StoredReplica};
 use crate::peer::wire::SnapshotPart;
@@ -30,12 +30,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Debug, Codec)]
 pub(super) enum Question {
-    /// Answered with the [`Prefix`] of the member.
+    /// Answered with the [`Prefix`] of the member, which can include the later entries in the bucket.
     #[codec(tag = 0)]
-    Prefix,
+    Prefix { with_bucket: bool },
     /// Makes the member begin a timeline. Answered likewise.
     #[codec(tag = 1)]
-    Promote { peers: Vec<NodeId>, accept_gaps: bool },
+    Promote { peers: Vec<NodeId>, accept_gaps: bool, with_bucket: bool },
     /// Answered with the baseline of a promotion, or with no bytes if that is no longer stored.
     #[codec(tag = 2)]
     Baseline(PromotionId),
@@ -78,8 +78,10 @@ impl Local {
 
     async fn answer_question(&self, question: Question) -> Result<Bytes, ChangeError> {
         match question {
-            Question::Prefix => Ok(encode(&self.own_prefix().await?)),
-            Question::Promote { peers, accept_gaps } => Ok(encode(&self.plan_promotion(peers, accept_gaps).await?)),
+            Question::Prefix { with_bucket } => Ok(encode(&self.own_prefix(with_bucket).await?.0)),
+            Question::Promote { peers, accept_gaps, with_bucket } => {
+                Ok(encode(&self.plan_promotion(peers, accept_gaps, with_bucket).await?))
+            }
             Question::Baseline(id) => {
                 Ok(self.main_index()?.get(Space::Meta, id.key().as_bytes()).map_err(retry)?.unwrap_or_default())
             }
@@ -94,8 +96,13 @@ impl Local {
         }
     }
 
-    async fn plan_promotion(&self, peers: Vec<NodeId>, accept_gaps: bool) -> Result<Prefix, ChangeError> {
-        let prefix = self.own_prefix().await?;
+    async fn plan_promotion(
+        &self,
+        peers: Vec<NodeId>,
+        accept_gaps: bool,
+        with_bucket: bool,
+    ) -> Result<Prefix, ChangeError> {
+        let (prefix, later) = self.own_prefix(with_bucket).await?;
         if let Some(shard) = prefix.gaps.first().filter(|_| !accept_gaps) {
             return Err(refused(format!(
                 "no standby has all shards at one LSN: on node {}, data shard {shard} is not open or was still catching \
@@ -106,6 +113,10 @@ impl Local {
 
         let earliest = self.main.shard.timelines().current_branch().map_or(0, |branch| branch.began.0) + 1;
         let id = PromotionId::new(TimestampMs(RealClock.now_ms().max(earliest)), prefix.node);
+        let data = self.main.snapshots.data_dir.clone();
+        let stored = spawn_blocking(move || later.store(&data, id)).await.map_err(retry)?;
+        stored.map_err(|error| Retry(format!("cannot store the entries of the bucket: {error}")))?;
+
         let members = self.main.shard.members();
         let addresses = members.iter().map(|member| (member.id.node, self.main.address_of(member))).collect();
         let plan = TimelineChange::Promoting(PromotionPlan {
@@ -121,11 +132,17 @@ impl Local {
         Ok(prefix)
     }
 
-    async fn own_prefix(&self) -> Result<Prefix, ChangeError> {
+    /// Also returns the entries that the prefix takes from the bucket.
+    async fn own_prefix(&self, with_bucket: bool) -> Result<(Prefix, BucketLog), ChangeError> {
         let replicas: Vec<_> = self.replicas.lock().values().filter_map(StoredReplica::open).cloned().collect();
         let main = Arc::clone(&self.main);
         let node = main.member.id.node;
-        let found = spawn_blocking(move || main.find_prefix(&replicas)).await.map_err(retry)?;
+        let shards = [&main].into_iter().chain(&replicas).cloned().collect();
+        let later = if with_bucket { BucketLog::download(shards).await? } else { BucketLog::default() };
+
+        let found = spawn_blocking(move || main.find_prefix(&replicas, &later).map(|prefix| (prefix, later)))
+            .await
+            .map_err(retry)?;
         found.map_err(|error| {
             Retry(format!("cannot read the log of node {node}: {error}; try again, or use --without {node}"))
         })
@@ -134,17 +151,19 @@ impl Local {
 
 impl LocalShard {
     /// Replays the log of shard 0 on a copy of its state. Its last entries are not known to be committed.
-    fn find_prefix(&self, replicas: &[Arc<Self>]) -> io::Result<Prefix> {
+    fn find_prefix(&self, replicas: &[Arc<Self>], later: &BucketLog) -> io::Result<Prefix> {
         let changed = || Error::other("it has changed meanwhile");
         let kv = self.repairs.index.upgrade().ok_or_else(changed)?;
         let wal = self.wal.upgrade().ok_or_else(changed)?;
 
         let applied = self.shard.applied();
-        let ends: BTreeMap<_, _> = replicas.iter().filter_map(|one| Some((one.shard.id(), one.end()?))).collect();
+        let ends: BTreeMap<_, _> = replicas.iter().filter_map(|one| Some((one.shard.id(), one.end(later)?))).collect();
         let checkpoint = Storage::checkpoint_id(&kv).map_err(Error::other)?;
         let mut prefix = Prefix::of_checkpoint(self.member.id.node, &kv).map_err(Error::other)?;
         let mut state = ShardState::restore(&kv).map_err(Error::other)?;
-        prefix.extend(&mut state, &Replay::entries_after(&wal, checkpoint)?, applied, &ends)?;
+        let mut entries = Replay::entries_after(&wal, checkpoint)?;
+        later.extend(self.shard.id(), checkpoint, &mut entries);
+        prefix.extend(&mut state, &entries, applied, &ends)?;
 
         if Storage::checkpoint_id(&kv).map_err(Error::other)? != checkpoint {
             return Err(changed());
@@ -158,10 +177,11 @@ impl LocalShard {
     }
 
     /// `None` if this replica is empty.
-    fn end(&self) -> Option<ReplicaEnd> {
+    fn end(&self, later: &BucketLog) -> Option<ReplicaEnd> {
         let wal = self.wal.upgrade()?;
         let placed = self.shard.stage_progress().borrow().placed;
-        Some(ReplicaEnd { incarnation: self.member.id.incarnation, last: wal.last().max(wal.purged())?, placed })
+        let last = later.last(self.shard.id()).or(wal.last().max(wal.purged()))?;
+        Some(ReplicaEnd { incarnation: self.member.id.incarnation, last, placed })
     }
 }
 

@@ -24,11 +24,14 @@ pub struct PromoteArguments {
     /// Continue even if no standby has received all data shards up to the same point in the log. Transactions can then be incomplete.
     #[arg(long)]
     accept_gaps: bool,
+    /// Do not look for later writes in the bucket, for example because it does not answer. Such writes are lost.
+    #[arg(long)]
+    without_bucket: bool,
 }
 
 pub fn run(session: &Session, arguments: PromoteArguments) -> anyhow::Result<()> {
-    let PromoteArguments { primary_is_stopped, without, accept_gaps } = arguments;
-    let request = PromoteRequest { primary_is_stopped, without, accept_gaps };
+    let PromoteArguments { primary_is_stopped, without, accept_gaps, without_bucket } = arguments;
+    let request = PromoteRequest { primary_is_stopped, without, accept_gaps, without_bucket };
     let mut report: PromotionReport =
         Client::new(session)?.post_without_timeout(ROUTE, &serde_json::to_string(&request)?)?;
     if report.state == PromotionState::Started {
@@ -49,7 +52,7 @@ pub fn run(session: &Session, arguments: PromoteArguments) -> anyhow::Result<()>
 
 /// All members restart meanwhile, so errors are expected.
 fn wait_until_done(session: &Session, request: PromoteRequest, node: u32) -> anyhow::Result<PromotionReport> {
-    let body = serde_json::to_string(&PromoteRequest { primary_is_stopped: false, ..request })?;
+    let body = serde_json::to_string(&PromoteRequest { primary_is_stopped: false, without_bucket: true, ..request })?;
     let deadline = Instant::now() + WAIT_MAX;
     loop {
         std::thread::sleep(POLL_INTERVAL);
