@@ -235,7 +235,7 @@ def test_new_metadata_does_not_reveal_a_deleted_stream():
         for metadata in [{"$maxCount": 100}, {"$tb": 0}]:
             store.set_stream_metadata("file-1", metadata=metadata)
             assert labels_of(store.get_stream("file-1")) == []
-            assert labels_of(store.get_stream("$ce-file", resolve_links=True)) == []
+            assert "old" not in app.get("/all?category=file")
             app.expect("SELECT * FROM labels", [])
 
         app.run("stream", "scavenge")

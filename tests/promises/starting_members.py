@@ -101,10 +101,7 @@ def test_a_removed_node_deletes_its_data_only_as_a_new_pod_beside_a_running_clus
 @long_tier
 def test_empty_nodes_found_no_cluster_beside_a_bucket_that_has_one():
     with temporary_directory() as directory:
-        s3 = SeaweedFs(directory / "s3").start()
-        # The S3 server treats each directory below /buckets as a bucket.
-        urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{s3.ports['filer.port']}/buckets/data/", method="POST"))
-        tier = {"tier.url": URL, "tier.endpoint": f"http://{s3.plain_address}", "tier.access_key_id": ACCESS_KEY, "tier.secret_access_key": SECRET_KEY}
+        tier = start_bucket(directory)
         flags = [f"--set={key}={value}" for key, value in tier.items()]
 
         settings = tier | {"tier.interval_ms": 200, "cluster.secret": OLD}
@@ -157,3 +154,11 @@ def temporary_directory():
             yield pathlib.Path(directory)
         finally:
             end_all(keep=earlier)
+
+
+def start_bucket(directory):
+    """Returns the settings with which a server uses it."""
+    s3 = SeaweedFs(directory / "s3").start()
+    # The S3 server treats each directory below /buckets as a bucket.
+    urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{s3.ports['filer.port']}/buckets/data/", method="POST"))
+    return {"tier.url": URL, "tier.endpoint": f"http://{s3.plain_address}", "tier.access_key_id": ACCESS_KEY, "tier.secret_access_key": SECRET_KEY}

@@ -3,9 +3,11 @@
 The model saves only rows. So an operation that changes anything else in Daybook discards `world.backup`.
 """
 
+import contextlib
 import shutil
 from dataclasses import dataclass
 
+import psycopg
 from harness import wait_until
 from steps import Failure, operation
 
@@ -44,6 +46,22 @@ def restore(world):
     # The restored server is another cluster, which cannot update this backup.
     shutil.rmtree(world.directory / "backup")
     world.backup = None
+    wait_until("the sink of Daybook's own tables", lambda: accept_lost_writes(world))
+
+
+def accept_lost_writes(world):
+    """Returns whether the sink has continued. Only this one may need an operator, because the others read captured tables."""
+    if world.node.sql("SELECT 1 FROM daybook.sinks WHERE name = 'inventory_out' AND last_error LIKE 'the target has writes%'"):
+        world.node.sql("ALTER SINK inventory_out RELOAD")
+        wait_until("the load", lambda: has_continued(world))
+    return has_continued(world)
+
+
+def has_continued(world):
+    with contextlib.suppress(psycopg.errors.QueryCanceled):
+        world.node.sql("WAIT FOR SINK inventory_out TIMEOUT 200")
+        return True
+    return False
 
 
 def try_backup(world):

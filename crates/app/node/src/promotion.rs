@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use daybook::DataDir;
+use daybook_cluster_api::BucketLog;
 use daybook_membership::{ChangeError, PROMOTIONS_MAX, PromotionId, TimelineChange};
 use daybook_settings::Settings;
 use daybook_types::ShardId;
@@ -57,6 +58,7 @@ pub(crate) fn usable_replica(data: &DataDir, shard: ShardId) -> Option<u32> {
 
 /// Records that the directory is on the timeline of the last of `promotions`.
 fn complete(member: &StoppedMember, mut promotions: Vec<PromotionId>) -> anyhow::Result<()> {
+    BucketLog::remove_files(&member.data.path)?;
     promotions.drain(..promotions.len().saturating_sub(PROMOTIONS_MAX));
     Ok(member.file.update(|file| {
         file.promotions = promotions;

@@ -5,8 +5,8 @@
 //! Events since the last checkpoint are indexed in memory (a `generation`). Older ones are in the index store, where
 //! a stream costs a few keys and no memory.
 //!
-//! Invariants: versions and positions are assigned without gaps in apply order; an event's location never changes;
-//! every event is in memory or in the store, because a generation is released only after its checkpoint.
+//! Invariants: versions and positions are assigned in apply order, and without gaps in one timeline; an event's location never
+//! changes; every event is in memory or in the store, because a generation is released only after its checkpoint.
 //!
 //! Files:
 //! - `expected_version_and_retries.rs`, `condition.rs`: the rules for appends.
@@ -14,6 +14,7 @@
 //! - `index.rs`, `lookup.rs`: finding events.
 //! - `first_events.rs`: the streams in the order of their creation.
 //! - `limited_streams.rs`: the streams that can have hidden events.
+//! - `position_gaps.rs`: the positions that a restore or a promotion has skipped.
 //! - `waiters.rs`: waking the subscriptions of a stream.
 //! - `generation.rs`, `stored.rs`, `term.rs`: the contents of the index, in memory and in the store.
 

@@ -38,7 +38,6 @@ pub(super) fn begin_timeline(member: &StoppedMember, plan: &PromotionPlan) -> an
     let own = MemberId { node: NodeId(data.node_id), incarnation: data.incarnation };
     make_sole_voter(data, &main, own, &members, LostTime::after(&main, plan.id.time())?)?;
 
-    BucketLog::remove_files(&data.path)?;
     complete(member, [member.file.get().promotions, vec![plan.id]].concat())
 }
 

@@ -11,7 +11,7 @@ use daybook_connector_statements::sink::SinkState;
 use daybook_connector_statements::source::{Polled, SourceControl};
 use daybook_handle::{CLOCK_TOPIC, ShardClient};
 use daybook_types::TopicId;
-use daybook_view::SinkPlan;
+use daybook_view::{SinkFeed, SinkPlan};
 use tokio::time::sleep;
 
 use super::{FAILED_PAUSE, Runner, id_of};
@@ -36,8 +36,12 @@ impl Runner {
         for (source, topic) in topics.filter_map(|topic| captured(&self.log.shard, *topic)) {
             inputs.entry(source).or_default().insert(topic);
         }
+
+        // A sink that appends would send all its records a second time.
+        let has_upserts = plans.iter().all(|plan| matches!(plan.feed, SinkFeed::View(_)));
+        let remedy = if has_upserts { "run ALTER SINK … RELOAD" } else { "drop the source" };
         for (source, topics) in inputs {
-            self.wait_for_source(&*control, &source, &topics).await?;
+            self.wait_for_source(&*control, &source, &topics, remedy).await?;
         }
         Ok(())
     }
@@ -63,9 +67,8 @@ impl Runner {
 
     /// Never returns. The operator's statement changes the definition, and the supervisor then starts another run.
     pub(super) async fn wait_for_operator(&mut self, reason: String) {
-        tracing::error!(sink = self.sink.name, reason, "sink waits for an operator");
         loop {
-            self.report(SinkState::Waiting, reason.clone(), false).await;
+            self.report(SinkState::Failed, reason.clone(), false).await;
             sleep(FAILED_PAUSE).await;
         }
     }
@@ -88,11 +91,11 @@ impl Runner {
         control: &dyn SourceControl,
         source: &str,
         topics: &BTreeSet<String>,
+        remedy: &str,
     ) -> Result<(), Fault> {
         let reason = format!(
             "after a restore or a promotion, the sink writes only when source \"{source}\" has caught up and has compared its \
-             tables; daybook.sources and daybook.source_tables show the progress. To send the present rows without \
-             waiting, run ALTER SINK … RELOAD"
+             tables; daybook.sources and daybook.source_tables show the progress. If the database is gone, {remedy}"
         );
 
         let mut since = Instant::now();

@@ -3,8 +3,8 @@
 //! The standby downloads them while it plans its promotion, and stores them in files. When it restarts to carry out the
 //! plan, it therefore no longer depends on the bucket.
 //!
-//! The bucket has only committed entries, whereas the last entries of a standby can be from a replaced leader. So the
-//! download begins after the last *applied* entry, and replaces the rest of the standby's log.
+//! The bucket has only committed entries, whereas the last entries of a standby can be from a replaced leader. If the
+//! bucket does not continue them, the download begins after the last *applied* entry, and replaces the rest of the log.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use daybook_membership::{ChangeError, PromotionId};
 use daybook_shard::{Replay, Storage};
-use daybook_tier::{decode_entries, encode_entries};
+use daybook_tier::{Tier, decode_entries, encode_entries};
 use daybook_types::{Lsn, ShardId, Term};
 use daybook_wal::Record;
 use tokio::sync::oneshot;
@@ -109,7 +109,7 @@ async fn newest_entry(shard: &LocalShard) -> io::Result<Option<(Term, Lsn)>> {
     answer.map_err(Error::other)?.map_err(Error::other)
 }
 
-/// The entries after the applied ones, up to `newest` at least. Empty if the standby has that entry itself.
+/// The entries that the standby lacks, up to `newest` at least. Empty if the standby has that entry itself.
 fn missing_entries(shard: &LocalShard, newest: (Term, Lsn), bytes_max: usize) -> io::Result<Vec<Record>> {
     let (Some(kv), Some(wal), Some(tier)) = (shard.repairs.index.upgrade(), shard.wal.upgrade(), &shard.snapshots.tier)
     else {
@@ -118,12 +118,23 @@ fn missing_entries(shard: &LocalShard, newest: (Term, Lsn), bytes_max: usize) ->
     let checkpoint = Storage::checkpoint_id(&kv).map_err(Error::other)?;
     let own = Replay::entries_after(&wal, checkpoint)?.into_iter().map(|entry| (entry.term, entry.lsn));
     let own = Vec::from_iter(own);
-    if own.last().copied().or(checkpoint) >= Some(newest) {
+    let last = own.last().copied().or(checkpoint).unwrap_or_default();
+    if last >= newest {
         return Ok(Vec::new());
     }
 
     let applied = shard.shard.applied();
-    let mut last = own.into_iter().rfind(|(_, lsn)| *lsn <= applied).or(checkpoint).unwrap_or_default();
+    let committed = own.into_iter().rfind(|(_, lsn)| *lsn <= applied).or(checkpoint).unwrap_or_default();
+    match read_log(tier, last, newest, bytes_max) {
+        Err(gap) if gap.kind() == ErrorKind::NotFound && committed < last => {
+            read_log(tier, committed, newest, bytes_max)
+        }
+        entries => entries,
+    }
+}
+
+/// The entries after `last`. Fails with `NotFound` if the bucket lacks one of them before `newest`.
+fn read_log(tier: &Tier, mut last: (Term, Lsn), newest: (Term, Lsn), bytes_max: usize) -> io::Result<Vec<Record>> {
     let mut reader = tier.log_after(last);
     reader.list().map_err(Error::other)?;
 
@@ -131,8 +142,11 @@ fn missing_entries(shard: &LocalShard, newest: (Term, Lsn), bytes_max: usize) ->
     let mut bytes = 0;
     while last < newest {
         let part = reader.read().map_err(Error::other)?;
-        let gap = || Error::other(format!("it ends at LSN {}, but lacks the entry after LSN {}", newest.1, last.1));
-        last = part.last().map(|entry| (entry.term, entry.lsn)).ok_or_else(gap)?;
+        let Some(entry) = part.last() else {
+            let gap = format!("it ends at LSN {}, but lacks the entry after LSN {}", newest.1, last.1);
+            return Err(Error::new(ErrorKind::NotFound, gap));
+        };
+        last = (entry.term, entry.lsn);
 
         bytes += bytes_of(&part);
         if bytes > bytes_max {

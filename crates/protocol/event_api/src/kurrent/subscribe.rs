@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use daybook_auth::Operation;
 use daybook_event_store::{AllFrom, EventScope, EventStore, FollowFrom, Followed, Recorded, StreamFrom, Target};
+use daybook_handle::PositionGaps;
 use daybook_types::{Position, StreamVersion};
 use prost_types::Timestamp;
 use uuid::Uuid;
@@ -35,8 +36,9 @@ pub(super) async fn follow(
     store.authorize(Operation::Read, begun.target.scope()).map_err(|error| error_code::denied(&error))?;
     let confirmation = SubscriptionConfirmation { subscription_id: Uuid::new_v4().to_string() };
     answers.send(ReadResp { content: Some(Content::Confirmation(confirmation)) }).await?;
+    let gaps = store.shard().streams().gaps();
     let mut follower =
-        Follower { store, how, answers, what: begun.what, last: begun.last, last_checkpoint: begun.last };
+        Follower { store, how, answers, what: begun.what, last: begun.last, last_checkpoint: begun.last, gaps };
     let mut subscription = store.subscribe(begun.target, begun.from, SCAN_EVENTS_MAX);
     while let Some(followed) = subscription.next().await {
         follower.take(followed.map_err(|error| error_code::of_read(&error))?).await?;
@@ -68,6 +70,7 @@ struct Follower<'a> {
     last: Option<u64>,
     /// The position of the last checkpoint; at first, the position after which the subscription begins.
     last_checkpoint: Option<u64>,
+    gaps: PositionGaps,
 }
 
 impl SubscriptionTarget {
@@ -184,6 +187,8 @@ impl Follower<'_> {
         let interval = interval as u64;
         loop {
             let due = self.last_checkpoint.map_or(interval.checked_sub(1), |last| last.checked_add(interval));
+            // A restore can have skipped billions of positions.
+            let due = due.map(|due| self.gaps.first_from(Position(due)).0);
             let Some(due) = due.filter(|due| *due <= position) else { return Ok(()) };
             self.checkpoint(due).await?;
         }

@@ -40,7 +40,8 @@ impl ShardState {
         self.derived.transactions.write().fence_all();
         self.warn_sinks_of_lost_entries();
         self.streams.skip_positions(new.skipped_positions);
-        self.derived.lost_epochs.write().push(self.timeline_start(&new));
+        let start = self.timeline_start(&new);
+        self.derived.lost_epochs.write().push(start);
         self.changed.has_new_timeline = true;
     }
 

@@ -92,7 +92,7 @@ fn a_backup_taken_during_transactions_restores_each_of_them_completely_or_not_at
     let new = root.path().join("new");
     let restore = format!("restore {backup}");
     let report = on(&new.join("member-1"), &restore).unwrap();
-    assert!(!report.contains("offsets"), "{report}");
+    assert!(!report.contains(", offsets"), "{report}");
     assert!(on(&new.join("member-1"), "log verify").unwrap().contains("shard 2"));
 
     let mut cluster = Cluster::start(launch(&new), 3);
