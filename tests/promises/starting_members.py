@@ -12,6 +12,7 @@ import uuid
 from harness import WAIT_SECONDS_MAX, Cluster, Daybook, SeaweedFs, end_all, long_tier, wait_until
 from harness.process import RUNNING
 from harness.seaweedfs import ACCESS_KEY, SECRET_KEY
+from three_members import running_cluster, sql
 
 OLD, NEW = "the-old-secret-of-the-cluster", "the-new-secret-of-the-cluster"
 URL = "s3://data/daybook"
@@ -154,6 +155,24 @@ def temporary_directory():
             yield pathlib.Path(directory)
         finally:
             end_all(keep=earlier)
+
+
+@long_tier
+def test_a_new_member_copies_a_view_with_a_long_history():
+    short_log = {"wal.segment_bytes": "1MiB", "checkpoint.wal_bytes": "1MiB", "cluster.log_keep_bytes": "1MiB", "checkpoint.interval_ms": 200}
+    with running_cluster(short_log, size=1) as cluster:
+        first = cluster.members[0]
+        for topic, count in [("short", 10), ("long", 100_001)]:
+            first.run("topic", "create", topic)
+            first.run("produce", topic, input=("x" * 100 + "\n") * count)
+            sql(first, f"CREATE MATERIALIZED VIEW {topic} AS SELECT count(*) FROM records('{topic}')")
+        assert sql(first, "SELECT * FROM short, long") == [(10, 100_001)]
+
+        new = cluster.add()
+        first.run("produce", "long", input="later\n")
+        assert sql(new, "SELECT * FROM short, long") == [(10, 100_002)]
+        copies = [line for line in new.log.read_text().splitlines() if "copied a view" in line]
+        assert len(copies) == 1 and "long" in copies[0], copies
 
 
 def start_bucket(directory):

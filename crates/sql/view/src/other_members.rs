@@ -28,14 +28,18 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const ARRIVAL_COPIES_MAX: usize = 3;
 /// How long such a relation waits for the first reports after a start.
 const REPORTS_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Fewer records are read in about a second, so a member that lacks a relation does not wait for a copy.
+const REPLAYED_OFFSETS_MAX: i64 = 100_000;
 
 impl RunContext {
-    /// Copies the state of a relation that was placed on this member, if another member has it.
+    /// Copies the state of a relation from another member, if it was placed on this one, or if this one has joined and
+    /// would have to read a long history.
     ///
     /// A view that reads only stored relations cannot continue the changes of another member, so it is built from their rows.
     pub fn copy_arriving(&self) -> Result<(), RunError> {
         let topics = &self.origin.topics;
-        if self.shared.presence() != Presence::Arriving || topics.named.is_empty() && !topics.has_all_events {
+        let prefers_copy = self.shared.presence() == Presence::Arriving || self.lacks_long_history();
+        if !prefers_copy || topics.named.is_empty() && !topics.has_all_events {
             return Ok(());
         }
 
@@ -53,6 +57,34 @@ impl RunContext {
         }
         self.shared.set_state(ViewState::Opening);
         Ok(())
+    }
+
+    fn lacks_long_history(&self) -> bool {
+        // All members build a relation together if it is created while they run.
+        let is_created_now = self.complete_at.lock().is_some();
+        if is_created_now
+            || has_checkpoint(&self.dir)
+            || self.options.other_members.is_none()
+            || !self.shard.is_replicated()
+        {
+            return false;
+        }
+
+        let inputs = &self.origin.topics;
+        let catalog = self.shard.catalog();
+        let named = inputs.named.keys().filter_map(|name| catalog.topic(name));
+        let of_events = catalog.topics().filter(|topic| inputs.has_all_events && topic.settings.streams);
+
+        let mut offsets = 0;
+        for id in named.chain(of_events).flat_map(|topic| topic.partition_ids()) {
+            let Some(ends) = self.shard.partition(id) else { continue };
+            offsets = (ends.end_offset.0 - ends.start_offset.0).saturating_add(offsets);
+            let needs_bucket = self.shard.local_from(id).is_some_and(|local| local > ends.start_offset);
+            if needs_bucket || offsets > REPLAYED_OFFSETS_MAX {
+                return true;
+            }
+        }
+        false
     }
 
     /// Waits until another member has the view, and copies it. The view is stalled for as long as none can have it.
@@ -82,7 +114,7 @@ impl RunContext {
     /// Replaces the stored state by that of `node`. After a failure the old state remains, and asks for a copy again.
     pub fn copy_from(&self, node: NodeId) -> Result<(), RunError> {
         let view = self.shared.name();
-        tracing::info!(%view, from = node.0, "copying a view, because it has moved here or input that it needs was removed");
+        tracing::info!(%view, from = node.0, "copying a view, because it is new on this member or input that it needs was removed");
         // The pause limits the rate of copies if input is removed again before the view has caught up.
         let is_first = self.shared.status.note_copy() == 0;
         if self
