@@ -14,8 +14,9 @@ from steps import SEEDS, Failure, migration, operation, require
 
 @migration(weight=3, table=CAPTURED, column=("score", "score", "label", "tenant"), type=("same", "other"), ending=("commit", "autocommit"))
 def replace_column(world, table, column, type, ending):
-    world.separate(table, "replacement")
     replaced = table.columns[column]
+    # If the table is replaced too, the source continues the column by its name, and so keeps its earlier names.
+    world.separate(table, "replacement after a swap" if has_successor(table, replaced) else "replacement")
     if type == "other":
         replaced.type = other_type(replaced.type)
     if has_successor(table, replaced):
