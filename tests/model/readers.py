@@ -2,6 +2,7 @@
 
 import contextlib
 import random
+import re
 
 import health
 import psycopg
@@ -93,7 +94,10 @@ def indexes(world, seed):
 
 @reader()
 def as_of(world):
-    """Reads what other readers have seen earlier. Daybook may refuse only what is before its history."""
+    """Reads what other readers have seen earlier. Daybook may refuse only what is before its history, or inside a combined step.
+
+    After a kill, a relation repeats its last steps. It can then combine those that a reader has seen separately.
+    """
     for relation, snapshots in world.snapshots.items():
         for lsn, expected in snapshots:
             if relation in world.stopped_views:
@@ -101,8 +105,8 @@ def as_of(world):
                 continue
             try:
                 actual = world.in_daybook(f"{world.schema.query(relation)} AS OF LSN {lsn}")
-            except psycopg.errors.InvalidParameterValue:
-                if lsn >= oldest_lsn(world, relation):
+            except psycopg.errors.InvalidParameterValue as error:
+                if lsn >= oldest_lsn(world, relation) and not is_in_combined_step(lsn, error):
                     raise
                 continue
             expect_rows(f"the past of {relation}", actual, expected)
@@ -227,6 +231,11 @@ def remember(world, relation):
         [(lsn,)] = world.node.sql("SHOW daybook.lsn")
         snapshots.append((int(lsn), rows))
         del snapshots[:-SNAPSHOTS_MAX]
+
+
+def is_in_combined_step(lsn, error):
+    step = re.search(r"skipped from LSN (\d+) to (\d+) in one step", str(error))
+    return step and int(step[1]) < lsn < int(step[2])
 
 
 def oldest_lsn(world, relation):
