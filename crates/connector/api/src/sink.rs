@@ -43,7 +43,7 @@ use uuid::Uuid;
 pub use batch::{Origin, RefusedRow, SinkBatch, record_schema};
 pub use column_ids::{ColumnIds, ColumnRename};
 pub use daybook_connector_statements::options::{TLS_OPTIONS, is_loopback};
-pub use daybook_connector_statements::sink::{ColumnDescription, SinkTableName, TableDescription};
+pub use daybook_connector_statements::sink::{ColumnDescription, SinkTableName, TableCounters, TableDescription};
 pub use daybook_net::http::{exchange, with_causes};
 pub use error::TargetError;
 pub use group::{Delivery, RefusedRows, TargetGroup};

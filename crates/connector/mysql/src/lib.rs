@@ -3,7 +3,8 @@
 //! The position is a set of GTIDs, which is stored with the rows. Existing rows are copied in chunks, and each chunk is
 //! written at the position in the binlog where it was current (`docs/decisions/0114-copying-mysql-tables.md`).
 //!
-//! - Options and the server: `kind`, `connection`, `server_settings`, `table_definitions`, `generated_columns`, `grants`
+//! - Options and the server: `kind`, `connection`, `server_settings`, `table_definitions`, `generated_columns`, `grants`,
+//!   `auto_increment`
 //! - One run: `capture`, `output`, `progress`
 //! - Reading the binlog: `binlog`, `binlog_bytes`, `gtid`, `statement`, `xa`
 //! - Values and records: `types_and_values`, `charset`, `collation`, `records`
@@ -12,6 +13,7 @@
 //! - Cascades: `foreign_keys` chooses which are followed, and `capture/cascades` applies them
 //! - The checks after a failover or a restore: `failover_check`
 
+mod auto_increment;
 mod binlog;
 mod binlog_bytes;
 mod capture;
@@ -40,7 +42,7 @@ mod xa;
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_connector_api::source::{CaptureError, SourceContext, Upstream};
-use daybook_connector_statements::source::{DatabaseSource, Lineage, UpstreamTable};
+use daybook_connector_statements::source::{DatabaseSource, Lineage, TableName, UpstreamCounter, UpstreamTable};
 use daybook_database::StepWriter;
 
 use crate::binlog::Binlog;
@@ -83,6 +85,14 @@ impl Upstream for MySqlUpstream {
         let capture = Capture::open(context, &writer.progress(), output).await?;
         steps.task.spawn(capture.run());
         writer.follow(self, steps).await
+    }
+
+    async fn counters(
+        &self,
+        source: &DatabaseSource,
+        tables: &[TableName],
+    ) -> Result<Vec<UpstreamCounter>, CaptureError> {
+        auto_increment::read(source, tables).await
     }
 
     async fn tables(&self, context: &SourceContext, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {

@@ -28,7 +28,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use daybook_connector_api::sink::{
     BatchRefusals, ColumnIds, Contents, Epoch, LOAD_COMMIT_INTERVAL, RefusedRow, RefusedRows, SinkBatch, SinkMode,
-    SinkPosition, TargetError, TargetGroup, TargetKind, TargetSpec, WriteVersion,
+    SinkPosition, TableCounters, TargetError, TargetGroup, TargetKind, TargetSpec, WriteVersion,
 };
 use futures::future::try_join_all;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -225,9 +225,9 @@ impl TargetGroup for PostgresTarget {
         self.column_ids(table).is_some() && !self.tables[table].is_provisional
     }
 
-    async fn finish(&mut self) -> Result<Vec<String>, TargetError> {
+    async fn finish(&mut self, counters: &TableCounters) -> Result<Vec<String>, TargetError> {
         let session = self.session().await?;
-        sequences::advance(&session.connection, &session.tables).await
+        sequences::advance(&session.connection, &session.tables, counters).await
     }
 
     fn notices(&self) -> Vec<String> {

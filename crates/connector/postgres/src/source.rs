@@ -12,7 +12,7 @@
 //! - The server: `connection`, `error`, `locks`, `slot`, `slot_hold`, `publication`, `replication_stream`
 //! - One run: `capture`, `assemble_transactions`, `progress`, `stop_tables`
 //! - Tables: `catalog`, `table`, `renamed_tables`; which may be published in `replica_identity` and `set_replica_identity`;
-//!   grants in `table_facts`
+//!   grants in `table_facts`; the last ids in `sequences`
 //! - `ALTER TABLE`: `column_changes`, `column_numbers`, `assemble_transactions/migrations`;
 //!   second copies in `assemble_transactions/comparisons`
 //! - Children of `INHERITS`: `inheritance`, `assemble_transactions/children`
@@ -42,6 +42,7 @@ mod publication;
 mod renamed_tables;
 mod replica_identity;
 mod replication_stream;
+mod sequences;
 mod set_replica_identity;
 mod setup_and_cleanup;
 mod slot;

@@ -10,7 +10,8 @@ use daybook_command::SinkChange;
 use daybook_connector_api::lifecycle::Supervisor;
 use daybook_connector_api::sink::{SinkMode, TargetError, TargetGroup, TargetKind};
 use daybook_connector_statements::sink::{
-    ConnectorPolicy, ParkedRow, SinkControl, SinkDefinition, SinkOptions, SinkState, SinkStatus, Verification,
+    ConnectorPolicy, ParkedRow, SinkControl, SinkDefinition, SinkOptions, SinkState, SinkStatus, TableCounters,
+    Verification,
 };
 use daybook_connector_statements::source::SourceControl;
 use daybook_handle::{DefinitionId, DefinitionKind, ShardClient, StoredSink};
@@ -261,10 +262,10 @@ impl SinkControl for Sinks {
         Ok(self.open_target(sink, &options).await?.map(|target| target.notices()).unwrap_or_default())
     }
 
-    async fn finish(&self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError> {
+    async fn finish(&self, sink: &SinkDefinition, counters: &TableCounters) -> Result<Vec<String>, SqlError> {
         let options = self.0.environment.options_of(sink)?;
         let Some(mut target) = self.open_target(sink, &options).await? else { return Ok(Vec::new()) };
-        target.finish().await.map_err(|error| redacted(error.into(), &options))
+        target.finish(counters).await.map_err(|error| redacted(error.into(), &options))
     }
 
     fn statuses(&self) -> Result<Vec<SinkStatus>, SqlError> {

@@ -18,7 +18,7 @@ pub use crate::options::{
     ConnectorPolicy, SecretReference, secret_names, secrets_in_files, unknown_connection, without_credentials,
 };
 pub use bound_options::{BoundColumns, BoundExclusion, BoundOptions};
-pub use control::{ParkedRow, SinkControl, SinkState, SinkStatus, Verification};
+pub use control::{ParkedRow, SinkControl, SinkState, SinkStatus, TableCounters, Verification};
 pub use definition::{ExcludedTable, SinkDefinition, SinkInput, SinkMode, sink_of_view};
 pub use statement::{SinkAction, SinkAlteration, SinkStatement, WaitToken};
 pub use table::{ColumnDescription, SinkTableName, TableDescription};

@@ -34,7 +34,8 @@ pub use captured_table::{CapturedColumn, CapturedTable};
 pub use check_selection::{TableOutline, check_selection};
 pub use comparison::{ComparisonReason, RowDifference, TableDifference};
 pub use control::{
-    CaughtUp, Polled, SourceColumn, SourceControl, UpstreamTable, Verified, VerifiedTable, VerifyRequest,
+    CaughtUp, Polled, SourceColumn, SourceControl, UpstreamCounter, UpstreamTable, Verified, VerifiedTable,
+    VerifyRequest,
 };
 pub use database::{ChosenServer, DatabaseSource, Outbox, ReplicaIdentityMode, SkippedOperations, SnapshotMode};
 pub use daybook_text::{SqlError, quote_identifier};

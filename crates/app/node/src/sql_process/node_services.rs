@@ -9,7 +9,8 @@ use bytes::Bytes;
 use daybook_auth::{Access, AuditEvent};
 use daybook_connector_statements::sink::Verification;
 use daybook_connector_statements::source::{
-    CaughtUp, Polled, SourceControl, SourceDefinition, SourceStatus, UpstreamTable, Verified, VerifyRequest,
+    CaughtUp, Polled, SourceControl, SourceDefinition, SourceStatus, TableName, UpstreamCounter, UpstreamTable,
+    Verified, VerifyRequest,
 };
 use daybook_distance::{Distances, FrequentKey, Sample};
 use daybook_handle::ViewReport;
@@ -57,6 +58,8 @@ daybook_net::ipc::requests! {
         node.runtime.block_on(node.sources.tables(&parse(&source)?));
     EnsureSourceTopics fn ensure_source_topics(source: String, tables: Vec<UpstreamTable>) -> Result<(), SqlError> =
         node.runtime.block_on(node.sources.ensure_topics(&parse(&source)?, tables));
+    SourceCounters fn source_counters(source: String, tables: Vec<TableName>) -> Result<Vec<UpstreamCounter>, SqlError> =
+        node.runtime.block_on(node.sources.counters(&parse(&source)?, tables));
     MapSourcePosition fn map_source_position(source: String, position: String) -> Result<u64, SqlError> =
         node.runtime.block_on(node.sources.map_position(&parse(&source)?, position));
     RemoveUpstream fn remove_upstream(source: String) -> Result<Vec<String>, SqlError> =
@@ -134,6 +137,14 @@ impl SourceControl for NodeClient {
 
     async fn ensure_topics(&self, source: &SourceDefinition, tables: Vec<UpstreamTable>) -> Result<(), SqlError> {
         self.call(ToNode::ensure_source_topics(source.text(), tables)).await
+    }
+
+    async fn counters(
+        &self,
+        source: &SourceDefinition,
+        tables: Vec<TableName>,
+    ) -> Result<Vec<UpstreamCounter>, SqlError> {
+        self.call(ToNode::source_counters(source.text(), tables)).await
     }
 
     async fn map_position(&self, source: &SourceDefinition, position: String) -> Result<u64, SqlError> {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use daybook_connector_statements::sink::{ParkedRow, SinkControl, SinkDefinition, SinkStatus, Verification};
+use daybook_connector_statements::sink::{
+    ParkedRow, SinkControl, SinkDefinition, SinkStatus, TableCounters, Verification,
+};
 use daybook_handle::ShardClient;
 use daybook_session::{Sql, SqlError};
 use daybook_sink_runtime::Sinks;
@@ -53,8 +55,8 @@ impl SinkControl for MemberSinks {
         self.local.verify(name, repair).await
     }
 
-    async fn finish(&self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError> {
-        self.local.finish(sink).await
+    async fn finish(&self, sink: &SinkDefinition, counters: &TableCounters) -> Result<Vec<String>, SqlError> {
+        self.local.finish(sink, counters).await
     }
 
     async fn wait(&self, name: &str, lsn: Lsn) -> Result<(), SqlError> {

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use crate::sink::{ColumnIds, Contents, Epoch, RefusedRow, SinkBatch, SinkPosition, TargetError, WriteVersion};
+use crate::sink::{
+    ColumnIds, Contents, Epoch, RefusedRow, SinkBatch, SinkPosition, TableCounters, TargetError, WriteVersion,
+};
 
 /// One connection of a sink to the targets of all its tables.
 ///
@@ -76,7 +78,7 @@ pub trait TargetGroup: Send {
 
     /// Prepares the tables for the writes of an application, as `ALTER SINK … FINISH` requests. It is called on a connection
     /// without a claim. Returns notices for the user.
-    async fn finish(&mut self) -> Result<Vec<String>, TargetError> {
+    async fn finish(&mut self, _counters: &TableCounters) -> Result<Vec<String>, TargetError> {
         Ok(Vec::new())
     }
 

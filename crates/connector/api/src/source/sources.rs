@@ -9,7 +9,7 @@ use daybook_command::{AlterDefinition, ChangeDefinitions, CreateDefinition, Defi
 use daybook_connector_statements::options::SecretKeys;
 use daybook_connector_statements::source::{
     CaughtUp, ConnectorPolicy, DatabaseSource, Polled, Promotion, SourceControl, SourceDefinition, SourceKind,
-    SourceState, SourceStatus, SqlError, UpstreamTable, Verified, VerifyRequest,
+    SourceState, SourceStatus, SqlError, TableName, UpstreamCounter, UpstreamTable, Verified, VerifyRequest,
 };
 use daybook_event_store::EventStore;
 use daybook_handle::{
@@ -246,6 +246,15 @@ impl SourceControl for Sources {
             ensure_table_topic(self.shard(), &source, &topic, has_key).await?;
         }
         Ok(register_tables(self.shard(), &source, &tables).await?)
+    }
+
+    async fn counters(
+        &self,
+        source: &SourceDefinition,
+        tables: Vec<TableName>,
+    ) -> Result<Vec<UpstreamCounter>, SqlError> {
+        self.call(source, |upstream, context| async move { upstream.counters(&context.database()?, &tables).await })
+            .await
     }
 
     async fn map_position(&self, source: &SourceDefinition, position: String) -> Result<u64, SqlError> {

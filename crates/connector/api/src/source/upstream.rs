@@ -9,7 +9,7 @@ use daybook_catalog::{Topic, topic_config};
 use daybook_command::{AdvanceSource, CreateTopic, RegisterColumns};
 use daybook_connector_statements::options::tls_remedy;
 use daybook_connector_statements::source::{
-    DatabaseSource, Lineage, SourceDefinition, SourceKind, SourceStatus, UpstreamTable,
+    DatabaseSource, Lineage, SourceDefinition, SourceKind, SourceStatus, TableName, UpstreamCounter, UpstreamTable,
 };
 use daybook_event_store::EventStore;
 use daybook_handle::{ServiceHandle, ShardClient, ShardHandle};
@@ -53,6 +53,15 @@ pub trait Upstream: Send + Sync {
 
     /// The captured tables of a database, with SQL types that hold the values up to `progress`.
     async fn tables(&self, _context: &SourceContext, _progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
+        Ok(Vec::new())
+    }
+
+    /// The present counters of these tables of a database.
+    async fn counters(
+        &self,
+        _source: &DatabaseSource,
+        _tables: &[TableName],
+    ) -> Result<Vec<UpstreamCounter>, CaptureError> {
         Ok(Vec::new())
     }
 

@@ -1,38 +1,48 @@
-//! Advances the sequences of the target beyond the values that the sink has written. No sequence moves backwards.
+//! Advances the sequences of the target beyond all values that the application has used. No sequence moves backwards.
+//!
+//! The rows alone do not show those values. If the orders 99 and 100 were deleted, the highest id is 98, but links and other
+//! systems still know the two ids. So the counters of the captured database count too.
 
 use std::collections::BTreeSet;
 
-use daybook_connector_api::sink::TargetError;
+use daybook_connector_api::sink::{TableCounters, TargetError};
 
-use super::catalog::StoredColumn;
 use super::connection::{Connection, ask_owner, field};
 use super::names::quoted;
 use super::table::Table;
-
-/// The sequences that a column of the table `$1` owns or names in its default. A partition uses those of its ancestors.
-const SEQUENCES: &str = "SELECT DISTINCT attname::text, seqrelid::regclass::text, seqincrement > 0
-    FROM pg_attribute, pg_sequence, LATERAL (
-        SELECT objid FROM pg_depend WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_class'::regclass
-            AND refobjid = attrelid AND refobjsubid = attnum
-        UNION SELECT refobjid FROM pg_attrdef d JOIN pg_depend ON classid = 'pg_attrdef'::regclass AND objid = d.oid
-            WHERE adrelid = attrelid AND adnum = attnum AND refclassid = 'pg_class'::regclass) used
-    WHERE seqrelid = used.objid AND attnum > 0
-        AND attrelid = ANY ($1::oid || ARRAY(SELECT relid::oid FROM pg_partition_ancestors($1::oid))) ORDER BY 1, 2";
+use crate::column_sequences::sequences_of;
 
 /// Returns a notice for each sequence that the user must advance, and one for all others.
-pub(super) async fn advance(connection: &Connection, tables: &[Table]) -> Result<Vec<String>, TargetError> {
+pub(super) async fn advance(
+    connection: &Connection,
+    tables: &[Table],
+    counters: &TableCounters,
+) -> Result<Vec<String>, TargetError> {
     let mut notices = Vec::new();
     let mut advanced = BTreeSet::new();
     for table in tables {
-        for row in connection.query(SEQUENCES, &[&table.definition.oid.to_string()]).await? {
+        for row in connection.query(&sequences_of("$1::oid"), &[&table.definition.oid.to_string()]).await? {
             let Some(column) = table.definition.column(&field::<String>(&row, 0)?) else { continue };
             let sequence: String = field(&row, 1)?;
-            if !column.column_type.is_number() {
-                let name = format!("{}.{}", table.name, quoted(&column.name));
+            let is_ascending = field(&row, 2)?;
+            let name = quoted(&column.name);
+
+            let mut used = Vec::new();
+            let of_table = counters.get(&table.spec.table.id).into_iter().flatten();
+            for counter in of_table.filter(|counter| counter.column == column.name) {
+                used.push(counter.last_value.clone().map_err(TargetError::Invalid)?.to_string());
+            }
+            if column.column_type.is_number() {
+                let extreme = if is_ascending { "max" } else { "min" };
+                used.push(format!("(SELECT {extreme}({name}) FROM {})", table.name));
+            }
+
+            if used.is_empty() {
                 notices.push(format!(
-                    "{name} is not a number, so its sequence {sequence} is unchanged; set it with setval"
+                    "{}.{name} is not a number, so its sequence {sequence} is unchanged; set it with setval",
+                    table.name
                 ));
-            } else if advance_one(connection, table, column, &sequence, field(&row, 2)?).await? {
+            } else if advance_one(connection, &sequence, is_ascending, &used).await? {
                 advanced.insert(sequence);
             }
         }
@@ -41,20 +51,18 @@ pub(super) async fn advance(connection: &Connection, tables: &[Table]) -> Result
     Ok(notices)
 }
 
-/// Returns false if the sequence is already beyond the values of the column.
+/// Returns false if the sequence is already beyond the values of the SQL expressions in `used`.
 async fn advance_one(
     connection: &Connection,
-    table: &Table,
-    column: &StoredColumn,
     sequence: &str,
     is_ascending: bool,
+    used: &[String],
 ) -> Result<bool, TargetError> {
-    let table = &table.name;
-    let name = quoted(&column.name);
-    let extreme = if is_ascending { "max" } else { "min" };
+    let extreme = if is_ascending { "greatest" } else { "least" };
     let beyond = if is_ascending { ">" } else { "<" };
+    let used = used.join(", ");
     let statement = format!(
-        "SELECT setval(s.tableoid, used) FROM {sequence} s, (SELECT {extreme}({name})::bigint AS used FROM {table}) t \
+        "SELECT setval(s.tableoid, used) FROM {sequence} s, CAST({extreme}({used}) AS bigint) used \
          WHERE used {beyond} last_value OR used = last_value AND NOT is_called"
     );
     let set = connection.query(&statement, &[]).await.map_err(|error| ask_owner(error, &statement))?;

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_connector_api::source::{CaptureError, SourceContext, Upstream};
-use daybook_connector_statements::source::{DatabaseSource, UpstreamTable};
+use daybook_connector_statements::source::{DatabaseSource, TableName, UpstreamCounter, UpstreamTable};
 use daybook_database::{ComparisonInputs, StepWriter};
 
 use crate::source::connection::{Connection, Purpose};
@@ -11,7 +11,7 @@ use crate::source::dialect::lsn_text;
 use crate::source::error::ServerError;
 use crate::source::progress::Progress;
 use crate::source::setup_and_cleanup::tables_at;
-use crate::source::{Capture, catalog, drop_upstream, examine, failover_check, slot};
+use crate::source::{Capture, catalog, drop_upstream, examine, failover_check, sequences, slot};
 
 /// `CREATE SOURCE … FROM POSTGRES`
 #[derive(Debug, Default)]
@@ -46,6 +46,14 @@ impl Upstream for PostgresUpstream {
         let mut progress = Progress::read(progress)?;
         progress.history.restores = progress.history.restores.max(self.restores);
         tables_at(&DatabaseSource::of(&context.source)?, progress)
+    }
+
+    async fn counters(
+        &self,
+        source: &DatabaseSource,
+        tables: &[TableName],
+    ) -> Result<Vec<UpstreamCounter>, CaptureError> {
+        sequences::read(source, tables)
     }
 
     async fn observe(&self, context: &SourceContext) -> Result<(), CaptureError> {

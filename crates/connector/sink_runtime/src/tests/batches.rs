@@ -107,7 +107,11 @@ async fn an_erasure_removes_waiting_rows_and_repeats_none() {
     node.sql("INSERT INTO e VALUES (2, 'secret'), (3, 'other')").await;
     node.wait_for_views().await;
     let lsn = erase(&node, "e", 1, Erasure::default()).await;
-    until_waiting(&node, lsn, &["sink s"]).await;
+
+    // `WAIT FOR SINK` can have begun one more batch. If the pause has interrupted it, the view waits for the sink too.
+    let awaits_batch =
+        || node.log.handle().erasure_locations(lsn).iter().any(|at| at.reason.contains("must first deliver a batch"));
+    until(|| locations(&node, lsn, LocationState::Waiting) == ["sink s"] || awaits_batch()).await;
 
     node.sql("ALTER SINK s RESUME").await;
     until_waiting(&node, lsn, &[]).await;

@@ -53,9 +53,10 @@ impl Upserts {
 
     /// Fails if a load would change any row of these tables in the target. It writes nothing.
     pub(super) async fn refuse_to_undo_writes(&mut self, tables: &[usize]) -> Result<(), Fault> {
+        let has = if self.writer.connection.target.delivery().stores_position { "has" } else { "can have" };
         let refusal = |effect: &str| {
             Fault::LostWrites(format!(
-                "the target has writes that Daybook has lost in a restore or a promotion, and a load would {effect}. Copy the \
+                "the target {has} writes that Daybook has lost in a restore or a promotion, and a load would {effect}. Copy the \
                  rows that you need from the target into Daybook, and then run ALTER SINK … RELOAD"
             ))
         };

@@ -1,11 +1,17 @@
 //! The interface between the SQL engine and the runtime of sinks.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use daybook_text::SqlError;
 use daybook_types::{Lsn, NodeId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::sink::SinkDefinition;
+use crate::source::UpstreamCounter;
+
+/// The counters that the tables of a sink have in their captured databases, by [`crate::sink::TableDescription::id`].
+pub type TableCounters = BTreeMap<String, Vec<UpstreamCounter>>;
 
 /// The caller checks the rights. No error contains a secret.
 #[async_trait]
@@ -31,7 +37,7 @@ pub trait SinkControl: Send + Sync {
     async fn verify(&self, name: &str, repair: bool) -> Result<Verification, SqlError>;
 
     /// Prepares the target for the writes of an application, such as its sequences. Returns notices.
-    async fn finish(&self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError>;
+    async fn finish(&self, sink: &SinkDefinition, counters: &TableCounters) -> Result<Vec<String>, SqlError>;
 
     /// Returns when every change up to `lsn` is written or parked. The caller limits the time.
     async fn wait(&self, name: &str, lsn: Lsn) -> Result<(), SqlError>;

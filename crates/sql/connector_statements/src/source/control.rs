@@ -108,6 +108,15 @@ pub struct VerifiedTable {
     pub difference: Result<TableDifference, String>,
 }
 
+/// A sequence or an `AUTO_INCREMENT` counter that has given values to a column of a captured table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpstreamCounter {
+    pub table: TableName,
+    pub column: String,
+    /// The error says why the source cannot read it.
+    pub last_value: Result<i64, String>,
+}
+
 #[async_trait]
 pub trait SourceControl: Send + Sync {
     /// Checks that a source can work as defined and returns warnings. Creates nothing. With `is_new`, the objects it
@@ -119,6 +128,13 @@ pub trait SourceControl: Send + Sync {
 
     /// Creates the topics of tables, unless they exist, and gives their columns ids.
     async fn ensure_topics(&self, source: &SourceDefinition, tables: Vec<UpstreamTable>) -> Result<(), SqlError>;
+
+    /// Reads the counters of these tables in the database.
+    async fn counters(
+        &self,
+        source: &SourceDefinition,
+        tables: Vec<TableName>,
+    ) -> Result<Vec<UpstreamCounter>, SqlError>;
 
     /// The position here that replaces a checkpoint of an upstream reader.
     async fn map_position(&self, source: &SourceDefinition, position: String) -> Result<u64, SqlError>;

@@ -40,6 +40,7 @@ use crate::context::define_error::{permission_denied, propose, refusal};
 use crate::context::engine_context::EngineContext;
 use crate::execute::answer::{Answer, done};
 use crate::execute::session_state::SessionState;
+use crate::execute::source::counters::counters_of_sink;
 use crate::execute::source::verify::refuse_missed_changes;
 use crate::execute::source::wait::{has_sources_token, wait_for_sources};
 use crate::plan::catalog::sinks::shown_error;
@@ -267,7 +268,8 @@ async fn finish_sink(session: &mut SessionState, name: &str, timeout: Duration) 
     }
     refuse_missed_changes(session, &sink).await?;
 
-    let mut notices = control.finish(&sink).await?;
+    let counters = counters_of_sink(&session.shared, &session.definitions(), &sink).await?;
+    let mut notices = control.finish(&sink, &counters).await?;
     alter_sink(session, &stored, &sink.altered(&SinkAlteration::Pause)?, false, None).await?;
     notices.push(format!("sink \"{name}\" has written all changes up to LSN {lsn}, and is now paused"));
     Ok(notices)

@@ -1,5 +1,6 @@
 //! Source statements: checked against the upstream system, then stored in the log like other definitions.
 
+pub(crate) mod counters;
 pub(crate) mod lookup;
 pub(crate) mod results;
 pub(crate) mod tables;

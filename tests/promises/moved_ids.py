@@ -1,0 +1,55 @@
+"""After an application has moved to the target of a sink, its new rows get no id that a deleted row has had."""
+
+from databases import MariaDbDatabase, MySqlDatabase
+from deployment import Deployment
+from harness import long_tier
+
+ORDERS = """CREATE SEQUENCE invoices; CREATE SEQUENCE countdown INCREMENT -1;
+    CREATE TABLE "Orders" (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, invoice text DEFAULT 'INV-' || nextval('invoices'),
+        rank int DEFAULT nextval('countdown'))"""
+NEW_ORDER = 'INSERT INTO "Orders" DEFAULT VALUES RETURNING *'
+FINISH = "ALTER SINK replica FINISH"
+
+
+def test_the_sequences_of_the_target_continue_after_deleted_rows():
+    with Deployment() as app:
+        for database in (app.upstream, app.replica):
+            database.sql(ORDERS, "CREATE TABLE jobs (id bigserial PRIMARY KEY)", "CREATE TABLE unused (id serial PRIMARY KEY)")
+        app.upstream.sql(*[NEW_ORDER] * 5, 'DELETE FROM "Orders" WHERE id > 3', "INSERT INTO jobs DEFAULT VALUES", "TRUNCATE jobs")
+        app.capture()
+        app.replicate()
+
+        app.sql(FINISH)
+        assert app.replica.sql(NEW_ORDER) == [(6, "INV-6", -6)]
+        assert app.replica.sql("SELECT nextval('jobs_id_seq'), nextval('unused_id_seq')") == [(2, 1)]
+
+
+def test_a_move_needs_the_right_to_read_the_sequences_that_are_not_withheld():
+    with Deployment() as app:
+        app.replica.sql(ORDERS)
+        app.upstream.sql(ORDERS, *[NEW_ORDER] * 5, 'DELETE FROM "Orders"', "CREATE PUBLICATION everything FOR ALL TABLES",
+                         "CREATE ROLE mover LOGIN REPLICATION", 'GRANT SELECT ON "Orders", countdown, invoices TO mover')
+        app.capture(connection=app.upstream.url.replace(f"{app.upstream.server.user}@", "mover@"), publication="everything",
+                    mask='"Orders".invoice')
+        app.sql(f"""CREATE SINK replica FROM "Orders" INTO POSTGRES (connection = '{app.replica.url}', table = '"Orders"')""")
+
+        refusal = app.refusal(FINISH)
+        assert "GRANT SELECT ON SEQUENCE" in str(refusal), refusal
+        app.upstream.sql('GRANT SELECT ON SEQUENCE "Orders_id_seq" TO mover')
+        app.sql(FINISH)
+        assert app.replica.sql(NEW_ORDER) == [(6, "INV-1", -6)]
+
+
+@long_tier
+def test_a_sequence_continues_after_auto_increment():
+    for upstream_type in (MySqlDatabase, MariaDbDatabase):
+        with Deployment(upstream_type) as app:
+            app.replica.sql("CREATE SCHEMA app", "CREATE TABLE app.orders (id serial PRIMARY KEY)")
+            # `SHOW TABLE STATUS` makes MySQL cache the value of the counter.
+            app.upstream.sql("CREATE TABLE orders (id int AUTO_INCREMENT PRIMARY KEY)", "INSERT INTO orders VALUES ()", "SHOW TABLE STATUS")
+            app.capture()
+            app.replicate()
+            app.upstream.sql("INSERT INTO orders VALUES (), ()", "DELETE FROM orders WHERE id > 1")
+
+            app.sql(FINISH)
+            assert app.replica.sql("INSERT INTO app.orders DEFAULT VALUES RETURNING id") == [(4,)]
