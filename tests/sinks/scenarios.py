@@ -273,9 +273,9 @@ def restore(test):
     test.daybook.restore(backup)
     table.fill([2, 15, 40])
     for sink in test.sinks:
-        # The others store their position in the log, so they cannot know what their targets have.
-        if sink.target.kind.upper() not in ("TOPIC", "WEBHOOK"):
-            wait_until(sink.status, lambda sink=sink: "the target has writes" in (sink.status()["last_error"] or ""))
+        # A topic of Daybook was restored together with the table.
+        if sink.target.kind.upper() != "TOPIC":
+            wait_until(sink.status, lambda sink=sink: "writes that Daybook has lost" in (sink.status()["last_error"] or ""))
             sink.alter("RELOAD")
     test.each(lambda sink: sink.compare() if sink.target.removes_stale_rows else sink.wait())
     table.fill(range(20, 30))

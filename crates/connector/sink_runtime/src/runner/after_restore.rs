@@ -46,13 +46,15 @@ impl Runner {
         Ok(())
     }
 
-    /// The tables whose target has commits that a restore has lost, and whose input no source can bring back.
+    /// The tables whose target can have commits that a restore has lost, and whose input no source can bring back. A target
+    /// without a position cannot show that it has none.
     pub(super) fn tables_with_lost_writes(
         &self,
         connection: &Connection,
         plans: &[SinkPlan],
     ) -> Result<Vec<usize>, Fault> {
-        if !self.protects_target(plans)? || !connection.target.delivery().stores_position {
+        let delivery = connection.target.delivery();
+        if !self.protects_target(plans)? || delivery.skips_load {
             return Ok(Vec::new());
         }
 
@@ -60,7 +62,7 @@ impl Runner {
         let is_recovered = |topic: &TopicId| *topic == CLOCK_TOPIC || captured(&self.log.shard, *topic).is_some();
         let has_lost_writes = |table: &usize| {
             let is_ahead = connection.tables[*table].found.as_ref().is_some_and(|found| progress.is_behind(found));
-            is_ahead && !plans[*table].topics.iter().all(is_recovered)
+            (is_ahead || !delivery.stores_position) && !plans[*table].topics.iter().all(is_recovered)
         };
         Ok((0..plans.len()).filter(has_lost_writes).collect())
     }
