@@ -131,6 +131,10 @@ class Daybook:
         request = urllib.request.Request(f"http://{self.addresses['http']}{path}", data, headers, method=method)
         return urllib.request.urlopen(request, timeout=WAIT_SECONDS_MAX).read().decode()
 
+    def metric(self, name):
+        """The sum over all labels, or 0 if the server does not report the metric."""
+        return sum(map(float, re.findall(rf"^{name}(?:{{.*}})? (\S+)$", self.get("/metrics"), re.MULTILINE)))
+
     def status(self):
         """The document of `GET /cluster`, or None if the server does not answer."""
         try:

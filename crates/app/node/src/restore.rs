@@ -53,7 +53,7 @@ pub fn restore(
 
         let main = copy(SHARD, backup)?;
         let pages = backup.attached_pages()?.map(|page| page.map_err(|error| error.to_string()));
-        daybook_view::import_dump(pages, views_dir)
+        daybook_view::import_dump(daybook_kv::pages::entries_of(pages), views_dir)
             .map_err(|error| anyhow::anyhow!("can't restore the materialized views: {error}"))?;
 
         let parts = backup.data_shards()?;

@@ -50,6 +50,13 @@ pub fn visit_block(block: &[u8], visit: &mut dyn FnMut(&[u8])) {
     }
 }
 
+/// Whether `bytes` has the lengths of exactly one compressed block. The library allocates what a header states.
+pub(crate) fn is_one_block(bytes: &[u8]) -> bool {
+    let Some(stored) = bytes.get(HEADER_BYTES..) else { return false };
+    let is_possible = |content_bytes: usize| content_bytes <= stored.len() * COMPRESSION_RATIO_MAX;
+    length_at(bytes, LENGTH_AT) == Some(stored.len()) && length_at(bytes, CONTENT_LENGTH_AT).is_some_and(is_possible)
+}
+
 fn length_at(bytes: &[u8], at: usize) -> Option<usize> {
     let length = u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?) as usize;
     (length <= BLOCK_BYTES_MAX).then_some(length)

@@ -18,7 +18,10 @@
 //! - `generations.rs`: removing old values from the files.
 //! - `integrity.rs`: finding damage.
 //! - `tables.rs`: the store for the state of views; it lists the files of `tables/`.
+//! - `pages.rs`: the form in which both stores are copied.
 //! - `block_search.rs`: decoding the files of both stores for a search.
+
+pub mod pages;
 
 mod block_cache;
 mod block_search;

@@ -14,9 +14,11 @@
 //! - `version.rs`: reading.
 //! - `buffer.rs`, `journal.rs`: recent changes, in memory and on disk.
 //! - `run.rs`, `merge.rs`: the sorted files, and when they are written again.
+//! - `copy.rs`: exporting and importing all entries.
 
 mod buffer;
 mod claim;
+mod copy;
 mod directory;
 mod journal;
 mod merge;
@@ -42,7 +44,7 @@ use crate::integrity::Integrity;
 use buffer::Changes;
 use claim::Claim;
 use directory::Directory;
-use version::{KeyRange, Version, all_keys};
+use version::{KeyRange, Version};
 
 /// Maximum key length: the engine stores key lengths in 16 bits, and two bytes are the table number.
 pub const TABLE_KEY_BYTES_MAX: usize = u16::MAX as usize - 2;
@@ -207,17 +209,6 @@ impl Tables {
         merge::purge(&open.directory, should_continue).map_err(commit_failed)
     }
 
-    /// All entries as of this moment, for [`TablesBatch::put_exported`] in an empty directory. That directory must be
-    /// reopened before its tables are used. The iterator does not keep these tables open, and fails once they are closed.
-    pub fn export(&self) -> impl Iterator<Item = Result<(Bytes, Bytes), TablesError>> + Send + use<> {
-        let open = self.writable().ok().map(Arc::downgrade);
-        let dir = self.shared.dir.clone();
-        self.entries(&all_keys(), 0).map(move |entry| match &open {
-            Some(open) if open.strong_count() == 0 => Err(TablesError::Closed { dir: dir.clone() }),
-            _ => entry,
-        })
-    }
-
     /// Like [`crate::Store::scrub`]. It does not keep the tables open, and does nothing for a snapshot.
     pub fn scrub(self, worked: &mut dyn FnMut(u64) -> bool) {
         let Ok(directory) = self.writable().map(|open| Arc::downgrade(&open.directory)) else { return };
@@ -275,18 +266,17 @@ impl Tables {
         }
     }
 
-    /// The entries with these keys, without the first `prefix_bytes` of each key.
+    /// The entries with these keys, without the number of their table.
     fn entries(
         &self,
         keys: &KeyRange,
-        prefix_bytes: usize,
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), TablesError>> + Send + use<> {
         let shared = Arc::clone(&self.shared);
         self.version().range(keys).filter_map(move |change| match change {
             Ok(change) if change.is_tombstone() => None,
             Ok(change) => {
                 let mut key = Bytes::from(change.key.user_key);
-                key.advance(prefix_bytes);
+                key.advance(size_of::<u16>());
                 Some(Ok((key, change.value.into())))
             }
             Err(error) => Some(Err(shared.read_failed(error))),
@@ -332,7 +322,7 @@ impl Table {
             // Only a prefix in `NO_TABLE` has no key after it.
             _ => KeyRange::default(),
         };
-        self.tables.entries(&keys, size_of::<u16>())
+        self.tables.entries(&keys)
     }
 
     /// The keys from `from` up to and not including `to`, as of this moment.
@@ -341,7 +331,7 @@ impl Table {
         from: &[u8],
         to: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), TablesError>> + use<> {
-        self.tables.entries(&(self.stored_key(from).into()..self.stored_key(to).into()), size_of::<u16>())
+        self.tables.entries(&(self.stored_key(from).into()..self.stored_key(to).into()))
     }
 
     /// This table in a new [`Tables::snapshot`].
@@ -374,16 +364,6 @@ pub struct TablesBatch {
 impl TablesBatch {
     pub fn put(&mut self, table: &Table, key: &[u8], value: impl Into<Vec<u8>>) -> Result<(), TablesError> {
         self.add(table, key, Some(&value.into()))
-    }
-
-    /// Adds an entry of [`Tables::export`].
-    pub fn put_exported(&mut self, key: &[u8], value: &[u8]) -> Result<(), TablesError> {
-        if !(2..=TABLE_KEY_BYTES_MAX + 2).contains(&key.len()) {
-            return Err(TablesError::Key { bytes: key.len() });
-        }
-        self.bytes += key.len() + value.len();
-        self.changes.push(&[], (key, Some(value)));
-        Ok(())
     }
 
     pub fn remove(&mut self, table: &Table, key: &[u8]) -> Result<(), TablesError> {

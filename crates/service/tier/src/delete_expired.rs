@@ -103,7 +103,7 @@ fn remove_referenced(bucket: &Bucket, listing: &Listing, chunks: &mut HashSet<Ch
     }
     for id in &listing.points {
         let point = id.read(bucket)?;
-        for chunk in point.files.iter().flatten().chain(&point.pages).chain(&point.views) {
+        for chunk in point.files.iter().flatten().chain(point.pages()) {
             chunks.remove(chunk);
         }
     }

@@ -17,7 +17,7 @@
 //! - Reading from the bucket: `disk.rs`, `cache.rs`.
 //! - Which segments leave the disk, and which objects leave the bucket: `worker/evict.rs`, `delete_expired.rs`,
 //!   `references.rs`.
-//! - Restore points, also of data shards: `worker/restore_point.rs`, `positions.rs`.
+//! - Restore points, also of data shards: `worker/restore_point.rs`, `parts.rs`, `positions.rs`.
 //! - Restoring and following: `restore.rs`, `history.rs`, `log_reader.rs`.
 //! - Erasures: `worker/erase.rs`, `erasures.rs`.
 //! - Copies of a data directory: `ownership.rs`, `term.rs`, `new_cluster.rs`.
@@ -36,6 +36,7 @@ mod new_cluster;
 mod objects;
 mod options;
 mod ownership;
+mod parts;
 mod positions;
 mod references;
 mod restore;

@@ -11,6 +11,7 @@ use daybook_types::{Lsn, Term, TimestampMs};
 
 use crate::chunk::{Chunk, numbers};
 use crate::history::entry_id;
+use crate::parts::Part;
 use crate::transfer::get_sealed;
 
 const REFERENCES_DIR: &str = "references";
@@ -51,13 +52,23 @@ pub(crate) struct PointId {
 /// A complete checkpoint.
 #[derive(Debug, Default, Codec)]
 pub(crate) struct RestorePoint {
-    /// The pages of the index store.
-    pub pages: Vec<Chunk>,
-    /// The pages of the state of views.
-    pub views: Vec<Chunk>,
+    /// The id of the last erasure of which no page has data, including the entries that a patch replaces. `None` also if
+    /// an erasure was in progress.
+    pub clean_after: Option<u128>,
+    /// The entries of the index store.
+    pub index: Vec<Part>,
+    /// The entries of the stored tables and views.
+    pub views: Vec<Part>,
     /// In the order of the checkpoint's file list.
     #[codec(with = ToEnd)]
     pub files: Vec<Vec<Chunk>>,
+}
+
+impl RestorePoint {
+    /// The objects with the entries of the index store and of the views.
+    pub fn pages(&self) -> impl Iterator<Item = &Chunk> {
+        self.index.iter().chain(&self.views).flat_map(|part| &part.pages)
+    }
 }
 
 impl Listing {

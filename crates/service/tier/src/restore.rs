@@ -24,6 +24,7 @@ use crate::error::{RestoreError, TierError};
 use crate::history::{LogPart, Restorable};
 use crate::local_files::{TAKE_OVER_FILE, replace, write_synced};
 use crate::options::{TierDirectory, TierOptions};
+use crate::parts::Part;
 use crate::positions::MAIN;
 use crate::references::{Listing, PointId};
 use crate::tier::{of_cluster, of_shard, tiered_disk};
@@ -202,12 +203,15 @@ impl BucketRestore {
         let point = id.read(&self.bucket)?;
         let mut import =
             Import::begin(&data.path.join(Storage::shard_dir(data.shard)), daybook_kv::Options::default())?;
-        for page in &point.pages {
-            import.add_page(page.download(&self.bucket)?)?;
-            progress(page.bytes());
+        let mut read = |part: &Part| part.read(&self.bucket).inspect(|_| progress(part.bytes()));
+        for part in &point.index {
+            import.add(read(part)?)?;
         }
-        let pages = point.views.iter().map(|page| page.download(&self.bucket).map_err(|error| error.to_string()));
-        views_dir.map(|dir| daybook_view::import_dump(pages, dir)).transpose().map_err(RestoreError::Views)?;
+        if let Some(dir) = views_dir {
+            let parts = point.views.iter().map(|part| read(part).map_err(|error| error.to_string()));
+            daybook_view::import_dump(daybook_kv::pages::flatten(parts), dir).map_err(RestoreError::Views)?;
+        }
+
         let files = import.files();
         let lengths = point.files.iter().map(|chunks| chunks.iter().map(Chunk::bytes).sum::<u64>());
         let is_consistent = lengths.eq(files.iter().map(|file| file.bytes));

@@ -18,6 +18,8 @@ const AVERAGE_FACTOR: usize = 4;
 const MAX_FACTOR: usize = 16;
 /// Only a chunk of this size can end within a batch.
 pub(crate) const CHUNK_BYTES_MAX: u64 = (MAX_FACTOR * CHUNK_BYTES_MIN) as u64;
+/// The end of a growing file is uploaded again for each restore point until it has this size.
+const PIECE_BYTES_MIN: usize = 256 * 1024;
 
 /// Splits the first `bytes` of a segment. Fails if a batch is damaged.
 pub(crate) fn split_batches(
@@ -54,6 +56,28 @@ pub(crate) fn split_evenly(file: &mut dyn Read, bytes: u64) -> Result<Vec<Conten
         Ok(Content::of(&chunk))
     };
     (0..bytes).step_by(CHUNK_BYTES_MIN).map(read).collect()
+}
+
+/// Splits the last chunk of a file that will grow. With `has_batches`, each piece ends after a batch.
+///
+/// The cuts follow the binary digits of the length: 7 MiB become 4, 2 and 1 MiB. So while the chunk grows, most of its
+/// pieces stay the same, and there are only a few.
+pub(crate) fn split_growing_end(chunk: &[u8], has_batches: bool) -> Result<Vec<Content>, SplitError> {
+    let mut pieces = Vec::new();
+    let mut start = 0;
+    let mut cut = 0;
+    while chunk.len() - cut >= PIECE_BYTES_MIN {
+        cut += 1 << (chunk.len() - cut).ilog2();
+        let mut end = if has_batches { start } else { cut };
+        while end < cut {
+            end = chunk.len().min(end + BatchHeader::read(&chunk[end..])?.batch_bytes.max(HEADER_BYTES));
+        }
+        pieces.push(&chunk[start..end]);
+        start = end;
+    }
+
+    pieces.push(&chunk[start..]);
+    Ok(pieces.into_iter().filter(|piece| !piece.is_empty()).map(Content::of).collect())
 }
 
 fn read_batch(file: &mut dyn Read, bytes_left: u64, to: &mut Vec<u8>) -> Result<(), SplitError> {

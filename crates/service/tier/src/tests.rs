@@ -22,18 +22,18 @@ use crate::history::{LogPart, Restorable};
 use crate::local_files::{OWNERSHIP_FILES, TAKE_OVER_FILE};
 use crate::positions;
 use crate::references::{Listing, PointId, RestorePoint};
-use crate::split::{CHUNK_BYTES_MIN, split_batches};
+use crate::split::{CHUNK_BYTES_MIN, split_batches, split_growing_end};
 use crate::upload::{SplitFile, Uploader};
 
 const LIST: &str = "partitions/file.chunks";
 
-struct Member {
-    uploader: Uploader,
+pub(crate) struct Member {
+    pub uploader: Uploader,
     dir: TempDir,
 }
 
 impl Member {
-    fn new(bucket: &Bucket, node: u32) -> Self {
+    pub fn new(bucket: &Bucket, node: u32) -> Self {
         let dir = tempfile::tempdir().unwrap();
         for name in ["tier", "partitions", "pins", "incoming"] {
             fs::create_dir(dir.path().join(name)).unwrap();
@@ -41,7 +41,7 @@ impl Member {
         Self { uploader: open(bucket, node, dir.path()), dir }
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
@@ -49,7 +49,7 @@ impl Member {
     fn store(&mut self, content: &[u8]) -> Vec<Chunk> {
         fs::write(self.path("input"), content).unwrap();
         let files = [SplitFile::read(self.path("input"), content.len() as u64, &Stop::default()).unwrap()];
-        let chunks = self.uploader.begin(&files, &|_| false).unwrap().file(&files[0]).unwrap().unwrap();
+        let chunks = self.uploader.begin(&files, None, &|_| false).unwrap().file(&files[0]).unwrap().unwrap();
         fs::write(self.path(LIST), encode_list(&chunks)).unwrap();
         chunks
     }
@@ -68,7 +68,7 @@ fn open(bucket: &Bucket, node: u32, dir: &Path) -> Uploader {
     Uploader::open(bucket.clone(), node, dir, dir.join("incoming")).unwrap()
 }
 
-fn bucket() -> Bucket {
+pub(crate) fn bucket() -> Bucket {
     let url = BucketUrl { provider: Provider::S3, bucket: "test".into(), prefix: String::new() };
     Bucket::over(Arc::new(InMemory::new()), url).unwrap()
 }
@@ -211,6 +211,20 @@ fn segments_that_begin_at_different_offsets_have_mostly_the_same_chunks() {
     assert!(ours.len() > 50 && theirs.iter().filter(|content| !ours.contains(content)).count() <= 3);
     whole[30] ^= 1;
     assert!(split(&whole).is_err(), "damage is not uploaded");
+}
+
+#[test]
+fn the_end_of_a_growing_segment_keeps_most_of_its_pieces() {
+    let batch = |offset: i64| daybook_record::empty_batch(Offset(offset), LeaderEpoch(0)).1;
+    let [earlier, later] = [60_000, 61_000].map(|count| (0..count).flat_map(batch).collect::<Vec<u8>>());
+    let earlier_pieces = split_growing_end(&earlier, true).unwrap();
+    let pieces = split_growing_end(&later, true).unwrap();
+
+    let sizes = || pieces.iter().map(|piece| piece.bytes as usize);
+    assert_eq!(sizes().sum::<usize>(), later.len());
+    assert!(sizes().all(|bytes| bytes % batch(0).len() == 0), "a piece ends within a batch");
+    let new_bytes: u32 = pieces.iter().filter(|piece| !earlier_pieces.contains(piece)).map(|piece| piece.bytes).sum();
+    assert!((new_bytes as usize) < later.len() / 10);
 }
 
 #[test]

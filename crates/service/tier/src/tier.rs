@@ -191,6 +191,7 @@ impl Tier {
             damage_at_point: 0,
             abandoned_at_point: 0,
             erased: Default::default(),
+            hashes: Default::default(),
         };
         worker.report_erasures("the bucket has not been examined yet");
 

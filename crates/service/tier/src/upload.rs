@@ -3,7 +3,7 @@
 //! A chunk is protected without interruption from before its upload until its last use:
 //! - a new chunk carries the number of the member's list, and is kept until the member publishes a later one;
 //! - each list contains the chunks of all local chunk lists;
-//! - to share a chunk, a member lists it as wanted, and then checks that another member still holds it.
+//! - to share a chunk, a member lists it as wanted, and then checks that another member or a restore point still has it.
 //!
 //! The caller must record the chunks that it receives, in a chunk list or a restore point, before the next publication.
 
@@ -22,11 +22,11 @@ use daybook_shard::snapshot::PINS_DIR;
 use daybook_upkeep::rewrite::Stop;
 
 use crate::chunk::{Chunk, Content, positioned, read_list};
-use crate::error::TierError;
+use crate::error::{SplitError, TierError};
 use crate::local_files::{POINT_FILE, chunk_lists, if_exists, sync_parent};
 use crate::ownership::Ownership;
-use crate::references::{ListId, Listing, ReferenceList};
-use crate::split::{CHUNK_BYTES_MIN, split_batches, split_evenly};
+use crate::references::{ListId, Listing, PointId, ReferenceList, RestorePoint};
+use crate::split::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, split_batches, split_evenly, split_growing_end};
 use crate::transfer::in_parallel;
 
 /// Attempts to read the lists of the other members while they replace them.
@@ -66,7 +66,7 @@ impl SplitFile {
     pub fn read(path: PathBuf, bytes: u64, stop: &Stop) -> Result<Self, TierError> {
         let split = || {
             let file = &mut BufReader::new(File::open(&path)?);
-            match path.extension().is_some_and(|extension| extension == "seg") {
+            match is_segment(&path) {
                 true => split_batches(file, bytes, CHUNK_BYTES_MIN, stop),
                 false => split_evenly(file, bytes),
             }
@@ -77,6 +77,30 @@ impl SplitFile {
             Err(cause) => Err(TierError::Split { path, cause }),
         }
     }
+
+    /// Divides the last chunk further, so that a later upload of the longer file can use most of it.
+    pub fn with_growing_end(mut self) -> Result<Self, TierError> {
+        let Some((last, earlier)) = self.contents.split_last() else { return Ok(self) };
+        let begins_within_batch = earlier.last().is_some_and(|content| u64::from(content.bytes) == CHUNK_BYTES_MAX);
+        if begins_within_batch {
+            return Ok(self);
+        }
+
+        let split = || -> Result<_, SplitError> {
+            let mut bytes = vec![0; last.bytes as usize];
+            let at = earlier.iter().map(|content| u64::from(content.bytes)).sum();
+            File::open(&self.path)?.read_exact_at(&mut bytes, at)?;
+            split_growing_end(&bytes, is_segment(&self.path))
+        };
+        let pieces = split().map_err(|cause| TierError::Split { path: self.path.clone(), cause })?;
+        self.contents.pop();
+        self.contents.extend(pieces);
+        Ok(self)
+    }
+}
+
+fn is_segment(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "seg")
 }
 
 impl Uploader {
@@ -129,15 +153,33 @@ impl Uploader {
         &self.list.held
     }
 
-    /// Prepares to store `files`. The lists of removed members protect nothing, so they are ignored.
-    pub fn begin(&mut self, files: &[SplitFile], is_removed: &dyn Fn(u32) -> bool) -> Result<Upload<'_>, TierError> {
+    /// Prepares to store `files`, and to use the objects of the restore point `previous`. The lists of removed members
+    /// protect nothing, so they are ignored.
+    pub fn begin(
+        &mut self,
+        files: &[SplitFile],
+        previous: Option<&(PointId, RestorePoint)>,
+        is_removed: &dyn Fn(u32) -> bool,
+    ) -> Result<Upload<'_>, TierError> {
         let needed: HashSet<&Content> = files.iter().flat_map(|file| &file.contents).collect();
         let wanted = self.held_by_others(is_removed, |chunk| needed.contains(&chunk.content))?;
-        self.publish(wanted.clone())?;
-        let shared = match wanted.is_empty() {
+        let mut of_point = BTreeSet::new();
+        if let Some((_, point)) = previous {
+            let of_files = point.files.iter().flatten().filter(|chunk| needed.contains(&chunk.content));
+            of_point.extend(of_files.chain(point.pages()));
+        }
+
+        self.publish(&wanted | &of_point)?;
+        let mut shared = match wanted.is_empty() {
             true => wanted,
             false => self.held_by_others(is_removed, |chunk| wanted.contains(chunk))?,
         };
+        if let Some((id, _)) = previous
+            && Listing::read(&self.bucket)?.points.contains(id)
+        {
+            shared.append(&mut of_point);
+        }
+
         let usable = self.list.held.iter().chain(&shared).filter(|chunk| !self.damaged.contains(chunk));
         let existing = usable.map(|chunk| (chunk.content, *chunk)).collect();
         self.published = None;
@@ -217,6 +259,11 @@ impl Upload<'_> {
             self.uploader.bucket.put(&chunk.name(), bytes)?;
         }
         Ok(chunk)
+    }
+
+    /// An object with the content of `chunk`, if this upload may refer to one.
+    pub fn existing(&self, chunk: &Chunk) -> Option<Chunk> {
+        self.existing.get(&chunk.content).copied()
     }
 
     fn chunk_of(&self, content: Content) -> Chunk {

@@ -25,6 +25,7 @@ use crate::chunk::{Chunk, encode_list};
 use crate::delete_expired::{expire, expire_before, garbage, stored_chunks};
 use crate::error::TierError;
 use crate::local_files::{POINT_FILE, TEMPORARY_FILE, if_exists, write_synced};
+use crate::parts::HashCache;
 use crate::positions::{self, MAIN};
 use crate::tier::Tier;
 use crate::transfer::get_sealed;
@@ -54,6 +55,8 @@ pub(crate) struct Worker {
     /// Likewise for abandoned data shards.
     pub abandoned_at_point: usize,
     pub erased: ErasureProgress,
+    /// Of the last restore point of this process, while it leads.
+    pub hashes: HashCache,
 }
 
 impl Worker {
@@ -92,6 +95,7 @@ impl Worker {
         }
         let evicted = self.evict(&files);
         let Some(leadership) = status.leadership else {
+            self.hashes = HashCache::default();
             // Until then, the new leader can share the chunks.
             if last_point.is_some_and(|point| point.entry.0 >= status.term) {
                 if_exists(fs::remove_file(self.tier.shard_dir.join(POINT_FILE)))?;
@@ -172,7 +176,7 @@ impl Worker {
 
     fn upload_group(&self, files: &[SplitFile]) -> Result<(), TierError> {
         let mut uploader = self.tier.uploader.lock();
-        let upload = uploader.begin(files, &|node| self.is_removed(node))?;
+        let upload = uploader.begin(files, None, &|node| self.is_removed(node))?;
         let list = self.tier.shard_dir.join(TEMPORARY_FILE);
         for file in files {
             let Some(chunks) = upload.file(file)? else { continue };

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use daybook_handle::{MissedOffsets, Presence, ViewReport};
+use daybook_kv::pages::entries_of;
 use daybook_kv::{Tables, TablesBatch, TablesError, TablesOptions};
 use daybook_types::{NodeId, NodeRole};
 
@@ -147,7 +148,7 @@ impl RunContext {
                 None => {}
             }
         };
-        import_dump(std::iter::from_fn(next), staging)?;
+        import_dump(entries_of(std::iter::from_fn(next)), staging)?;
         if !staging.join(&name).exists() {
             return Err("that member no longer has the view".into());
         }

@@ -1,27 +1,26 @@
-//! The stored state of views as a sequence of pages, for backups and for other members (`docs/formats/views.md`).
+//! The stored state of views as a sequence of pages, for backups and for other members (`docs/formats/pages.md`).
 
-use std::collections::BTreeSet;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_kv::{Tables, TablesBatch, TablesError, TablesOptions};
+use daybook_kv::pages::{Entry, PAGE_BYTES, encode_page, take_entries};
+use daybook_kv::{Tables, TablesError, TablesOptions};
 use daybook_types::PartitionId;
-use daybook_types::codec::{DecodeError, Reader, Writer};
+use daybook_types::codec::DecodeError;
 
 use crate::checkpoint::{META, POSITION};
 use crate::handle::ViewHandle;
 use crate::shared::SharedView;
 use crate::state_dir::{REPLACED, has_checkpoint, mark_checkpointed, state_name};
 
-const FORMAT_VERSION: u8 = 1;
-/// A page exceeds this by at most one entry.
-const PAGE_BYTES: usize = 1024 * 1024;
+/// Follows the name of a relation's directory in the section of an entry. It sorts before every character of a name.
+const NAME_END: u8 = 0;
 /// How long a dump waits for a view to catch up, and then for its checkpoint. After that it takes the previous one.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Pages that are never empty, or the cause of a failure. Reading them blocks.
+/// Pages that are complete by themselves, or the cause of a failure. Reading them blocks.
 pub type DumpPages = Box<dyn Iterator<Item = Result<Bytes, String>> + Send>;
 
 /// Fixes a recent checkpoint of the view whose state is in `dir`.
@@ -51,10 +50,11 @@ pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, St
             None if !dir.exists() => return Ok(Box::new(std::iter::empty())),
             None => Tables::open(&dir, TablesOptions::default())?.snapshot(),
         };
-        let mut entries = snapshot.export();
-        let name = state_name(&dir);
-        Ok(Box::new(std::iter::from_fn(move || {
-            page(&name, &mut entries).map_err(|error| error.to_string()).transpose()
+        let prefix = [state_name(&dir).as_bytes(), &[NAME_END]].concat();
+        let mut entries = snapshot.export(&prefix)?.peekable();
+        Ok(Box::new(std::iter::from_fn(move || match take_entries(&mut entries, None, PAGE_BYTES) {
+            Ok(entries) => (!entries.is_empty()).then(|| Ok(encode_page(&entries))),
+            Err(error) => Some(Err(error.to_string())),
         })))
     };
     tokio::task::spawn_blocking(export).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
@@ -70,35 +70,26 @@ fn has_topic(table: &ViewHandle) -> bool {
 
 /// Creates the directory of each dumped view in `dir`, where it must not exist yet. Blocks until they are durable.
 pub fn import_dump(
-    pages: impl Iterator<Item = Result<Bytes, String>>,
+    entries: impl Iterator<Item = Result<Entry, String>>,
     dir: &Path,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     std::fs::create_dir_all(dir)?;
-    let mut open: Option<(String, Tables)> = None;
-    let mut imported = BTreeSet::new();
-    for page in pages {
-        let mut from = Reader::new(page?);
-        from.format_version(FORMAT_VERSION)?;
-        let name = from.text()?;
-        if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-')) {
+    let mut entries = entries.peekable();
+    while let Some(first) = entries.peek().cloned().transpose()? {
+        let name = directory_name(&first.section).ok_or(DecodeError::Malformed)?;
+        let prefix = &first.section[..=name.len()];
+        let state = dir.join(name);
+        if state.exists() {
             return Err(DecodeError::Malformed.into());
         }
-        let tables = match open.take().filter(|(open, _)| *open == name) {
-            Some((_, tables)) => tables,
-            None => Tables::open(&dir.join(&name), TablesOptions::default())?,
-        };
-        let mut batch = TablesBatch::default();
-        while !from.is_at_end() {
-            batch.put_exported(&from.slice()?, &from.slice()?)?;
-        }
-        tables.commit(batch, true)?;
-        imported.insert(dir.join(&name));
-        open = Some((name, tables));
-    }
-    drop(open);
 
-    // An erasure and a repair look for the marker, also before the relation has been opened.
-    for state in imported {
+        let is_own = |entry: &Result<Entry, String>| entry.as_ref().is_ok_and(|own| own.section.starts_with(prefix));
+        Tables::import(&state, prefix.len(), std::iter::from_fn(|| entries.next_if(is_own)?.ok()))?;
+        if let Some(Err(cause)) = entries.peek() {
+            return Err(cause.clone().into());
+        }
+
+        // An erasure and a repair look for the marker, also before the relation has been opened.
         if Tables::open(&state, TablesOptions::default())?.table(META)?.get(POSITION)?.is_some() {
             mark_checkpointed(&state);
         }
@@ -106,22 +97,12 @@ pub fn import_dump(
     Ok([dir, &dir.join("..")].into_iter().try_for_each(|dir| std::fs::File::open(dir)?.sync_all())?)
 }
 
-fn page(
-    name: &str,
-    entries: &mut impl Iterator<Item = Result<(Bytes, Bytes), TablesError>>,
-) -> Result<Option<Bytes>, TablesError> {
-    let mut out = Writer::default();
-    let mut bytes = 0;
-    out.u8(FORMAT_VERSION);
-    out.text(name);
-    while bytes < PAGE_BYTES
-        && let Some((key, value)) = entries.next().transpose()?
-    {
-        bytes += 2 * size_of::<u32>() + key.len() + value.len();
-        out.bytes(&key);
-        out.bytes(&value);
-    }
-    Ok((bytes > 0).then(|| out.into_bytes()))
+/// `None` unless the section begins with a name that is safe in a path.
+fn directory_name(section: &[u8]) -> Option<&str> {
+    let end = section.iter().position(|byte| *byte == NAME_END)?;
+    let name = std::str::from_utf8(&section[..end]).ok()?;
+    let is_safe = name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'));
+    (is_safe && !name.is_empty()).then_some(name)
 }
 
 impl SharedView {

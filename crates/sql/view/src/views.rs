@@ -216,7 +216,9 @@ impl Views {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let states: Vec<_> = self.inner.running.lock().views.values().filter(is_wanted).map(state_of).collect();
+            let mut states: Vec<_> = self.inner.running.lock().views.values().filter(is_wanted).map(state_of).collect();
+            // In the order of the sections of their entries.
+            states.sort_by(|(_, one), (_, other)| one.cmp(other));
             if self.inner.running.lock().is_closed {
                 return Err("the server is stopping".to_owned());
             }

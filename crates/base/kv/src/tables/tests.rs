@@ -331,3 +331,36 @@ fn tables_whose_directory_was_replaced_cannot_change_the_new_one() {
     assert_eq!(count(&old), 10);
     assert_eq!(count(&open(&dir)), 3);
 }
+
+#[test]
+fn an_export_does_not_depend_on_the_order_of_the_tables_and_can_be_imported() {
+    let export = |tables: &Tables| Vec::from_iter(tables.export(b"prefix").unwrap().map(Result::unwrap));
+    let filled = |dir: &Path, names: [&str; 3], value_bytes: usize| {
+        let tables = Tables::open(dir, TablesOptions::default()).unwrap();
+        let mut batch = TablesBatch::default();
+        for name in names {
+            let table = tables.table(name).unwrap();
+            let keys = if name == "empty" { 0..0 } else { 0..1000_u32 };
+            keys.for_each(|key| batch.put(&table, &key.to_be_bytes(), name.repeat(value_bytes)).unwrap());
+        }
+        tables.commit(batch, true).unwrap();
+        export(&tables)
+    };
+
+    // A small copy has only a journal, and a large one has sorted files.
+    for value_bytes in [1, 3000] {
+        let root = tempfile::tempdir().unwrap();
+        let entries = filled(&root.path().join("one"), ["b", "empty", "a"], value_bytes);
+        assert!(entries == filled(&root.path().join("other"), ["a", "b", "empty"], value_bytes));
+
+        let dir = root.path().join("copy");
+        Tables::import(&dir, "prefix".len(), entries.iter().cloned()).unwrap();
+        let copy = Tables::open(&dir, TablesOptions::default()).unwrap();
+        assert!(export(&copy) == entries && copy.has_table("empty"));
+        assert_eq!(copy.buffered_bytes() > 0, value_bytes == 1);
+
+        let mut unsorted = entries;
+        unsorted.swap(1500, 1501);
+        assert!(Tables::import(&root.path().join("unsorted"), "prefix".len(), unsorted.into_iter()).is_err());
+    }
+}

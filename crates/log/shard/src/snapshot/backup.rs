@@ -1,7 +1,8 @@
 //! A backup directory: one complete checkpoint, and possibly an incomplete newer one.
 //!
 //! An update builds `checkpoint.incoming/`, verifies it and renames it. The previous checkpoint is valid until then: the two share
-//! files by hard links, and a shared file is only extended. Verifying and restoring never write to the directory.
+//! files by hard links, and a shared file is only extended. Of the index store and the views, only the entries that the
+//! previous checkpoint lacks are transferred, but their files are written whole, so they keep no erased data. Verifying and restoring never write to the directory.
 //!
 //! Each data shard has a subdirectory of the same form, with its log in place of the views.
 
@@ -9,15 +10,17 @@ use std::fs::{self, DirBuilder, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use daybook_kv::Store;
-use daybook_types::codec::{Codec, DecodeError, Reader};
+use daybook_kv::pages::{decode_page, encode_page};
+use daybook_types::codec::{Codec, DecodeError};
 use daybook_types::{Lsn, ShardId, TimestampMs};
 use daybook_world::Verb;
 
 use crate::snapshot::error::{SnapshotError, cannot};
 use crate::snapshot::file::{OpenFile, Partitions, create_parent, list, remove};
-use crate::snapshot::message::{IndexEntry, PinId, decode_page, seal, to_ops, unseal};
+use crate::snapshot::message::{IndexEntry, PinId, Request, index_entries, seal, to_ops, unseal};
+use crate::snapshot::page_file::{PageFile, read_pages};
 use crate::snapshot::pull::{Exchange, INDEX_DIR, Receiver, Reuse, Transferred};
 
 const INCOMING_DIR: &str = "checkpoint.incoming";
@@ -62,11 +65,10 @@ pub struct Backup {
     _lock: Option<File>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Codec)]
 struct Manifest {
     origin: Origin,
-    /// The length of each page in the index file.
-    pages: Vec<u32>,
+    index_hash: u128,
     data_shards: Vec<ShardId>,
     /// The hash of each partition file, and then of the attachment if there is one.
     hashes: Vec<u128>,
@@ -98,11 +100,11 @@ impl Backup {
         // The logs come first, because their shards keep only a limited amount.
         let mut logs = Vec::new();
         for (shard, pin) in &pins.data_shards {
-            let file = OpenFile::writable(&shard_dir(&incoming, *shard).join(LOG_FILE), 0)?;
-            logs.push(receiver.with_pin(*pin, |receiver| receiver.attachment(&file))?);
+            let path = shard_dir(&incoming, *shard).join(LOG_FILE);
+            logs.push(receiver.with_pin(*pin, |receiver| receive_log(receiver, &path))?);
         }
 
-        let views = pins.has_views.then(|| receiver.attachment(&OpenFile::writable(&incoming.join(VIEWS_FILE), 0)?));
+        let views = pins.has_views.then(|| receive_entries(&mut receiver, VIEWS_FILE, &incoming, previous));
         let manifest = Manifest::receive(&mut receiver, origin, &incoming, previous, views.transpose()?)?;
         for ((shard, pin), log) in pins.data_shards.iter().zip(logs) {
             let to = shard_dir(&incoming, *shard);
@@ -169,17 +171,7 @@ impl Backup {
 
     /// The pages of views if the backup has any, or those of a data shard's log. [`Self::restore`] checks them.
     pub fn attached_pages(&self) -> Result<impl Iterator<Item = Result<Bytes, SnapshotError>>, SnapshotError> {
-        let path = self.dir.join(self.attachment);
-        let file = path.exists().then(|| OpenFile::read_only(&path)).transpose()?;
-        let mut at = 0;
-        let end = file.as_ref().map_or(Ok(0), OpenFile::bytes)?;
-        let mut next = move || -> Result<_, SnapshotError> {
-            let Some(file) = file.as_ref().filter(|_| at < end) else { return Ok(None) };
-            let start = at + 4;
-            at = end.min(start + u64::from(Bytes::from(file.read(at..start)?).get_u32()));
-            Ok(Some(Bytes::from(file.read(start..at)?)))
-        };
-        Ok(std::iter::from_fn(move || next().transpose()))
+        Ok(read_pages(&self.dir.join(self.attachment))?.map(|page| Ok(page?)))
     }
 
     fn read_files(
@@ -233,53 +225,29 @@ impl Manifest {
         previous: Option<&Path>,
         attachment: Option<u128>,
     ) -> Result<Self, SnapshotError> {
-        let index = OpenFile::writable(&to.join(INDEX_FILE), 0)?;
-        let mut pages = Vec::new();
-        let partitions = receiver.index(|page, _| {
-            pages.push(page.len() as u32);
-            Ok(index.write(page, index.bytes()?)?)
-        })?;
-        index.sync()?;
+        let index_hash = receive_entries(receiver, INDEX_FILE, to, previous)?;
+        let mut manifest = Self { origin: origin.clone(), index_hash, data_shards: Vec::new(), hashes: Vec::new() };
+        let partitions = manifest.read_index(to, |_| Ok(()))?;
 
-        let mut hashes = receiver.files(&partitions, to, previous, Reuse::Link)?;
-        hashes.extend(attachment);
-        Ok(Self { origin: origin.clone(), pages, data_shards: Vec::new(), hashes })
+        manifest.hashes = receiver.files(&partitions, to, previous, Reuse::Link)?;
+        manifest.hashes.extend(attachment);
+        Ok(manifest)
     }
 
-    /// Also reads it back, with the index file.
+    /// Also reads it back.
     fn write(&self, dir: &Path) -> Result<(), SnapshotError> {
-        let mut numbers = self.pages.clone();
-        if !self.data_shards.is_empty() {
-            // No page is empty, so a zero ends their lengths.
-            numbers.push(0);
-            numbers.extend(self.data_shards.iter().map(|shard| shard.0));
-        }
-
-        let bytes = seal(|out| {
-            out.put(&self.origin);
-            out.put(&numbers);
-            self.hashes.iter().for_each(|hash| out.put(hash));
-        });
         let file = OpenFile::writable(&dir.join(MANIFEST_FILE), 0)?;
-        file.write(&bytes, 0)?;
+        file.write(&seal(|out| out.put(self)), 0)?;
         file.sync()?;
         OpenFile::read_only(dir)?.sync()?;
 
-        Self::read(dir)?.read_index(dir, |_| Ok(())).map(drop)
+        Self::read(dir).map(drop)
     }
 
     fn read(dir: &Path) -> Result<Self, SnapshotError> {
         let file = OpenFile::read_only(&dir.join(MANIFEST_FILE))?;
         let mut from = unseal(file.read(0..file.bytes()?)?.into()).map_err(|error| damaged(&file, error))?;
-        let origin = from.get()?;
-
-        let mut numbers = from.get::<Vec<u32>>()?.into_iter();
-        Ok(Self {
-            origin,
-            pages: numbers.by_ref().take_while(|bytes| *bytes > 0).collect(),
-            data_shards: numbers.map(ShardId).collect(),
-            hashes: from.list_to_end(Reader::get)?,
-        })
+        Ok(from.get()?)
     }
 
     fn read_index(
@@ -288,19 +256,54 @@ impl Manifest {
         mut each: impl FnMut(Vec<IndexEntry>) -> Result<(), SnapshotError>,
     ) -> Result<Partitions, SnapshotError> {
         let file = OpenFile::read_only(&dir.join(INDEX_FILE))?;
-        if file.bytes()? != self.pages.iter().copied().map(u64::from).sum::<u64>() {
+        if file.hash(0..file.bytes()?, None)? != self.index_hash {
             return Err(SnapshotError::Damaged { file: file.path });
         }
         let mut partitions = Partitions::default();
-        let mut at = 0;
-        for bytes in &self.pages {
-            let page = Bytes::from(file.read(at..at + u64::from(*bytes))?);
-            at += u64::from(*bytes);
-            let entries = decode_page(page).map_err(|error| damaged(&file, error))?;
+        for page in read_pages(&file.path)? {
+            let entries = decode_page(&page?).and_then(index_entries).map_err(|error| damaged(&file, error))?;
             entries.iter().try_for_each(|entry| partitions.add(entry))?;
             each(entries)?;
         }
         Ok(partitions)
+    }
+}
+
+/// Writes the file `name` of the index store or of the views in `to`, and returns its hash.
+fn receive_entries(
+    receiver: &mut Receiver<'_>,
+    name: &str,
+    to: &Path,
+    previous: Option<&Path>,
+) -> Result<u128, SnapshotError> {
+    // If the previous file is damaged, the entries from there on are transferred again.
+    let earlier_pages = previous.and_then(|dir| read_pages(&dir.join(name)).ok()).into_iter().flatten();
+    let earlier = earlier_pages.map_while(|page| decode_page(&page.ok()?).ok()).flatten();
+
+    let received_before = receiver.transferred.bytes_received;
+    let mut file = PageFile::create(&to.join(name))?;
+    let mut page_bytes = 0;
+    receiver.pages(name == VIEWS_FILE, earlier, |entries| {
+        let page = encode_page(&entries);
+        page_bytes += page.len() as u64;
+        Ok(file.append(&page)?)
+    })?;
+
+    let received = receiver.transferred.bytes_received - received_before;
+    receiver.transferred.bytes_reused += page_bytes.saturating_sub(received);
+    Ok(file.finish()?)
+}
+
+/// Writes the log of a data shard to `path`, and returns the hash of that file.
+fn receive_log(receiver: &mut Receiver<'_>, path: &Path) -> Result<u128, SnapshotError> {
+    let mut file = PageFile::create(path)?;
+    loop {
+        let page = unseal(receiver.ask(&Request::Log)?)?.rest();
+        if page.is_empty() {
+            return Ok(file.finish()?);
+        }
+        receiver.transferred.bytes_received += page.len() as u64;
+        file.append(&page)?;
     }
 }
 

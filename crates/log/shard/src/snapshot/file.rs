@@ -17,6 +17,16 @@ use xxhash_rust::xxh3::Xxh3Default;
 use crate::snapshot::error::cannot;
 use crate::snapshot::message::{CHUNK_BYTES, IndexEntry};
 
+/// A segment file or its index.
+#[derive(Debug)]
+pub struct CheckpointFile {
+    pub path: PathBuf,
+    /// Later bytes do not belong to the checkpoint.
+    pub bytes: u64,
+    /// Its segment is not the last of its partition, so it never changes.
+    pub is_closed: bool,
+}
+
 /// The partitions of a checkpoint, in the order of the index store.
 #[derive(Default)]
 pub(crate) struct Partitions(pub Vec<(PartitionId, FileEnds)>);
@@ -33,6 +43,13 @@ impl Partitions {
     /// Paths below the shard's directory, with their valid lengths.
     pub fn files(&self) -> Vec<(PathBuf, u64)> {
         self.0.iter().flat_map(|(id, ends)| ends.files(*id)).collect()
+    }
+
+    /// [`Self::files`] in the shard's directory `dir`.
+    pub fn files_in(&self, dir: &Path) -> Vec<CheckpointFile> {
+        let growing = self.growing_files();
+        let file = |(path, bytes)| CheckpointFile { is_closed: !growing.contains(&path), path: dir.join(path), bytes };
+        self.files().into_iter().map(file).collect()
     }
 
     /// The files of each partition's last segment.

@@ -1,13 +1,13 @@
-//! Builds a shard directory from the pages of an index store. The caller adds the files that the pages list.
+//! Builds a shard directory from the entries of an index store. The caller adds the files that the entries list.
 
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use daybook_kv::Store;
+use daybook_kv::pages::Entry;
 
 use crate::snapshot::error::SnapshotError;
-use crate::snapshot::file::{Partitions, create_parent};
-use crate::snapshot::message::{decode_page, to_ops};
+use crate::snapshot::file::{CheckpointFile, Partitions, create_parent};
+use crate::snapshot::message::{index_entries, to_ops};
 use crate::snapshot::pull::INDEX_DIR;
 
 /// A shard directory that is being built.
@@ -15,15 +15,6 @@ pub struct Import {
     dir: PathBuf,
     store: Store,
     partitions: Partitions,
-}
-
-/// A file that the caller must write and fsync.
-#[derive(Debug)]
-pub struct ImportedFile {
-    pub path: PathBuf,
-    pub bytes: u64,
-    /// Its segment is not the last of its partition, so it never changes.
-    pub is_closed: bool,
 }
 
 impl Import {
@@ -34,19 +25,16 @@ impl Import {
         Ok(Self { dir: dir.to_owned(), store: Store::open(&index, options)?, partitions: Partitions::default() })
     }
 
-    /// Adds the pages of [`crate::snapshot::PinnedCheckpoint::next_page`], in their order.
-    pub fn add_page(&mut self, page: Bytes) -> Result<(), SnapshotError> {
-        let entries = decode_page(page)?;
+    /// Adds some of [`crate::snapshot::PinnedCheckpoint::entries`], in their order.
+    pub fn add(&mut self, entries: Vec<Entry>) -> Result<(), SnapshotError> {
+        let entries = index_entries(entries)?;
         entries.iter().try_for_each(|entry| self.partitions.add(entry))?;
         Ok(self.store.commit(to_ops(entries))?)
     }
 
-    /// The file list, once all pages are added.
-    pub fn files(&self) -> Vec<ImportedFile> {
-        let growing = self.partitions.growing_files();
-        let file =
-            |(path, bytes)| ImportedFile { is_closed: !growing.contains(&path), path: self.dir.join(path), bytes };
-        self.partitions.files().into_iter().map(file).collect()
+    /// The files that the caller must write and fsync, once all entries are added.
+    pub fn files(&self) -> Vec<CheckpointFile> {
+        self.partitions.files_in(&self.dir)
     }
 
     /// Makes the names of the files durable, and returns the open index store.

@@ -1,20 +1,19 @@
-//! The requests of a receiver, and the pages in which the index store is transferred and stored.
+//! The requests of a receiver, and the entries of the index store as a page has them.
 
 use std::ops::Range;
 
 use bytes::Bytes;
+use daybook_kv::pages::{Entry, HashKey};
 use daybook_kv::{Op, Space};
 use daybook_types::codec::{Codec, DecodeError, Reader, Writer};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Also the version of backups and of the objects in a bucket. Any other is refused.
-const FORMAT_VERSION: u8 = 4;
-/// Size of a page of the index store, and of one read from a file.
+const FORMAT_VERSION: u8 = 5;
+/// Size of one read from a file.
 pub(crate) const CHUNK_BYTES: u64 = 1024 * 1024;
 /// The most that one request compares.
 pub(crate) const HASH_BYTES_MAX: u64 = 16 * CHUNK_BYTES;
-/// The largest size of an answer. An answer exceeds 1 MiB by at most one entry of the index store.
-pub const ANSWER_BYTES_MAX: usize = daybook_kv::WHOLE_VALUE_BYTES_MAX + 2 * CHUNK_BYTES as usize;
 
 /// Identifies a pinned checkpoint. Random, so that it is not valid after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Codec)]
@@ -34,9 +33,10 @@ impl PinId {
 /// `file` is a position in the checkpoint's list of files.
 #[derive(Debug, Codec)]
 pub(crate) enum Request {
-    /// A page of the index store. Pages are requested once and in order; the last one is empty.
+    /// Advances to the next page of the index store or of the views. `number` counts these requests. The answer has the name
+    /// of the page's last entry and its digest, or `None` at the end.
     #[codec(tag = 1)]
-    Page { number: u64 },
+    NextPage { of_views: bool, number: u64 },
     #[codec(tag = 2)]
     Hash { file: u64, range: Range<u64> },
     #[codec(tag = 3)]
@@ -46,14 +46,17 @@ pub(crate) enum Request {
     /// The chunk list of a file that is only in the bucket; empty for any other file.
     #[codec(tag = 5)]
     ChunkList { file: u64 },
-    /// The next page of the state of views, or of a data shard's log. The last one is empty.
+    /// The next part of a data shard's log. The last one is empty.
     #[codec(tag = 9)]
-    Attachment,
+    Log,
     /// The copy of the segment with this file has failed verification.
     #[codec(tag = 10)]
     Damaged { file: u64 },
     #[codec(tag = 11)]
     KeepAlive,
+    /// The present page, as a patch for the entries with these hashes.
+    #[codec(tag = 12)]
+    Patch { key: HashKey, hashes: Vec<u64> },
 }
 
 impl Request {
@@ -75,22 +78,18 @@ impl Request {
 /// An entry of the index store.
 pub(crate) type IndexEntry = (Space, Bytes, Bytes);
 
-pub(crate) fn encode_page(entries: &[IndexEntry]) -> Bytes {
-    seal(|out| {
-        for (space, key, value) in entries {
-            out.u8(space.tag());
-            out.bytes(key);
-            out.bytes(value);
-        }
-    })
+/// The section of an entry is the tag of its space.
+pub(crate) fn section_of(space: Space) -> Bytes {
+    Bytes::from(vec![space.tag()])
 }
 
-pub(crate) fn decode_page(page: Bytes) -> Result<Vec<IndexEntry>, DecodeError> {
-    unseal(page)?.list_to_end(|from| {
-        let tag = from.u8()?;
+pub(crate) fn index_entries(entries: Vec<Entry>) -> Result<Vec<IndexEntry>, DecodeError> {
+    let convert = |Entry { section, key, value }| {
+        let [tag] = section[..] else { return Err(DecodeError::Malformed) };
         let space = Space::ALL.into_iter().find(|space| space.tag() == tag).ok_or(DecodeError::UnknownTag { tag })?;
-        Ok((space, from.slice()?, from.slice()?))
-    })
+        Ok((space, key, value))
+    };
+    entries.into_iter().map(convert).collect()
 }
 
 pub(crate) fn to_ops(entries: Vec<IndexEntry>) -> Vec<Op> {

@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
+use std::iter::Peekable;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, SyncSender};
@@ -14,6 +15,7 @@ use std::time::Duration;
 use std::{fmt, fs};
 
 use bytes::Bytes;
+use daybook_kv::pages::{Entry, PAGE_BYTES, digest, encode_patch, entries_of, take_entries};
 use daybook_kv::{KvError, Space, Store};
 use daybook_segment::{PartitionStore, chunk_list_path};
 use daybook_types::codec::DecodeError;
@@ -23,8 +25,8 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::snapshot::error::{SnapshotError, cannot};
-use crate::snapshot::file::{OpenFile, Partitions, create_parent, ignoring, remove};
-use crate::snapshot::message::{CHUNK_BYTES, HASH_BYTES_MAX, IndexEntry, PinId, Request, encode_page, seal};
+use crate::snapshot::file::{CheckpointFile, OpenFile, Partitions, create_parent, ignoring, remove};
+use crate::snapshot::message::{CHUNK_BYTES, HASH_BYTES_MAX, IndexEntry, PinId, Request, seal, section_of};
 
 /// The directory of all pins, below that of their shard.
 pub const PINS_DIR: &str = "pins";
@@ -44,7 +46,7 @@ pub struct Pins {
     pinned: Arc<Mutex<HashMap<PinId, Pin>>>,
 }
 
-type Scan = Box<dyn Iterator<Item = Result<IndexEntry, KvError>> + Send>;
+type Entries<E> = Peekable<Box<dyn Iterator<Item = Result<Entry, E>> + Send>>;
 
 type ViewPages = Box<dyn Iterator<Item = Result<Bytes, String>> + Send>;
 
@@ -59,16 +61,18 @@ pub trait DataPin: Send + Sync {
 
 /// A checkpoint that stays readable until this value is dropped.
 pub struct PinnedCheckpoint {
-    links: Links,
-    files: Vec<(PathBuf, u64)>,
+    _links: Links,
+    files: Vec<CheckpointFile>,
     meta: Vec<IndexEntry>,
-    scan: Scan,
+    scan: Entries<KvError>,
 }
 
 struct Pin {
     checkpoint: PinnedCheckpoint,
     next_page: u64,
-    views: Option<ViewPages>,
+    /// The entries of the page that the receiver has asked for last.
+    page: Vec<Entry>,
+    views: Option<Entries<String>>,
     data_pins: HashMap<PinId, Arc<dyn DataPin>>,
     /// Restarts the idle timeout.
     used: SyncSender<()>,
@@ -114,7 +118,7 @@ impl Pins {
                 captured => break captured?,
             }
         };
-        Ok(PinnedCheckpoint { links, files: partitions.files(), meta, scan })
+        Ok(PinnedCheckpoint { files: partitions.files_in(&links.0), _links: links, meta, scan })
     }
 
     /// Pins the last committed checkpoint until the receiver releases it or is idle for two minutes. `hold` is dropped
@@ -134,17 +138,26 @@ impl Pins {
                 tracing::warn!("released a pinned checkpoint because its receiver stopped reading");
             }
         };
-        daybook_world::spawn_detached("pin", expire).map_err(cannot(Verb::Create, &checkpoint.links.0))?;
+        daybook_world::spawn_detached("pin", expire).map_err(cannot(Verb::Create, &self.shard_dir))?;
         pinned.insert(
             id,
-            Pin { checkpoint, next_page: 0, views: None, data_pins: HashMap::new(), used, _hold: Box::new(hold) },
+            Pin {
+                checkpoint,
+                next_page: 0,
+                page: Vec::new(),
+                views: None,
+                data_pins: HashMap::new(),
+                used,
+                _hold: Box::new(hold),
+            },
         );
         Ok(id)
     }
 
-    /// Adds the state of views to a pin, as opaque pages that are not empty.
+    /// Adds the state of views to a pin, as pages that are complete by themselves.
     pub fn attach_views(&self, pin: PinId, pages: ViewPages) -> Result<(), SnapshotError> {
-        self.pinned.lock().get_mut(&pin).ok_or(SnapshotError::NotPinned)?.views = Some(pages);
+        let entries: Box<dyn Iterator<Item = _> + Send> = Box::new(entries_of(pages));
+        self.pinned.lock().get_mut(&pin).ok_or(SnapshotError::NotPinned)?.views = Some(entries.peekable());
         Ok(())
     }
 
@@ -164,7 +177,7 @@ impl Pins {
         let (id, request) = Request::decode(encoded.clone())?;
         if let Some(data) = self.use_data_pin(id) {
             let answer = match request {
-                Request::Attachment => data.next_log_page().map(|page| seal(|out| out.raw(&page))),
+                Request::Log => data.next_log_page().map(|page| seal(|out| out.raw(&page))),
                 _ => data.answer(encoded),
             };
             return answer.map_err(|cause| SnapshotError::Exchange { cause });
@@ -174,7 +187,12 @@ impl Pins {
         let pin = pinned.get_mut(&id).ok_or(SnapshotError::NotPinned)?;
         let _ = pin.used.try_send(());
         let answer = match request {
-            Request::Page { number } => return pin.page(number),
+            Request::NextPage { of_views, number } => return pin.advance(of_views, number),
+            Request::Patch { key, hashes } => {
+                let entries = std::mem::take(&mut pin.page);
+                drop(pinned);
+                encode_patch(&entries, &key.hashes(&entries), &hashes).into()
+            }
             Request::Hash { file, range } => {
                 let path = pin.path(file, &range, HASH_BYTES_MAX)?;
                 drop(pinned);
@@ -186,10 +204,7 @@ impl Pins {
                 self.read(&path, range)?
             }
             Request::KeepAlive => Vec::new(),
-            Request::Attachment => {
-                let page = pin.views.as_mut().and_then(Iterator::next).transpose();
-                page.map_err(|cause| SnapshotError::Exchange { cause })?.unwrap_or_default().into()
-            }
+            Request::Log => return Err(DecodeError::Malformed.into()),
             Request::ChunkList { file } => match pin.path(file, &(0..1), 1)? {
                 path if path.exists() => Vec::new(),
                 path => fs::read(chunk_list_path(&path)).map_err(cannot(Verb::Read, &path))?,
@@ -260,12 +275,16 @@ impl Pins {
     }
 
     /// Fails with `Busy` if a checkpoint interfered. The links are kept, so the next attempt is shorter.
-    fn capture(&self, kv: &Store, links: &Links) -> Result<(Scan, Vec<IndexEntry>, Partitions), SnapshotError> {
+    fn capture(
+        &self,
+        kv: &Store,
+        links: &Links,
+    ) -> Result<(Entries<KvError>, Vec<IndexEntry>, Partitions), SnapshotError> {
         let scan = |space| kv.scan(space, &[]).map(move |entry| entry.map(|(key, value)| (space, key, value)));
         // Every checkpoint changes the LSN in this space.
         let meta = || scan(Space::Meta).collect::<Result<Vec<_>, _>>();
         let before = meta()?;
-        let all = Vec::from(Space::ALL.map(scan));
+        let all = all_entries(kv);
         let ends = scan(Space::Partitions);
         if meta()? != before {
             return Err(SnapshotError::Busy);
@@ -287,14 +306,14 @@ impl Pins {
                 }
             }
         }
-        Ok((Box::new(all.into_iter().flatten()), before, partitions))
+        Ok((all, before, partitions))
     }
 }
 
 impl PinnedCheckpoint {
-    /// The pinned path and the valid length of each file. A file that is in the bucket may have only a chunk list.
-    pub fn files(&self) -> Vec<(PathBuf, u64)> {
-        self.files.iter().map(|(path, bytes)| (self.links.0.join(path), *bytes)).collect()
+    /// The files, with their pinned paths. A file that is in the bucket may have only a chunk list.
+    pub fn files(&self) -> &[CheckpointFile] {
+        &self.files
     }
 
     /// Looks up a key in the space of single values.
@@ -302,37 +321,52 @@ impl PinnedCheckpoint {
         self.meta.iter().find(|entry| entry.1 == key).map(|entry| entry.2.clone())
     }
 
-    /// About 1 MiB of the index store; `None` at the end.
-    pub fn next_page(&mut self) -> Result<Option<Bytes>, SnapshotError> {
-        let mut entries = Vec::new();
-        let mut bytes = 0;
-        while bytes < CHUNK_BYTES as usize
-            && let Some(entry) = self.scan.next().transpose()?
-        {
-            // The tag and two lengths take nine bytes.
-            bytes += 9 + entry.1.len() + entry.2.len();
-            entries.push(entry);
-        }
-        Ok((!entries.is_empty()).then(|| encode_page(&entries)))
+    /// The entries of the index store. They can be read only once.
+    pub fn entries(&mut self) -> impl Iterator<Item = Result<Entry, KvError>> {
+        &mut self.scan
     }
 }
 
 impl Pin {
-    fn page(&mut self, number: u64) -> Result<Bytes, SnapshotError> {
+    /// Answers [`Request::NextPage`].
+    fn advance(&mut self, of_views: bool, number: u64) -> Result<Bytes, SnapshotError> {
         if number != self.next_page {
             return Err(DecodeError::Malformed.into());
         }
         self.next_page += 1;
-        Ok(self.checkpoint.next_page()?.unwrap_or_else(|| encode_page(&[])))
+
+        self.page = match of_views {
+            true => {
+                let views = self.views.as_mut().ok_or(DecodeError::Malformed)?;
+                take_entries(views, None, PAGE_BYTES).map_err(|cause| SnapshotError::Exchange { cause })?
+            }
+            false => take_entries(&mut self.checkpoint.scan, None, PAGE_BYTES)?,
+        };
+        let summary = self.page.last().map(|last| (last.name(), digest(&self.page)));
+        Ok(seal(|out| out.put(&summary)))
     }
 
     fn path(&self, file: u64, range: &Range<u64>, bytes_max: u64) -> Result<PathBuf, SnapshotError> {
-        let (path, bytes) = self.checkpoint.files.get(file as usize).ok_or(DecodeError::Malformed)?;
+        let CheckpointFile { path, bytes, .. } =
+            self.checkpoint.files.get(file as usize).ok_or(DecodeError::Malformed)?;
         if range.is_empty() || range.end > *bytes || range.end - range.start > bytes_max {
             return Err(DecodeError::Malformed.into());
         }
-        Ok(self.checkpoint.links.0.join(path))
+        Ok(path.clone())
     }
+}
+
+/// Opens the scans of all spaces now, in the order of their sections.
+fn all_entries(kv: &Store) -> Entries<KvError> {
+    let mut spaces = Space::ALL;
+    spaces.sort_by_key(|space| space.tag());
+
+    let scans = spaces.map(|space| {
+        let section = section_of(space);
+        kv.scan(space, &[]).map(move |entry| entry.map(|(key, value)| Entry { section: section.clone(), key, value }))
+    });
+    let entries: Box<dyn Iterator<Item = _> + Send> = Box::new(Vec::from(scans).into_iter().flatten());
+    entries.peekable()
 }
 
 impl Drop for Links {

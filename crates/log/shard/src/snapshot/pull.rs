@@ -11,6 +11,7 @@ use std::sync::{Arc, mpsc};
 use std::{fs, thread};
 
 use bytes::Bytes;
+use daybook_kv::pages::Entry;
 use daybook_kv::{Space, Store};
 use daybook_segment::{PartitionStore, SegmentEnds};
 use daybook_types::PartitionId;
@@ -20,7 +21,7 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 use crate::snapshot::error::{SnapshotError, cannot};
 use crate::snapshot::file::{OpenFile, Partitions, chunks, create_parent, list, remove};
-use crate::snapshot::message::{CHUNK_BYTES, HASH_BYTES_MAX, IndexEntry, PinId, Request, decode_page, to_ops, unseal};
+use crate::snapshot::message::{CHUNK_BYTES, HASH_BYTES_MAX, PinId, Request, index_entries, to_ops, unseal};
 use crate::snapshot::old_state::{Meta, OldState, WantedFile, file_bytes};
 
 /// The index store's directory in a shard.
@@ -92,6 +93,8 @@ pub(crate) enum Reuse {
 /// Releases its pin on drop.
 pub(crate) struct Receiver<'a> {
     pin: PinId,
+    /// The number of pages that were requested from `pin`.
+    pub next_page: u64,
     exchange: Exchange<'a>,
     shares_bucket: bool,
     old: Option<&'a OldState<'a>>,
@@ -104,6 +107,7 @@ impl<'a> Receiver<'a> {
     pub fn new(pin: PinId, exchange: Exchange<'a>) -> Self {
         Self {
             pin,
+            next_page: 0,
             exchange,
             shares_bucket: false,
             old: None,
@@ -115,28 +119,11 @@ impl<'a> Receiver<'a> {
     /// Sends the requests of `work` to the pin of a data shard, which ends with this receiver's own.
     pub fn with_pin<T>(&mut self, pin: PinId, work: impl FnOnce(&mut Self) -> T) -> T {
         let own = std::mem::replace(&mut self.pin, pin);
+        let own_page = std::mem::take(&mut self.next_page);
         let result = work(self);
         self.pin = own;
+        self.next_page = own_page;
         result
-    }
-
-    /// Passes each page of the index store to `store`, both encoded and decoded.
-    pub fn index(
-        &mut self,
-        mut store: impl FnMut(&[u8], Vec<IndexEntry>) -> Result<(), SnapshotError>,
-    ) -> Result<Partitions, SnapshotError> {
-        let mut partitions = Partitions::default();
-        for number in 0.. {
-            let page = self.ask(&Request::Page { number })?;
-            let entries = decode_page(page.clone())?;
-            if entries.is_empty() {
-                break;
-            }
-            self.transferred.bytes_received += page.len() as u64;
-            entries.iter().try_for_each(|entry| partitions.add(entry))?;
-            store(&page, entries)?;
-        }
-        Ok(partitions)
     }
 
     /// Receives the index store into `dir`. If the disk has no room for it, only reads it, and also returns its size.
@@ -149,11 +136,14 @@ impl<'a> Receiver<'a> {
 
         let mut meta = Meta::new();
         let mut bytes: u64 = 0;
-        let partitions = self.index(|page, entries| {
+        let mut partitions = Partitions::default();
+        self.pages(false, std::iter::empty(), |entries| {
+            let page_bytes = INDEX_COPIES * entries.iter().map(Entry::bytes).sum::<usize>() as u64;
+            let entries = index_entries(entries)?;
+            entries.iter().try_for_each(|entry| partitions.add(entry))?;
             let single_values = entries.iter().filter(|entry| entry.0 == Space::Meta);
             meta.extend(single_values.map(|(_, key, value)| (key.clone(), value.clone())));
 
-            let page_bytes = INDEX_COPIES * page.len() as u64;
             bytes += page_bytes;
             if !fits(page_bytes) && store.take().is_some() {
                 remove(dir)?;
@@ -210,23 +200,6 @@ impl<'a> Receiver<'a> {
         }
         self.linkable = old.linkable(&files);
         Ok(())
-    }
-
-    /// Writes the attached pages to the empty `file`, each after its length. Returns the hash of the file.
-    pub fn attachment(&mut self, file: &OpenFile) -> Result<u128, SnapshotError> {
-        let mut hash = Xxh3Default::new();
-        loop {
-            let page = unseal(self.ask(&Request::Attachment)?)?.rest();
-            if page.is_empty() {
-                file.sync()?;
-                return Ok(hash.digest128());
-            }
-            self.transferred.bytes_received += page.len() as u64;
-            for part in [&(page.len() as u32).to_be_bytes()[..], &page[..]] {
-                hash.update(part);
-                file.write(part, file.bytes()?)?;
-            }
-        }
     }
 
     /// Makes `to` contain exactly the files of `partitions`. Returns the hashes of those that it copied.
@@ -378,7 +351,7 @@ impl<'a> Receiver<'a> {
         Ok(equal)
     }
 
-    fn ask(&mut self, request: &Request) -> Result<Bytes, SnapshotError> {
+    pub fn ask(&mut self, request: &Request) -> Result<Bytes, SnapshotError> {
         (self.exchange)(request.encode(self.pin)).map_err(|cause| SnapshotError::Exchange { cause })
     }
 }

@@ -130,8 +130,8 @@ fn an_interrupted_pull_resumes() {
     let to = tempdir().unwrap();
     let content: Vec<u8> = (0..3 * CHUNK_BYTES).map(|at| (at % 251) as u8).collect();
     let path = sender.checkpoint(0, &content);
-    // Two pages and two chunks.
-    sender.pull(sender.pins.pin(()).unwrap(), to.path(), None, 4).unwrap_err();
+    // Three requests for the index store, and two chunks.
+    sender.pull(sender.pins.pin(()).unwrap(), to.path(), None, 5).unwrap_err();
     let transferred = sender.pull(sender.pins.pin(()).unwrap(), to.path(), None, 100).unwrap();
     assert_eq!(transferred.bytes_reused, 2 * CHUNK_BYTES);
     assert!(fs::read(to.path().join(path)).unwrap() == batch(&content));

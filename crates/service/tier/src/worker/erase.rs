@@ -1,7 +1,7 @@
 //! Removes erased data from the bucket, and reports how far that is (decision 137).
 //!
 //! 1. When all members have cleaned their files and views, the leader takes a restore point. Whichever member takes a
-//!    later one, it is clean too. Data shards go first, because a point of shard 0 needs theirs.
+//!    later one, it is clean too, because it adds patches only to a point that is known to be clean. Data shards go first, because a point of shard 0 needs theirs.
 //! 2. Each member publishes its references, and trims its cache.
 //! 3. When the earlier points have expired, the leader deletes the unused chunks.
 //!
@@ -107,6 +107,12 @@ impl Worker {
         let later = erasures.iter().map(|erasure| erasure.lsn).filter(|lsn| *lsn > marked);
         let is_cleaned = |lsn: &Lsn| *lsn <= self.shard.erased_to() && !waits_for(&self.main, *lsn, &is_stored);
         later.take_while(is_cleaned).last().unwrap_or(marked)
+    }
+
+    /// Whether a restore point that begins now gets no data of any of `erasures` from this member.
+    pub(super) fn is_cleaned(&self, erasures: &Erasures) -> Result<bool, TierError> {
+        let last = erasures.last_lsn();
+        Ok(last <= self.erased.done || last <= self.cleaned_by_members(erasures, &self.marks_of(self.tier.shard)?))
     }
 
     /// A new leader takes one of its own, because it holds the chunks of its last point.

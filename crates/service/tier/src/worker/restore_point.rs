@@ -1,9 +1,11 @@
-//! The leader stores a whole checkpoint in the bucket: the index store, the views, and the files that are not there yet.
+//! The leader stores a whole checkpoint in the bucket: the index store, the views and the files, as far as they are not there yet.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use daybook_bucket::BucketError;
+use daybook_kv::pages::entries_of;
 use daybook_segment::chunk_list_path;
 use daybook_shard::Storage;
 use daybook_types::{Term, TimestampMs};
@@ -11,7 +13,8 @@ use daybook_types::{Term, TimestampMs};
 use super::Worker;
 use crate::chunk::{Chunk, encode_list, read_list};
 use crate::error::TierError;
-use crate::local_files::{POINT_FILE, if_exists, replace};
+use crate::local_files::{POINT_FILE, TEMPORARY_FILE, if_exists, replace};
+use crate::parts::PartWriter;
 use crate::positions::{self, MAIN, Positions, positions_of};
 use crate::references::{Listing, PointId, RestorePoint};
 
@@ -76,9 +79,22 @@ impl Worker {
         Ok(())
     }
 
-    pub(super) fn take_point(&self) -> Result<PointId, TierError> {
+    /// The restore point whose objects the next one can use. A damaged one is ignored.
+    fn last_point(&self) -> Result<Option<(PointId, RestorePoint)>, BucketError> {
+        let Some(id) = Listing::read(&self.tier.bucket)?.points.pop() else { return Ok(None) };
+        match id.read(&self.tier.bucket) {
+            Err(error @ BucketError::Unavailable { .. }) => Err(error),
+            point => Ok(point.ok().map(|point| (id, point))),
+        }
+    }
+
+    pub(super) fn take_point(&mut self) -> Result<PointId, TierError> {
         // This removes the chunk lists that refer to damaged chunks, so that the pin does not get them.
         self.tier.uploader.lock().publish(BTreeSet::new())?;
+        // Before the dump, which can have erased data unless the erasure has ended by now.
+        let erasures = self.main.erasures();
+        let last_erasure = erasures.iter().last().map(|erasure| erasure.id.as_u128());
+        let clean_after = if self.is_cleaned(&erasures)? { last_erasure } else { None };
         // The dump has these checkpoints or later ones.
         let stored_offsets = self.tier.views.get().and_then(|views| views.holds().own());
         // Before the checkpoint, which must contain all that the views have read.
@@ -98,30 +114,42 @@ impl Worker {
         }
         let id = PointId { entry, time: TimestampMs(self.shard.clock().now_ms()) };
 
-        let mut point = RestorePoint::default();
+        let mut point = RestorePoint { clean_after, ..RestorePoint::default() };
         let mut numbers = Vec::new();
         let mut files = Vec::new();
-        for (path, bytes) in pinned.files() {
-            let chunks = if_exists(read_list(&chunk_list_path(&path)))?.unwrap_or_default();
-            if chunks.iter().map(Chunk::bytes).sum::<u64>() != bytes {
+        for file in pinned.files() {
+            let chunks = if_exists(read_list(&chunk_list_path(&file.path)))?.unwrap_or_default();
+            if chunks.iter().map(Chunk::bytes).sum::<u64>() != file.bytes {
+                let split = self.split(file.path.clone(), file.bytes)?;
                 numbers.push(point.files.len());
-                files.push(self.split(path, bytes)?);
+                files.push(if file.is_closed { split } else { split.with_growing_end()? });
             }
             point.files.push(chunks);
         }
+
+        let previous = self.last_point()?;
         let mut uploader = self.tier.uploader.lock();
-        let upload = uploader.begin(&files, &|node| self.is_removed(node))?;
-        for page in view_pages.into_iter().flatten() {
-            point.views.push(upload.bytes(page.map_err(TierError::Views)?)?);
-        }
+        let upload = uploader.begin(&files, previous.as_ref(), &|node| self.is_removed(node))?;
+        let previous = previous.map(|(_, point)| point).unwrap_or_default();
+        let mut hashes = self.hashes.successor(&self.tier.shard_dir.join(TEMPORARY_FILE));
+        let mut parts = PartWriter {
+            upload: &upload,
+            bucket: &self.tier.bucket,
+            may_patch: previous.clean_after == last_erasure,
+            earlier_hashes: &self.hashes,
+            hashes: &mut hashes,
+            stop: &self.stop,
+        };
+
+        let of_views = entries_of(view_pages.into_iter().flatten()).map(|entry| entry.map_err(TierError::Views));
+        point.views = parts.write(of_views, &previous.views)?;
+        point.index = parts.write(pinned.entries().map(|entry| Ok(entry?)), &previous.index)?;
+        self.hashes = hashes;
         for (number, file) in numbers.iter().zip(&files) {
             point.files[*number] = upload.file(file)?.ok_or(TierError::MissingPinnedFile)?;
         }
-        while let Some(page) = pinned.next_page()? {
-            point.pages.push(upload.bytes(page)?);
-        }
-        let own: Vec<Chunk> =
-            numbers.iter().flat_map(|n| &point.files[*n]).chain(&point.pages).chain(&point.views).copied().collect();
+
+        let own: Vec<Chunk> = numbers.iter().flat_map(|n| &point.files[*n]).chain(point.pages()).copied().collect();
         replace(&self.tier.shard_dir, POINT_FILE, &encode_list(&own))?;
 
         if !(before.is_empty() && after.is_empty()) {

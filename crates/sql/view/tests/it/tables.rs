@@ -171,7 +171,7 @@ async fn an_imported_table_is_known_to_have_a_checkpoint_before_it_is_opened() {
     let pages = node.views.dump(None).await.unwrap();
     // A migration also closes a table, and must not fail a running backup.
     node.views.clone().close().await;
-    daybook_view::import_dump(pages, copy.path()).unwrap();
+    daybook_view::import_dump(daybook_kv::pages::entries_of(pages), copy.path()).unwrap();
 
     let dirs = std::fs::read_dir(copy.path()).unwrap().map(|entry| entry.unwrap().path());
     assert_eq!(dirs.filter(|dir| daybook_view::is_table_before(dir, node.shard.applied().next())).count(), 1);

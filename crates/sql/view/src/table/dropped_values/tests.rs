@@ -28,7 +28,8 @@ fn the_pass_removes_only_the_dropped_values() {
     let dir = tempfile::tempdir().unwrap();
     let tables = Tables::open(dir.path(), TablesOptions::default()).unwrap();
     let count = |word: &str| {
-        tables.export().filter(|entry| String::from_utf8_lossy(&entry.as_ref().unwrap().1).contains(word)).count()
+        let values = tables.export(&[]).unwrap().map(|entry| entry.unwrap().value);
+        values.filter(|value| String::from_utf8_lossy(value).contains(word)).count()
     };
 
     let old = codec("note text, code text");

@@ -1,0 +1,96 @@
+"""A restore point or a backup sends only what has changed, and still restores everything except erased data."""
+
+import json
+
+from harness import Daybook, wait_until
+from starting_members import URL, start_bucket, temporary_directory
+from three_members import running_cluster, sql
+
+ROWS = 10_000
+TOTALS = "SELECT count(*), sum(version) FROM orders"
+# This text hardly compresses, so the size of a copy shows whether it was sent again.
+NOTE = " || ".join(f"md5(n::text || '{part}')" for part in range(12))
+TIER_SETTINGS = {"tier.interval_ms": 200, "tier.restore_point_interval_ms": 500}
+
+
+def test_restore_points_upload_only_changes_and_an_erasure_reaches_their_chain():
+    with temporary_directory() as directory:
+        bucket = start_bucket(directory)
+        config = directory / "bucket.toml"
+        config.write_text("".join(f'{key} = "{value}"\n' for key, value in bucket.items() if key != "tier.url"))
+
+        with running_cluster(bucket | TIER_SETTINGS) as cluster:
+            old, new = cluster.settle()[:2]
+            fill(old)
+            sql(old, "INSERT INTO orders VALUES ('ann', 'Zsecret9', 0)")
+            wait_for_point(old)
+            first = old.metric("daybook_tier_uploaded_bytes_total")
+
+            # The other member has other files, and has never taken a restore point.
+            old.stop()
+            wait_until("a new leader", lambda: new.status()["leader"] not in (None, old.node))
+            leader = cluster.settle()[0]
+            assert leader is not old
+            for version in 1, 2:
+                change(leader, version)
+                wait_for_point(leader)
+            assert leader.metric("daybook_tier_uploaded_bytes_total") < first / 4
+
+            # The patches hide the row, but the base still has it.
+            sql(leader, "DELETE FROM orders WHERE id = 'ann'")
+            wait_for_point(leader)
+            search = ("log", "search", "Zsecret9", "--data", URL, "--config", config)
+            assert "block of a store" in leader.run(*search, status=1).stdout
+            leader.run("erase", "--topic", "orders", "--key", "ann", "--now", "--wait")
+            leader.run(*search)
+
+            change(leader, 3)
+            wait_for_point(leader)
+            expected = sql(leader, TOTALS)
+
+        restored = Daybook(directory / "restored")
+        restored.run("restore", URL, "--data", restored.data, "--config", config)
+        assert sql(restored.start(), TOTALS) == expected == [(ROWS, 6 * ROWS // 100)]
+
+
+def test_a_backup_receives_only_changes_and_replaces_a_damaged_predecessor():
+    with temporary_directory() as directory:
+        def back_up():
+            return json.loads(server.run("--json", "backup", directory / "backup").stdout)["bytes_copied"]
+
+        server = Daybook(directory / "data").start()
+        fill(server)
+        first = back_up()
+        change(server, 1)
+        assert back_up() < first / 10
+
+        (pages,) = directory.glob("backup/checkpoint-*/views.pages")
+        content = bytearray(pages.read_bytes())
+        content[len(content) // 2] ^= 1
+        pages.write_bytes(content)
+        change(server, 2)
+        assert back_up() > first / 10
+
+        restored = Daybook(directory / "restored")
+        restored.run("restore", directory / "backup", "--data", restored.data)
+        assert sql(restored.start(), TOTALS) == [(ROWS, 3 * ROWS // 100)]
+
+
+def fill(server):
+    sql(server, "CREATE TABLE orders (id text PRIMARY KEY, note text, version int)")
+    sql(server, f"INSERT INTO orders SELECT md5(n::text), {NOTE}, 0 FROM generate_series(1, {ROWS}) AS numbers (n)")
+    assert sql(server, TOTALS) == [(ROWS, 0)]
+
+
+def change(server, version):
+    """Updates 1 % of the rows, which are spread over all keys."""
+    keys = ", ".join(f"md5('{n}')" for n in range(version, ROWS + 1, 100))
+    sql(server, f"UPDATE orders SET version = {version} WHERE id IN ({keys})")
+
+
+def wait_for_point(leader):
+    """Waits for a restore point that has begun after all earlier writes."""
+    for _ in range(2):
+        leader.request("POST", "/streams/mark-1", [{"type": "Marked", "data": {}}])
+        lsn = next(row["lsn"] for row in leader.status()["members"] if row["node"] == leader.node)
+        wait_until("a restore point", lambda lsn=lsn: leader.metric("daybook_tier_restore_point_lsn") >= lsn)
