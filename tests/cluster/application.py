@@ -1,7 +1,8 @@
 """An application in the primary region. It is a process of its own, so that it can be killed together with that region.
 
-    application.py NAME KAFKA_ADDRESSES HTTP_ADDRESS STEPS_PER_SECOND
+    application.py NAME KAFKA_ADDRESSES HTTP_ADDRESSES STEPS_PER_SECOND
 
+It signs in with the same environment variables as the command line.
 It prints a line of JSON before each write and after its answer. `ledger.py` judges these lines.
 """
 
@@ -16,9 +17,10 @@ import re
 import sys
 import threading
 import time
-import urllib.request
 
 import confluent_kafka as ck
+
+from harness.credentials import Credentials
 
 PARTITIONS = 3
 # The topic that each writer uses.
@@ -58,11 +60,13 @@ def end_transaction(producer, commits, *offsets):
 
 
 class Application:
-    def __init__(self, name, kafka, http_address, rate):
+    def __init__(self, name, kafka, http_addresses, rate):
         self.name = name
-        self.http_address = http_address
+        self.http_addresses = itertools.cycle(http_addresses.split(","))
+        self.credentials = Credentials.from_variables()
         self.rate = float(rate)
         self.config = {"bootstrap.servers": kafka, "reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200, "metadata.recovery.strategy": "none"}
+        self.config |= self.credentials.kafka_config()
 
     def writes(self, kind):
         """Announces one write after the other, and yields its name."""
@@ -101,12 +105,17 @@ class Application:
             report(name=name, **({"end": time.monotonic()} if is_committed else {"is_aborted": True}))
 
     def write_events(self):
-        url = f"http://{self.http_address}/streams/{TOPICS['event']}-1"
+        address = next(self.http_addresses)
         for name in self.writes("event"):
             body = json.dumps([{"type": "noted", "data": {"name": name}}]).encode()
-            # Without an answer, the outcome remains unknown.
-            with contextlib.suppress(OSError, http.client.HTTPException):
-                answer = urllib.request.urlopen(urllib.request.Request(url, body, {"Content-Type": "application/json"}), timeout=REQUEST_SECONDS_MAX)
+            try:
+                answer = self.credentials.open_http("POST", address, f"/streams/{TOPICS['event']}-1", body, REQUEST_SECONDS_MAX)
+            except (OSError, http.client.HTTPException) as error:
+                # Without an answer, the outcome remains unknown. No fault explains a refusal of the user.
+                if getattr(error, "code", None) in (401, 403):
+                    raise
+                address = next(self.http_addresses)
+            else:
                 report(name=name, lsn=int(re.match(r"0:(\d+)", answer.headers["Daybook-Token"])[1]), end=time.monotonic())
 
     def copy_records(self):

@@ -14,6 +14,8 @@ import confluent_kafka as ck
 import application
 from application import COPIES, GROUP, PARTITIONS, TOPICS
 from harness import end, start, wait_until
+from harness.credentials import Credentials
+from harness.daybook import environment_without_settings
 from judges import Write, lost_suffix, require, same
 from workloads import Reader, create_topic, kafka_config, sql
 
@@ -25,20 +27,37 @@ def name_of(value):
 class Run:
     """One process of the application, which knows only the members of the primary region."""
 
-    def __init__(self, cluster, name, rate):
+    def __init__(self, cluster, name, rate, credentials):
         self.reports = pathlib.Path(cluster.directory, f"{name}.jsonl")
         self.log = self.reports.with_suffix(".log")
-        kafka = ",".join(member.addresses["kafka"] for member in cluster.primary)
-        words = [sys.executable, application.__file__, name, kafka, cluster.primary[0].addresses["http"], rate]
+        self.read_bytes = 0
+        self.reported = {}
+        # The number of acknowledged writes of each kind, as of the last call of `read_reports`.
+        self.acknowledged = collections.Counter()
+
+        addresses = [",".join(member.addresses[listener] for member in cluster.primary) for listener in ("kafka", "http")]
+        words = [sys.executable, application.__file__, name, *addresses, rate]
+        environment = environment_without_settings() | credentials.variables() | {"PYTHONPATH": os.pathsep.join(sys.path)}
         with self.reports.open("ab") as reports, self.log.open("wb") as log:
-            self.process = start(words, stdout=reports, stderr=log, env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)})
+            self.process = start(words, stdout=reports, stderr=log, env=environment)
 
     def writes(self):
-        fields = collections.defaultdict(dict)
-        for line in self.reports.read_text().split("\n")[:-1]:
+        self.read_reports()
+        return list(self.reported.values())
+
+    def read_reports(self):
+        """A long run calls this thousands of times, so it reads only the new lines."""
+        with self.reports.open("rb") as file:
+            file.seek(self.read_bytes)
+            lines = file.read().split(b"\n")[:-1]
+
+        for line in lines:
+            self.read_bytes += len(line) + 1
             report = json.loads(line)
-            fields[report["name"]] |= report
-        return [Write(**each) for each in fields.values()]
+            earlier = self.reported.get(report["name"])
+            write = earlier._replace(**report) if earlier else Write(**report)
+            self.reported[write.name] = write
+            self.acknowledged[write.kind] += "end" in report
 
     def await_progress(self):
         """Waits until each writer has an answer to a write that begins from now on."""
@@ -58,8 +77,10 @@ class Run:
 
 
 class Ledger:
-    def __init__(self, cluster, rate):
+    def __init__(self, cluster, rate, credentials=None):
+        """The application signs in with `credentials`."""
         self.cluster = cluster
+        self.credentials = credentials or Credentials()
         self.rate = rate
         self.runs = 0
         self.counts = collections.Counter()
@@ -78,7 +99,7 @@ class Ledger:
     def start(self):
         """Starts the application. That also aborts the transactions which its previous process has left open."""
         self.runs += 1
-        self.run = Run(self.cluster, f"run{self.runs}", self.rate)
+        self.run = Run(self.cluster, f"run{self.runs}", self.rate, self.credentials)
         self.run.await_progress()
 
     def read(self, topic):

@@ -36,8 +36,9 @@ PAUSE_SECONDS_MAX = 30
 def kafka_config(cluster):
     # After it has lost all brokers and bootstrapped again, librdkafka 2.16 can wait permanently for its old group coordinator.
     # A consumer has also stopped fetching at that point.
-    return {"bootstrap.servers": cluster.addresses("kafka"), "logger": logging.getLogger("librdkafka"), "error_cb": logging.info,
-            "reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200, "metadata.recovery.strategy": "none"}
+    config = {"bootstrap.servers": cluster.addresses("kafka"), "logger": logging.getLogger("librdkafka"), "error_cb": logging.info,
+              "reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200, "metadata.recovery.strategy": "none"}
+    return config | cluster.members[0].credentials.kafka_config()
 
 
 def create_topic(cluster, name, partitions=PARTITIONS):
@@ -46,7 +47,7 @@ def create_topic(cluster, name, partitions=PARTITIONS):
 
 
 def connect(member):
-    return psycopg.connect(f"postgresql://test@{member.addresses['sql']}/daybook", autocommit=True)
+    return psycopg.connect(member.credentials.sql_url(member.addresses["sql"]), autocommit=True)
 
 
 def sql(member, *statements):

@@ -8,8 +8,8 @@ import re
 import select
 import signal
 import subprocess
-import urllib.request
 
+from harness.credentials import Credentials
 from harness.paths import PROGRAM, require_program
 from harness.ports import lock_port
 from harness.process import WAIT_SECONDS_MAX, end, start
@@ -30,6 +30,8 @@ class Daybook:
 
     # The words before the program, such as a command that enters a namespace.
     launcher = ()
+    # With these, `run` and `request` sign in.
+    credentials = Credentials()
 
     def __init__(self, data, settings=(), program=PROGRAM, arguments=()):
         self.data, self.log = pathlib.Path(data), pathlib.Path(f"{data}.log")
@@ -113,7 +115,8 @@ class Daybook:
 
     def variables(self):
         """The environment variables that point the command line to this server."""
-        return {"DAYBOOK_BOOTSTRAP": self.addresses["kafka"], "DAYBOOK_HTTP": self.addresses["http"], "DAYBOOK_SQL": self.addresses["sql"]}
+        addresses = {"DAYBOOK_BOOTSTRAP": self.addresses["kafka"], "DAYBOOK_HTTP": self.addresses["http"], "DAYBOOK_SQL": self.addresses["sql"]}
+        return addresses | self.credentials.variables()
 
     def run(self, *words, input="", status=0):
         """Runs `daybook WORDS` against this server. It must end with `status`, unless that is None."""
@@ -127,9 +130,8 @@ class Daybook:
         return self.request("GET", path)
 
     def request(self, method, path, body=None):
-        data, headers = (json.dumps(body).encode(), {"Content-Type": "application/json"}) if body else (None, {})
-        request = urllib.request.Request(f"http://{self.addresses['http']}{path}", data, headers, method=method)
-        return urllib.request.urlopen(request, timeout=WAIT_SECONDS_MAX).read().decode()
+        data = json.dumps(body).encode() if body else None
+        return self.credentials.open_http(method, self.addresses["http"], path, data, WAIT_SECONDS_MAX).read().decode()
 
     def metric(self, name):
         """The sum over all labels, or 0 if the server does not report the metric."""
