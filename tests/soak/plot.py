@@ -5,7 +5,7 @@ import math
 
 WIDTH, LEFT, RIGHT, TOP = 900, 60, 870, 150
 PANEL, GAP = 100, 40
-COLORS = ["#0072b2", "#009e73", "#d55e00"]
+COLORS = ["#0072b2", "#009e73", "#d55e00", "#cc79a7"]
 
 
 def svg(title, series, faults, seconds):
@@ -16,7 +16,8 @@ def svg(title, series, faults, seconds):
     out = [f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {bottom + 36}" font-family="sans-serif" font-size="12">',
            '<rect width="100%" height="100%" fill="white"/>',
            f'<text x="{LEFT}" y="24" font-size="14" font-weight="bold">{title}</text>']
-    out += [f'<text x="{RIGHT - 290 + 76 * node}" y="24" fill="{color}">member {node}</text>' for node, color in enumerate(COLORS, 1)]
+    numbers = next(iter(series.values()))
+    out += [f'<text x="{RIGHT - 62 - 76 * (len(numbers) - number)}" y="24" fill="{color}">member {number}</text>' for number, color in zip(numbers, COLORS)]
     out += [f'<text x="{across(minute * 60)}" y="{bottom + 20}" text-anchor="middle">{minute} min</text>'
             for minute in ticks(seconds / 60, 8) if minute * 60 <= seconds]
     for at, name in faults:

@@ -20,6 +20,7 @@ SETTINGS = {"wal.segment_bytes": "1MiB", "cluster.log_keep_bytes": "1MiB", "chec
             "memory.cache_bytes_max": "16MiB", "sql.view_memory_bytes_max": "4MiB", "cluster.compare_interval_ms": 60_000}
 RETENTION_MS, SEGMENT_MS = 60_000, 10_000
 SAMPLE_SECONDS, DOWN_SECONDS = 2, 3
+RESTARTS_SHARE = 0.4
 
 
 class Soak:
@@ -53,7 +54,7 @@ class Soak:
                 title = f"The shop on three members: {self.transactions:,} transactions in {self.seconds() / 60:.0f} minutes"
                 self.options.plot.write_text(plot.svg(title, self.usage.series, self.faults, self.seconds()))
 
-        growing = self.usage.report(self.seconds())
+        growing = self.usage.report(self.seconds() * RESTARTS_SHARE, self.seconds())
         self.check_removal()
         self.cluster.stop()
         return growing

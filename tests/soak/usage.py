@@ -18,38 +18,42 @@ JOURNALS = "Journals of the index and the views (MiB)"
 class Usage:
     def __init__(self, members):
         self.members = members
-        # Pairs of seconds and value, by resource and member.
-        self.series = {resource: {member.node: [] for member in members} for resource in [*SLACK, JOURNALS]}
+        # Pairs of seconds and value, by resource and member. A member keeps its number when a new disk changes its node id.
+        self.series = {resource: {number: [] for number, _ in enumerate(members, 1)} for resource in [*SLACK, JOURNALS]}
 
     def sample(self, seconds):
-        for member in self.members:
+        for number, member in enumerate(self.members, 1):
             # The member can end at any moment.
             with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError, KeyError):
                 if (process := member.process) and member.is_ready:
                     for resource, value in zip(self.series, measure(process, member.data)):
-                        self.series[resource][member.node].append((seconds, value))
+                        self.series[resource][number].append((seconds, value))
 
-    def report(self, seconds):
+    def latest(self, resource):
+        return ", ".join(f"{samples[-1][1]:.1f}" for samples in self.series[resource].values())
+
+    def report(self, last_restart_seconds, seconds):
         """Prints the levels, and returns those that have grown."""
         growing = []
         for resource, members in self.series.items():
             for node, samples in members.items():
-                before, after, is_level = judge(samples, seconds, SLACK.get(resource, math.inf))
+                before, after, is_level = judge(samples, last_restart_seconds, seconds, SLACK.get(resource, math.inf))
                 print(line := f"{resource}, member {node}: {before:.1f}, then {after:.1f}")
                 if not is_level:
                     growing.append(line)
         return growing
 
 
-def judge(samples, seconds, slack):
-    """Compares the medians of two periods after the last restart of a member.
+def judge(samples, last_restart_seconds, seconds, slack):
+    """Compares the medians of the second and the fourth quarter of the time after the last restart of a member.
 
-    >>> judge([(at, 100 + at) for at in range(100)], 100, slack=4)
+    >>> judge([(at, 100 + at) for at in range(100)], 40, 100, slack=4)
     (162, 192, False)
-    >>> judge([(at, min(at, 50) + at % 5 * 10) for at in range(100)], 100, slack=4)
+    >>> judge([(at, min(at, 50) + at % 5 * 10) for at in range(100)], 40, 100, slack=4)
     (70, 70, True)
     """
-    before, after = (statistics.median(value for at, value in samples if start <= 100 * at / seconds < start + 15) for start in (55, 85))
+    quarter_seconds = (seconds - last_restart_seconds) / 4
+    before, after = (statistics.median(value for at, value in samples if (at - last_restart_seconds) // quarter_seconds == quarter) for quarter in (1, 3))
     return before, after, after <= before * 1.1 + slack
 
 
