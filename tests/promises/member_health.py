@@ -3,20 +3,24 @@
 import base64
 import contextlib
 import socket
+import struct
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
+import psycopg
 from confluent_kafka import KafkaError
 from confluent_kafka.admin import AdminClient, NewTopic
 from databases import PostgresDatabase, shared_server
 from deployment import PASSWORD, Deployment
 from harness import WAIT_SECONDS_MAX, SeaweedFs, free_port, long_tier, wait_until
-from harness.network import listen, relay
+from harness.network import Network, between, listen, relay
 from harness.seaweedfs import ACCESS_KEY, SECRET_KEY
 from three_members import running_cluster, sql
 
 # Work moves after four rounds of checks at most. A test that expects no move waits for more than that many.
 CHECKS_WITHOUT_MOVE = 5
+SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
 
 
 class Route:
@@ -48,21 +52,51 @@ def hints_of(cluster):
     return [hint for hint in wait_until("a leader", cluster.status)["hints"] if " cannot " in hint]
 
 
+def metric(member, name):
+    lines = member.get("/metrics").splitlines()
+    return max((float(line.split()[-1]) for line in lines if line.startswith(name)), default=0)
+
+
 def can_stop(member, node):
     return member.run("cluster", "can-stop", node, status=None)
 
 
-def test_a_starting_member_does_not_refuse_a_password_that_it_lacks():
-    def answer(member, path, password):
-        credentials = base64.b64encode(f"newcomer:{password}".encode()).decode()
-        request = urllib.request.Request(f"http://{member.addresses['http']}{path}", headers={"Authorization": f"Basic {credentials}"})
-        try:
-            return urllib.request.urlopen(request, timeout=WAIT_SECONDS_MAX).status
-        except urllib.error.HTTPError as error:
-            return error.code
-        except OSError:
-            return None
+def answer(member, path, password, token=None):
+    credentials = base64.b64encode(f"newcomer:{password}".encode()).decode()
+    headers = {"Authorization": f"Bearer {token}" if token else f"Basic {credentials}"}
+    request = urllib.request.Request(f"http://{member.addresses['http']}{path}", headers=headers)
+    try:
+        return urllib.request.urlopen(request, timeout=WAIT_SECONDS_MAX).status
+    except urllib.error.HTTPError as error:
+        return error.code
+    except OSError:
+        return None
 
+
+def sql_answer(member, password):
+    try:
+        psycopg.connect(f"postgresql://newcomer:{password}@{member.addresses['sql']}/daybook").close()
+    except psycopg.OperationalError as error:
+        return str(error)
+    return "accepted"
+
+
+def kafka_answer(member, password):
+    """The error code of a sign-in with SASL PLAIN, or None if the member closes the connection."""
+    secret = f"\0newcomer\0{password}".encode()
+    handshake = struct.pack(">hhihh", SASL_HANDSHAKE, 1, 0, -1, 5) + b"PLAIN"
+    authenticate = struct.pack(">hhihi", SASL_AUTHENTICATE, 0, 0, -1, len(secret)) + secret
+
+    with socket.create_connection(member.addresses["kafka"].split(":"), WAIT_SECONDS_MAX) as connection, connection.makefile("rb") as answers:
+        for request in handshake, authenticate:
+            connection.sendall(struct.pack(">i", len(request)) + request)
+            if not (length := answers.read(4)):
+                return None
+            body = answers.read(int.from_bytes(length))
+        return int.from_bytes(body[4:6])
+
+
+def test_a_starting_member_does_not_refuse_a_password_that_it_lacks():
     secret = {"cluster.secret": "secret-of-this-test"}
     with Deployment(settings=secret) as first, Deployment(settings=secret | {"cluster.join": first.addresses["cluster"]}) as second:
         second.kill()
@@ -77,6 +111,35 @@ def test_a_starting_member_does_not_refuse_a_password_that_it_lacks():
         first.start()
         second.wait_ready()
         assert (answer(second, "/topics", PASSWORD), answer(second, "/topics", "wrong")) == (200, 401)
+
+
+def test_a_member_that_is_behind_does_not_refuse_a_password_that_it_lacks():
+    # The member must not notice that it has lost its leader, because it would then refuse all Kafka clients anyway.
+    settings = {"cluster.election_timeout_ms": 10_000, "security.sign_in_failures_max": 5}
+    network = Network()
+    first, second = Deployment(settings=settings), Deployment(settings=settings)
+    for member in first, second:
+        network.attach(member)
+    second.settings["cluster.join"] = first.addresses["cluster"]
+
+    with first, second, ThreadPoolExecutor(20) as clients:
+        with network.cut(between([first], [second])):
+            first.create_user("newcomer")
+            token = first.run("token", "create", "newcomer", "--expires", "1d").stdout.strip()
+            answers = [clients.submit(kafka_answer, second, PASSWORD), clients.submit(sql_answer, second, PASSWORD),
+                       clients.submit(answer, second, "/topics", None, token)]
+            kafka, in_sql, with_token = (future.result() for future in answers)
+            assert (kafka, "try again" in in_sql, with_token) == (None, True, 503), (kafka, in_sql, with_token)
+
+            # Also above the limit of failures.
+            assert {answer(second, "/topics", PASSWORD) for _ in range(2)} == {503}
+            assert set(clients.map(lambda _: answer(second, "/topics", "wrong"), range(3))) == {503}
+            assert answer(second, "/topics", PASSWORD) == 503
+
+        wait_until("the token", lambda: answer(second, "/topics", None, token) == 200)
+        assert sql_answer(second, PASSWORD) == "accepted"
+        assert "password authentication failed" in sql_answer(second, "wrong")
+        assert answer(second, "/topics", None, "dbk_0_wrong") == 401
 
 
 @long_tier
@@ -175,10 +238,6 @@ def test_the_leadership_moves_only_if_another_member_has_the_bucket():
 
     def prepare(member):
         member.settings["tier.endpoint"] = f"http://{routes[member.node].address}"
-
-    def metric(member, name):
-        lines = member.get("/metrics").splitlines()
-        return max((float(line.split()[-1]) for line in lines if line.startswith(name)), default=0)
 
     with running_cluster(tier, prepare=prepare) as cluster:
         leader, other, able = cluster.settle()

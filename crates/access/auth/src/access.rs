@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::audit::{AuditEvent, AuditQueue, AuditResult, SIGN_IN};
+use crate::catch_up::CatchUp;
 use crate::failure_limit::FailureLimit;
 use crate::identity::{Identity, Proof, SignedIn};
 use crate::jwt::{JwtOptions, JwtVerifier};
@@ -33,6 +34,7 @@ pub(crate) struct AccessInner {
     pub options: AccessOptions,
     pub audit: AuditQueue,
     pub failures: FailureLimit,
+    pub catch_up: CatchUp,
     pub passwords: PasswordChecks,
     pub issuers: Vec<Arc<JwtVerifier>>,
 }
@@ -130,6 +132,7 @@ impl Access {
             shard,
             audit,
             failures: FailureLimit::new(options.sign_in_failures_max, Instant::now()),
+            catch_up: CatchUp::default(),
             passwords: PasswordChecks::new(),
             issuers: options.issuers.iter().cloned().map(JwtVerifier::new).collect(),
             options,
@@ -222,12 +225,15 @@ impl Access {
             return Ok(self.anonymous(from));
         }
         if !self.accepts_jwt() || token.starts_with(crate::api_token::PREFIX) {
-            return self.sign_in_api_token(from, token);
+            return self.sign_in_api_token(from, token).await;
         }
 
         let verified = crate::jwt::verify(&self.0.issuers, token).await;
         let (user, proof) = verified.map_err(|fault| self.refuse(from, "", fault.for_client(), &fault))?;
         let identity = Identity::new(self, from, &user, proof);
+        if matches!(identity.check(), Err(SignInError::NotStored { .. })) {
+            self.catch_up().await?;
+        }
         identity.admit().map(|()| self.accept(identity, "JWT"))
     }
 

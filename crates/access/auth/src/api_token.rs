@@ -57,9 +57,13 @@ impl Identity {
 }
 
 impl Access {
-    pub(crate) fn sign_in_api_token(&self, from: Origin, token: &str) -> Result<Identity, SignInError> {
-        let state = self.state();
+    pub(crate) async fn sign_in_api_token(&self, from: Origin, token: &str) -> Result<Identity, SignInError> {
         let id = id_of(token).unwrap_or_default();
+        if !id.is_empty() && self.state().token(id).is_none() {
+            self.catch_up().await?;
+        }
+
+        let state = self.state();
         let hash = hash_of(token);
         let Some(stored) = state.token(id).filter(|stored| secrets_match(&stored.hash.0, &hash.0)) else {
             return Err(self.refuse(from, "", SignInError::Invalid, &"unknown token"));

@@ -7,6 +7,7 @@
 //! - `access.rs`: the options, and what all methods of signing in share.
 //! - `password.rs`, `scram.rs`, `api_token.rs`, `jwt.rs`: one method each.
 //! - `token_users.rs`: the name and the roles that the holder of a JWT gets.
+//! - `catch_up.rs`: what a member that is behind answers to credentials that it does not know.
 //! - `failure_limit.rs`: the limit on password guessing.
 //! - `identity.rs`, `resource.rs`, `roles.rs`, `rule_names.rs`, `topic_decisions.rs`: whether a request is allowed.
 //! - `change_users_and_rules.rs`: who may change users and rules.
@@ -16,6 +17,7 @@
 mod access;
 mod api_token;
 mod audit;
+mod catch_up;
 mod change_users_and_rules;
 mod failure_limit;
 mod identity;

@@ -71,9 +71,31 @@ impl Access {
         if user.len() + password.len() > CREDENTIALS_BYTES_MAX {
             return self.conclude(from, user, None);
         }
+
+        let used = self.password_verifier(user);
+        let checked = self.check_password(from, user, password, used.clone()).await;
+        if !matches!(checked, Err(SignInError::Invalid)) {
+            return checked;
+        }
+
+        self.catch_up().await?;
+        let current = self.password_verifier(user);
+        if current == used { checked } else { self.check_password(from, user, password, current).await }
+    }
+
+    fn password_verifier(&self, user: &str) -> (ScramMechanism, ScramVerifier) {
         let stored = self.state().user(user).and_then(|user| user.verifiers.keys().next().copied());
         let mechanism = stored.unwrap_or(ScramMechanism::Sha256);
-        let verifier = self.verifier_or_decoy(user, mechanism);
+        (mechanism, self.verifier_or_decoy(user, mechanism))
+    }
+
+    async fn check_password(
+        &self,
+        from: Origin,
+        user: &str,
+        password: &str,
+        (mechanism, verifier): (ScramMechanism, ScramVerifier),
+    ) -> Result<Identity, SignInError> {
         let checks = &self.0.passwords;
         let tag = sign(mechanism, &checks.key, &[&verifier.stored_key[..], password.as_bytes()].concat());
         let turn = self.0.failures.turn(from.address, user).await;
@@ -138,7 +160,10 @@ impl Access {
         if self.0.failures.admits(from.address, user, has_failed, Instant::now()) {
             return Ok(());
         }
-        Err(self.refuse_password(from, user, SignInError::TooManyFailures))
+
+        // A client that was asked to try again must not get a final refusal because it did.
+        let error = self.refuse_password(from, user, SignInError::TooManyFailures);
+        Err(if self.was_behind() { SignInError::Unavailable } else { error })
     }
 
     /// An unknown name is not recorded: it may be a password in the wrong field, and random names would fill the topic.

@@ -82,7 +82,7 @@ impl Access {
 
 impl ScramExchange {
     /// Checks the client's proof. Returns the client and the server's final message.
-    pub fn finish(self, client_final: &[u8]) -> Result<(Identity, String), SignInError> {
+    pub async fn finish(self, client_final: &[u8]) -> Result<(Identity, String), SignInError> {
         let (unsigned, proof) =
             self.parse_final(client_final).map_err(|reason| self.access.malformed(self.from, reason))?;
         let Self { access, from, user, mechanism, verifier, transcript, .. } = self;
@@ -92,7 +92,17 @@ impl ScramExchange {
         let is_correct =
             proof.len() == signature.len() && secrets_match(&hash(mechanism, &client_key), &verifier.stored_key);
         let server_final = format!("v={}", STANDARD.encode(sign(mechanism, &verifier.server_key, message.as_bytes())));
-        Ok((access.conclude(from, &user, is_correct.then_some(Proof::Password { mechanism, verifier }))?, server_final))
+
+        let proof = is_correct.then(|| Proof::Password { mechanism, verifier: verifier.clone() });
+        let concluded = access.conclude(from, &user, proof);
+        if matches!(concluded, Err(SignInError::Invalid)) {
+            access.catch_up().await?;
+            // The client has computed its proof with the salt of the earlier verifier, so it must begin again.
+            if access.verifier_or_decoy(&user, mechanism) != verifier {
+                return Err(SignInError::Unavailable);
+            }
+        }
+        Ok((concluded?, server_final))
     }
 
     /// The message without its proof, and the proof.

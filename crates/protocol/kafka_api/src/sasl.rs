@@ -137,7 +137,7 @@ impl Sasl {
                 pending.scram = Some(scram);
                 return Ok(reply);
             }
-            (Mechanism::Scram(_), Some(scram)) => scram.finish(message)?,
+            (Mechanism::Scram(_), Some(scram)) => scram.finish(message).await?,
         };
         self.complete(mechanism, identity)?;
         Ok(reply)

@@ -67,7 +67,7 @@ pub async fn sign_in<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     let (exchange, server_first) =
         access.scram_start(from, MECHANISM, Some(user), binding, client_first).map_err(refused)?;
     let client_final = ask(Authentication::SASLContinue(server_first.into()), input, output).await?;
-    let (identity, server_final) = exchange.finish(&client_final).map_err(refused)?;
+    let (identity, server_final) = exchange.finish(&client_final).await.map_err(refused)?;
     output.push(&PgWireBackendMessage::Authentication(Authentication::SASLFinal(server_final.into())))?;
     Ok(identity)
 }
@@ -108,6 +108,7 @@ fn refusal(user: &str, error: &SignInError) -> SqlError {
         SignInError::Invalid => {
             SqlError::new(sqlstate::INVALID_PASSWORD, format!("password authentication failed for user {user:?}"))
         }
+        SignInError::Unavailable => SqlError::new(sqlstate::CANNOT_CONNECT_NOW, error.to_string()),
         SignInError::Malformed { .. } => SqlError::new(sqlstate::PROTOCOL_VIOLATION, error.to_string()),
         _ => SqlError::new(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, error.to_string()),
     }

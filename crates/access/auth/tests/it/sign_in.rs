@@ -10,7 +10,7 @@ use postgres_protocol::authentication::sasl::{ChannelBinding as ClientBinding, S
 
 use crate::harness::{FROM, PASSWORD, bob, new_password, secured};
 
-fn scram(
+async fn scram(
     access: &Access,
     user: &str,
     password: &str,
@@ -20,7 +20,7 @@ fn scram(
     let (exchange, first) =
         access.scram_start(FROM, ScramMechanism::Sha256, Some(user), bindings.1, client.message())?;
     client.update(first.as_bytes()).unwrap();
-    let (identity, last) = exchange.finish(client.message())?;
+    let (identity, last) = exchange.finish(client.message()).await?;
     client.finish(last.as_bytes()).unwrap();
     Ok(identity)
 }
@@ -34,13 +34,13 @@ async fn channel_binding_detects_another_certificate_and_a_downgrade() {
     let (_shard, access) = secured(AccessOptions::default()).await;
     let bound =
         |seen: &str| (ClientBinding::tls_server_end_point(seen.into()), ChannelBinding::ServerEndPoint(b"ours"));
-    assert_eq!(scram(&access, "bob", PASSWORD, bound("ours")).unwrap().name(), "bob");
+    assert_eq!(scram(&access, "bob", PASSWORD, bound("ours")).await.unwrap().name(), "bob");
     for bindings in [
         bound("theirs"),
         (ClientBinding::unrequested(), ChannelBinding::Declined),
         (ClientBinding::unsupported(), ChannelBinding::ServerEndPoint(b"ours")),
     ] {
-        assert!(matches!(scram(&access, "bob", PASSWORD, bindings), Err(SignInError::Malformed { .. })));
+        assert!(matches!(scram(&access, "bob", PASSWORD, bindings).await, Err(SignInError::Malformed { .. })));
     }
 }
 
@@ -61,7 +61,7 @@ async fn an_unknown_user_looks_like_a_wrong_password_also_after_a_restart() {
     assert_eq!(salt(&access, "eve"), unknown);
     bob(&access).await;
     for (user, password) in [("bob", "wrong"), ("eve", PASSWORD)] {
-        assert_eq!(scram(&access, user, password, unbound()).unwrap_err(), SignInError::Invalid);
+        assert_eq!(scram(&access, user, password, unbound()).await.unwrap_err(), SignInError::Invalid);
         assert_eq!(access.sign_in_password(FROM, user, password).await.unwrap_err(), SignInError::Invalid);
     }
 }
@@ -73,7 +73,7 @@ async fn parallel_guesses_do_not_exceed_the_limit_and_the_cache_does_not_answer_
     let guess = async |password| access.sign_in_password(FROM, "bob", password).await.unwrap_err();
     let answers = tokio::join!(guess("first"), guess("second"), guess(PASSWORD));
     assert_eq!(answers, (SignInError::Invalid, SignInError::TooManyFailures, SignInError::TooManyFailures));
-    assert_eq!(scram(&access, "bob", PASSWORD, unbound()).unwrap_err(), SignInError::TooManyFailures);
+    assert_eq!(scram(&access, "bob", PASSWORD, unbound()).await.unwrap_err(), SignInError::TooManyFailures);
     assert_eq!(connected.check(), Ok(()));
 }
 
