@@ -207,6 +207,72 @@ def test_a_sink_leaves_members_without_its_secret_or_its_route():
     target.drop()
 
 
+@contextlib.contextmanager
+def database_with_password():
+    """Yields a database, and a function that returns its URL with a password. The server accepts only `right`."""
+    database = PostgresDatabase("guarded")
+    user = database.name
+    database.sql(f"CREATE USER {user} SUPERUSER PASSWORD 'right'")
+    rules = database.server.data / "pg_hba.conf"
+    rules.write_text(f"host all {user} 127.0.0.1/32 scram-sha-256\n{rules.read_text()}")
+    database.sql("SELECT pg_reload_conf()")
+
+    yield database, lambda password: database.url.replace(f"//{database.server.user}@", f"//{user}:{password}@")
+    database.drop()
+
+
+@long_tier
+def test_a_sink_leaves_a_member_with_a_wrong_password():
+    with database_with_password() as (target, url_with):
+        def prepare(member):
+            member.environment |= {"TARGET": url_with("wrong" if member.node == 3 else "right")}
+
+        with running_cluster({"secrets.environment": "TARGET"}, prepare=prepare) as cluster:
+            able = cluster.members[0]
+            able.run("cluster", "lead", able.node)
+            sql(able, "CREATE TABLE orders (id int PRIMARY KEY)")
+            sql(able, "CREATE SINK orders_out FROM orders INTO POSTGRES (connection_env = 'TARGET', table = 'orders')")
+
+            able.run("cluster", "lead", 3)
+            sql(able, "INSERT INTO orders VALUES (1)")
+            wait_until("the row", lambda: target.sql("SELECT id FROM orders"))
+            [(holder,)] = sql(able, "SELECT member FROM daybook.sinks")
+            assert (leader_of(cluster), holder in (1, 2)) == (3, True)
+
+            # Now no member has the password.
+            term = cluster.status()["term"]
+            target.sql(f"ALTER USER {target.name} PASSWORD 'changed'",
+                       f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{target.name}'")
+            sql(able, "INSERT INTO orders VALUES (2)")
+
+            def has_checked():
+                assert sql(able, "SELECT member FROM daybook.sinks") == [(holder,)]
+                return metric(cluster.members[holder - 1], "daybook_cluster_failed_checks_total") >= CHECKS_WITHOUT_MOVE
+
+            wait_until("several checks", has_checked, pause_seconds=0.5)
+            assert cluster.status()["term"] == term
+
+
+@long_tier
+def test_a_source_leaves_a_member_with_a_wrong_password():
+    with database_with_password() as (upstream, url_with):
+        upstream.sql("CREATE TABLE orders (id int PRIMARY KEY)")
+
+        def prepare(member):
+            member.environment |= {"UPSTREAM": url_with("wrong" if member.node == 3 else "right")}
+
+        with running_cluster({"secrets.environment": "UPSTREAM"}, prepare=prepare) as cluster:
+            able = cluster.members[0]
+            able.run("cluster", "lead", able.node)
+            sql(able, "CREATE SOURCE app FROM POSTGRES (connection_env = 'UPSTREAM') FOR ALL TABLES")
+            able.run("cluster", "lead", 3)
+
+            upstream.sql("INSERT INTO orders VALUES (1)")
+            wait_until("another leader", lambda: leader_of(cluster) != 3)
+            sql(able, "WAIT FOR SOURCE app")
+            assert sql(able, "SELECT id FROM orders") == [(1,)]
+
+
 @long_tier
 def test_the_leadership_leaves_a_member_that_cannot_run_a_source():
     upstream = PostgresDatabase("app")

@@ -60,6 +60,9 @@ pub const LOAD_COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 /// A connection that is being made.
 pub type Connecting = BoxFuture<'static, Result<Box<dyn TargetGroup>, TargetError>>;
 
+/// A check of the credentials that is running.
+pub type SigningIn = BoxFuture<'static, Result<(), TargetError>>;
+
 /// A kind of target, as in `INTO POSTGRES (…)`.
 #[derive(Clone, Copy, Debug)]
 pub struct TargetKind {
@@ -81,6 +84,9 @@ pub struct TargetKind {
     /// Connects, checks the rights and the types, and creates a missing table or column. `CREATE SINK` also calls this, so
     /// it must not change rows or disturb a running writer. It gets one spec for each table, and at least one.
     pub connect: fn(Vec<TargetSpec>) -> Connecting,
+    /// Checks that the system accepts this member's credentials. Members without the lease call it while the sink fails.
+    /// They can have outdated definitions, so it must not create or alter anything. It gets the spec of the first table.
+    pub sign_in: fn(TargetSpec) -> SigningIn,
 }
 
 impl TargetKind {

@@ -49,6 +49,7 @@ pub const KIND: TargetKind = TargetKind {
     name_target: connect::name_target,
     targets,
     connect: |specs| Box::pin(connect::connect(specs)),
+    sign_in: |spec| Box::pin(connect::sign_in(spec)),
 };
 
 /// A transactional id counts as a target, because using it stops the producer that has it now.

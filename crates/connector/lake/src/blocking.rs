@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use daybook_connector_api::sink::{
-    ColumnIds, Connecting, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkPosition, Target, TargetError,
+    ColumnIds, Connecting, Epoch, RefusedRow, SeparateTargets, SigningIn, SinkBatch, SinkPosition, Target, TargetError,
     TargetGroup, TargetSpec, WriteVersion,
 };
 use tokio::runtime::Handle;
@@ -17,6 +17,8 @@ use super::{COMMIT_INTERVAL_DEFAULT, Result};
 
 /// Like [`Target`]. Nothing is visible before a commit.
 pub(crate) trait BlockingTarget: Sized + Send + 'static {
+    /// Only reads.
+    fn sign_in(spec: &TargetSpec, requests: &Requests) -> Result<()>;
     fn connect(spec: TargetSpec, requests: Requests) -> Result<Self>;
     fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>>;
     /// Begins a load of all rows. Returns whether the next commit removes earlier rows. If not, the load can be
@@ -52,6 +54,14 @@ struct Adapter<T> {
     is_replacing: bool,
     last_call: Instant,
     _exists: watch::Sender<()>,
+}
+
+pub(crate) fn sign_in<T: BlockingTarget>(spec: TargetSpec) -> SigningIn {
+    Box::pin(async move {
+        let (_exists, target_exists) = watch::channel(());
+        let requests = Requests { runtime: Handle::current(), target_exists };
+        spawn_blocking(move || T::sign_in(&spec, &requests)).await.map_err(TargetError::unavailable)?
+    })
 }
 
 pub(crate) fn connect<T: BlockingTarget>(specs: Vec<TargetSpec>) -> Connecting {

@@ -44,6 +44,7 @@ pub const KIND: TargetKind = TargetKind {
     },
     targets,
     connect: blocking::connect::<Files>,
+    sign_in: blocking::sign_in::<Files>,
 };
 
 fn targets(spec: &TargetSpec) -> Result<Vec<String>> {
@@ -70,6 +71,11 @@ enum Format {
 }
 
 impl BlockingTarget for Files {
+    fn sign_in(spec: &TargetSpec, requests: &Requests) -> Result<()> {
+        let path = spec.options.required("path")?.trim_end_matches('/');
+        Storage::connect(path, spec, &spec.options, requests)?.sign_in(path)
+    }
+
     fn connect(spec: TargetSpec, requests: Requests) -> Result<Self> {
         let mut schema = SchemaBuilder::from(spec.schema.fields());
         for (name, data_type) in CHANGE_COLUMNS.into_iter().filter(|_| spec.mode == SinkMode::Upsert) {

@@ -75,6 +75,7 @@ pub const KIND: TargetKind = TargetKind {
     name_target,
     targets,
     connect: blocking::connect::<Iceberg>,
+    sign_in: blocking::sign_in::<Iceberg>,
 };
 
 fn name_target(options: &mut TargetOptions, _sink: &str, name: &SinkTableName) -> Result<()> {
@@ -123,6 +124,10 @@ struct Pending {
 }
 
 impl BlockingTarget for Iceberg {
+    fn sign_in(spec: &TargetSpec, requests: &Requests) -> Result<()> {
+        Table::sign_in(spec, requests)
+    }
+
     fn connect(spec: TargetSpec, requests: Requests) -> Result<Self> {
         let snapshot_retention = spec.options.duration("snapshot_retention")?;
         let spool = Spool::new(&spec)?;

@@ -54,6 +54,14 @@ impl Storage {
         matches!(self, Self::Bucket(bucket) if bucket.name.bucket.ends_with("--table-s3"))
     }
 
+    /// Checks the credentials with a request below `directory` that changes nothing, and has an empty answer.
+    pub(crate) fn sign_in(&self, directory: &str) -> Result<()> {
+        if matches!(self, Self::Local(_)) || self.is_maintained_by_service() {
+            return Ok(());
+        }
+        self.list(&format!("{directory}/_daybook-sign-in"), "").map(drop)
+    }
+
     /// Writes a file under a name that no other writer uses, and returns its size.
     pub(crate) fn put(&self, url: &str, mut contents: impl Read + Seek) -> Result<u64> {
         contents.rewind().map_err(scratch_failed)?;

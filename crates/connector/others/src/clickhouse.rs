@@ -34,6 +34,7 @@ pub const KIND: TargetKind = TargetKind {
     name_target: |options, _, name| fill_template(options, "table", "{table}", name),
     targets,
     connect: |specs| Box::pin(connect(specs)),
+    sign_in: |spec| Box::pin(sign_in(spec)),
 };
 
 fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
@@ -59,6 +60,10 @@ struct ClickHouse {
     /// Encoded rows that are not yet sent.
     buffer: BytesMut,
     buffer_bytes_max: usize,
+}
+
+async fn sign_in(spec: TargetSpec) -> Result<(), TargetError> {
+    Client::new(&spec.options)?.execute("SELECT 1".to_owned()).await
 }
 
 async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {

@@ -38,6 +38,7 @@ pub const KIND: TargetKind = TargetKind {
     name_target,
     targets,
     connect: |specs| Box::pin(connect(specs)),
+    sign_in: |spec| Box::pin(sign_in(spec)),
 };
 
 /// The name of an index cannot have capital letters.
@@ -90,6 +91,14 @@ struct Hit {
     _id: String,
     /// The bytes that were written, unless the index does not store them.
     _source: Option<Box<RawValue>>,
+}
+
+async fn sign_in(spec: TargetSpec) -> Result<(), TargetError> {
+    let index = index_name(&spec)?;
+    let answer = Client::connect(&spec.options, &index).await?.get(&format!("{index}/_alias")).await?;
+
+    // The sink creates a missing index.
+    if answer.status == 404 { Ok(()) } else { answer.check() }
 }
 
 async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {

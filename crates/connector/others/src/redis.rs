@@ -32,6 +32,7 @@ pub const KIND: TargetKind = TargetKind {
     name_target: layout::name_target,
     targets,
     connect: |specs| Box::pin(connect(specs)),
+    sign_in: |spec| Box::pin(sign_in(spec)),
 };
 
 fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
@@ -64,6 +65,10 @@ struct RedisTarget {
     cursors: Vec<(usize, String)>,
     /// Whether keys were written with another `ttl`. They then equal no row, so a load writes all of them again.
     has_earlier_ttl: bool,
+}
+
+async fn sign_in(spec: TargetSpec) -> Result<(), TargetError> {
+    Nodes::connect(&spec.options).await.map(drop)
 }
 
 async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {

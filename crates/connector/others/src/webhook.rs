@@ -30,6 +30,7 @@ pub const KIND: TargetKind = TargetKind {
     name_target,
     targets,
     connect: |specs| Box::pin(connect(specs)),
+    sign_in: |spec| Box::pin(sign_in(spec)),
 };
 
 /// Each event names its table, so all tables can share a path.
@@ -60,6 +61,10 @@ type Sequence = Vec<(usize, Result<Message, String>)>;
 enum SequenceId {
     Key(String),
     Partition(PartitionIndex),
+}
+
+async fn sign_in(spec: TargetSpec) -> Result<(), TargetError> {
+    Endpoint::new(&spec.name, &spec.options)?.with_path(&spec.options)?.ping().await
 }
 
 async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {

@@ -47,6 +47,7 @@ pub const KIND: TargetKind = TargetKind {
     name_target: names::name_target,
     targets,
     connect: |specs| Box::pin(connect(specs)),
+    sign_in: |spec| Box::pin(sign_in(spec)),
 };
 
 struct PostgresTarget {
@@ -72,6 +73,10 @@ struct PostgresTarget {
 
 fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
     Ok(vec![daybook_connector_api::sink::target_names::postgres_table(spec.options.get("table").unwrap_or_default())?])
+}
+
+async fn sign_in(spec: TargetSpec) -> Result<(), TargetError> {
+    connection::Connection::open(&spec.options, spec.may_use_aws_role).await.map(drop)
 }
 
 async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {

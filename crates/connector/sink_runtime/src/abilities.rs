@@ -3,16 +3,19 @@
 use std::sync::{Arc, Weak};
 
 use daybook_connector_api::lifecycle::Supervisor;
-use daybook_connector_api::sink::reach_servers;
-use daybook_connector_statements::sink::SinkState;
+use daybook_connector_api::sink::{TargetKind, TargetSpec, reach_servers};
+use daybook_connector_statements::sink::{SinkDefinition, SinkOptions, SinkState};
 use daybook_handle::{AbilityChecks, DefinitionKind, Work, WorkCheck, WorkKind};
 use daybook_sql_catalog::CatalogItem;
+use daybook_text::SqlError;
 use daybook_view::OwnerVerdict;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::progress::{Report, from_json};
 use crate::runner::Environment;
+
+type TargetOfTable = (&'static TargetKind, TargetSpec);
 
 /// Returns when the sinks are dropped.
 pub(crate) async fn check_abilities(supervisor: Weak<Supervisor<Environment>>) {
@@ -54,11 +57,29 @@ fn work_check(environment: &Arc<Environment>, item: &CatalogItem) -> Option<Work
     let id = item.id;
     let resolve = move || match environment.views.owner_verdict(id) {
         OwnerVerdict::Stopped(reason) => Err(reason),
-        _ => environment.options_of(&sink).map_err(|error| error.message),
+        _ => first_target(&environment, &sink).map_err(|error| error.message),
     };
     let check = async move {
-        let options = spawn_blocking(resolve).await.map_err(|error| error.to_string())??;
-        reach_servers(options.values()).await
+        let (options, target) = spawn_blocking(resolve).await.map_err(|error| error.to_string())??;
+        reach_servers(options.values()).await?;
+
+        let Some((kind, spec)) = target else { return Ok(()) };
+        (kind.sign_in)(spec).await.map_err(|error| options.explain(&error.to_string()))
     };
     Some(WorkCheck { work: Work::sink(id), name: item.name.clone(), is_failing, check: Box::pin(check) })
+}
+
+/// The options of `sink` with this member's secrets, and the target of its first table, if it has one.
+fn first_target(
+    environment: &Environment,
+    sink: &SinkDefinition,
+) -> Result<(SinkOptions, Option<TargetOfTable>), SqlError> {
+    let options = environment.options_of(sink)?;
+    let plans = match sink.input.has_several_tables() {
+        true => environment.views.plan_sink_tables_or_omit(sink, &mut |_, _| true)?,
+        false => environment.plans(sink)?,
+    };
+
+    let (kind, specs) = environment.targets_of(sink, &plans, &options)?;
+    Ok((options, kind.zip(specs.into_iter().next())))
 }

@@ -1,7 +1,6 @@
 //! Checks that this member has a route to the servers of a sink. It opens connections and sends nothing.
 //!
-//! [`TargetKind::connect`](super::TargetKind::connect) would also check the password. But it adapts the target to the
-//! definitions that the member has, so a member that is behind could undo a migration.
+//! It also covers the servers that [`TargetKind::sign_in`](super::TargetKind::sign_in) does not use, such as a schema registry.
 
 use std::collections::BTreeMap;
 

@@ -34,11 +34,13 @@ pub(super) fn name_target(options: &mut TargetOptions, sink: &str, name: &SinkTa
     fill_template(options, "topic", &default, name)
 }
 
+pub(super) async fn sign_in(spec: TargetSpec) -> Result<(), TargetError> {
+    connect_cluster(&spec.options).await.map(drop)
+}
+
 pub(super) async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {
-    let options = &specs[0].options;
     let id = transactional_id(&specs[0])?;
-    let settings = ClusterOptions { wire: WireOptions::of_connector(options)?, ..ClusterOptions::default() };
-    let cluster = Cluster::connect(options.required("brokers")?, settings).await.map_err(failure)?;
+    let cluster = connect_cluster(&specs[0].options).await?;
 
     let session = Arc::new(Mutex::new(Session::new(cluster, id.clone())));
     let tables = SeparateTargets::open(specs, |spec| connect_table(spec, Arc::clone(&session))).await?;
@@ -48,6 +50,11 @@ pub(super) async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGrou
         let session = Arc::clone(&session);
         Box::pin(async move { session.lock().await.commit().await })
     })))
+}
+
+async fn connect_cluster(options: &TargetOptions) -> Result<Cluster, TargetError> {
+    let settings = ClusterOptions { wire: WireOptions::of_connector(options)?, ..ClusterOptions::default() };
+    Cluster::connect(options.required("brokers")?, settings).await.map_err(failure)
 }
 
 /// The id must stay the same when tables are added or removed. Sinks with different tables can have the same template.

@@ -82,6 +82,15 @@ impl Table {
         Ok(Self { spec, catalog, metadata, schema, files, state, storage, storage_options, requests })
     }
 
+    /// Checks the credentials for the catalog, and those for the storage if the table exists.
+    pub(super) fn sign_in(spec: &TargetSpec, requests: &Requests) -> Result<()> {
+        let mut catalog = Catalog::connect(spec, requests)?;
+        let Some(loaded) = catalog.load()? else { return Ok(()) };
+
+        let directory = loaded.metadata.directory();
+        Storage::connect(directory, spec, &catalog.storage_options(&loaded), requests)?.sign_in(directory)
+    }
+
     pub(super) fn claim(&mut self, epoch: Epoch) -> Result<()> {
         let earlier = self.reload(epoch)?;
         self.state = IcebergState { epoch, writer: Uuid::new_v4(), files: 0, ..earlier.clone() };

@@ -24,6 +24,7 @@ pub const KINDS: &[TargetKind] = &[TargetKind {
         Ok(())
     },
     connect: |specs| SeparateTargets::connect(specs, connect),
+    sign_in: |_| Box::pin(async { Ok(()) }),
 }];
 
 static STORES: Mutex<BTreeMap<String, Arc<Mutex<Store>>>> = Mutex::new(BTreeMap::new());
