@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import shutil
 import socket
 
@@ -229,6 +230,57 @@ def promote_with_bucket(primary, standby, bucket):
         assert read_until(consumer, new[-1]) == kept + new
         consumer.seek(TopicPartition("orders", 0, last.offset() + 1, leader_epoch=last.leader_epoch()))
         assert read_until(consumer, new[-1]) == new
+
+
+@long_tier
+def test_a_recovery_keeps_what_only_the_bucket_has():
+    for shards in [0, 1]:
+        with temporary_directory() as directory:
+            bucket = start_bucket(directory)
+            with running_cluster(bucket | {"tier.interval_ms": 200, "wal.sync": "always"}, size=1) as cluster:
+                if shards:
+                    cluster.create_shards(shards)
+                recover_with_bucket(cluster.members[0], directory, bucket, shards)
+
+
+def recover_with_bucket(node, directory, bucket, shards):
+    """An earlier copy of the directory stands for a member that is behind."""
+    flags = [f"--set={key}={value}" for key, value in bucket.items()]
+    node.run("topic", "create", "orders", "--partitions=1")
+    sql(node, "CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM records('orders')")
+    kept = produce(node, "received", 5)
+    # The log in the bucket begins with the first restore point of each shard.
+    wait_until("the restore points", lambda: len(set(re.findall(r"stored a restore point.* shard=(\d)", node.log.read_text()))) > shards)
+    node.run("backup", directory / "backup")
+    node.stop()
+    for name in "behind", "alone":
+        shutil.copytree(node.data, directory / name)
+
+    # An orderly stop uploads the whole log.
+    uploaded = produce(node.start(), "uploaded", 5)
+    node.stop()
+
+    restore = ("restore", directory / "backup", "--data", directory / "restored", *flags)
+    assert f"daybook restore {bucket['tier.url']}" in node.run(*restore, status=1).stderr
+    node.run(*restore, "--without-bucket")
+
+    recover = ("cluster", "recover", "--accept-loss", "--data")
+    assert "--config" in node.run(*recover, directory / "behind", status=1).stderr
+    if not shards:
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            other_flags = [flag for flag in flags if "endpoint" not in flag]
+            endpoint = f"--set=tier.endpoint=http://127.0.0.1:{silent.getsockname()[1]}"
+            assert "--without-bucket" in node.run(*recover, directory / "behind", *other_flags, endpoint, status=1).stderr
+
+    assert "added from the bucket" in node.run(*recover, directory / "behind", *flags).stdout
+    node.run(*recover, directory / "alone", *flags, "--without-bucket")
+    for name, expected in [("alone", kept), ("behind", kept + uploaded)]:
+        node.kill()
+        node.data = directory / name
+        new = produce(node.start(), "new", 2)
+        assert sql(node, "SELECT * FROM total") == [(len(expected + new),)]
+        with consumer_of(node) as consumer:
+            assert read_until(consumer, new[-1]) == expected + new
 
 
 @contextlib.contextmanager

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use daybook::{DataDir, SHARD};
+use daybook_cluster_api::BucketLog;
 use daybook_command::state_machine::{EntryId, StateMachine};
 use daybook_command::{DefinitionKind, Entry, Member, SequenceValue};
 use daybook_kv::{Op, Space};
@@ -36,9 +37,12 @@ pub const UNRECOGNIZED_READERS: &str = "new writes use the offsets and stream ve
 /// Returns a data shard whose checkpoint is as close to the given entry as possible; `None` if there is no copy of it.
 pub(crate) type ReplicaSource<'a> = &'a mut dyn FnMut(ShardId, Lsn) -> anyhow::Result<Option<StoppedShard>>;
 
-/// Applies the logs in the directory to their checkpoints, and calls [`begin`].
-pub(crate) fn begin_after_logs(data: &DataDir, tier: &TierOptions) -> anyhow::Result<Vec<Mismatch>> {
-    let replay = |id, last| StoppedShard::open(data, tier, id)?.replayed_to(last);
+/// Applies the logs in the directory and the `later` entries of the bucket to their checkpoints, and calls [`begin`].
+pub(crate) fn begin_after_logs(data: &DataDir, tier: &TierOptions, later: &BucketLog) -> anyhow::Result<Vec<Mismatch>> {
+    let replay = |id, last| {
+        let mut shard = StoppedShard::open(data, tier, id)?;
+        shard.replay_with(later, last).map(|()| shard)
+    };
     begin(data, &data.cluster_id, &replay(SHARD, WHOLE_LOG)?, &mut |id, at| replay(id, at).map(Some))
 }
 

@@ -4,12 +4,15 @@
 //! The member file is marked before anything else changes, and a server refuses a marked directory. So entries that were
 //! applied here without a commit never reach the old cluster, and an interrupted recovery can be repeated.
 
+mod later_writes;
+
 use std::fs::{self, File};
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
 use daybook::{DataDir, MEMBER_FILE, SHARD, incoming_snapshot_dir, new_cluster_id};
+use daybook_cluster_api::BucketLog;
 use daybook_kv::Store;
 use daybook_membership::{MemberFile, Remembered, boot_id};
 use daybook_settings::TierSettings;
@@ -20,6 +23,7 @@ use daybook_types::ShardId;
 use daybook_wal::{Record, Witness};
 use serde::Serialize;
 
+use self::later_writes::{LaterWrites, OwnLogs};
 use crate::inspect::{Said, apply, decode};
 use crate::member::{tier_directory, tier_options};
 use crate::new_history;
@@ -34,6 +38,10 @@ pub struct Recovery {
     pub lsn: u64,
     /// The time of the last write, in milliseconds since 1970; 0 if there is none.
     pub time_ms: i64,
+    /// The last entry that the recovery takes from the bucket. `None` if that has no later one, or was not used.
+    pub bucket_lsn: Option<u64>,
+    /// The bucket has still later entries, but not the records of a data shard that they order.
+    pub is_bucket_incomplete: bool,
     /// The member may have lost entries that it had stored, for example in a power failure.
     pub may_have_lost_writes: bool,
     /// The member had found its state damaged or different from that of the majority, and has not replaced it.
@@ -46,12 +54,20 @@ pub struct Recovery {
     pub new_cluster_id: Option<String>,
 }
 
-/// Makes the stopped member at `path` the only member of a new cluster. Without `accept_loss`, it only reports what the
-/// member has. `progress` receives the number of bytes copied in the bucket.
+/// What the operator allows a recovery to lose.
+#[derive(Clone, Copy, Debug)]
+pub struct RecoveryOptions {
+    /// If false, the recovery only reports what it would keep.
+    pub accept_loss: bool,
+    /// Continue from the member's own log, even if the bucket has later writes.
+    pub without_bucket: bool,
+}
+
+/// Makes the stopped member at `path` the only member of a new cluster. `progress` receives the number of bytes copied in the bucket.
 pub fn recover(
     path: &Path,
     tier: &TierSettings,
-    accept_loss: bool,
+    RecoveryOptions { accept_loss, without_bucket }: RecoveryOptions,
     progress: &mut dyn FnMut(u64),
 ) -> anyhow::Result<Recovery> {
     crate::follow_bucket::refuse_follower(path)?;
@@ -61,7 +77,15 @@ pub fn recover(
     remembered.note_start(boot_id(), true);
 
     let options = tier_options(tier);
-    let found = examine(&data, &options, StoppedShard::open(&data, &options, SHARD)?, &remembered);
+    // A directory that cannot be opened is not marked.
+    drop(StoppedShard::open(&data, &options, SHARD)?);
+    let own = OwnLogs::read(&data, &options);
+    let later = match &own {
+        Ok(own) if !without_bucket => own.later_writes(&data, &options)?,
+        _ => LaterWrites::default(),
+    };
+
+    let found = own.and_then(|_| examine(&data, &options, &later, &remembered));
     if !accept_loss {
         return found.context(
             "can't read this member; `daybook log repair` accepts it after a recovery with --accept-loss has begun",
@@ -75,7 +99,7 @@ pub fn recover(
     for id in &shards {
         remove_replication_files(path, *id).with_context(|| format!("can't write to {}", path.display()))?;
     }
-    new_history::begin_after_logs(&data, &options)?;
+    new_history::begin_after_logs(&data, &options, &later.log)?;
 
     let cluster_id = new_cluster_id();
     for id in shards {
@@ -96,12 +120,13 @@ pub(crate) fn is_recovering(path: &Path) -> bool {
 fn examine(
     data: &DataDir,
     tier: &TierOptions,
-    mut main: StoppedShard,
+    later: &LaterWrites,
     remembered: &Remembered,
 ) -> anyhow::Result<Recovery> {
+    let mut main = StoppedShard::open(data, tier, SHARD)?;
     let mut last = Storage::checkpoint_id(&main.kv)?;
     let mut time = Storage::checkpoint_time(&main.kv)?;
-    let entries = main.read_log(WHOLE_LOG)?;
+    let mut entries = main.read_log(WHOLE_LOG)?;
     for record in &entries {
         last = Some((record.term, record.lsn));
         if let Said::Commands(entry) = decode(record.clone())? {
@@ -113,12 +138,15 @@ fn examine(
     let is_shortened = witnessed.is_some_and(|witnessed| witnessed.is_log_incomplete || witnessed.acknowledged > last);
 
     let (term, lsn) = last.context("this member has no data; recover another one, or restore a backup")?;
-    let (missing_shards, mismatches) = examine_data_shards(data, tier, state_after(&main.kv, entries)?)?;
+    later.log.extend(SHARD, Storage::checkpoint_id(&main.kv)?, &mut entries);
+    let (missing_shards, mismatches) = examine_data_shards(data, tier, &later.log, state_after(&main.kv, entries)?)?;
     Ok(Recovery {
         node: data.node_id,
         term: term.0,
         lsn: lsn.0,
         time_ms: time.0,
+        bucket_lsn: later.log.last(SHARD).map(|(_, lsn)| lsn.0),
+        is_bucket_incomplete: later.is_incomplete,
         may_have_lost_writes: remembered.may_have_lost_writes || is_shortened,
         has_faulty_state: !remembered.replace_state_from.is_empty(),
         missing_shards,
@@ -131,6 +159,7 @@ fn examine(
 fn examine_data_shards(
     data: &DataDir,
     tier: &TierOptions,
+    later: &BucketLog,
     mut main: ShardState,
 ) -> anyhow::Result<(Vec<ShardId>, Vec<Mismatch>)> {
     let stored = stored_data_shards(data)?;
@@ -139,7 +168,7 @@ fn examine_data_shards(
     for (id, at) in main.data_shard_positions() {
         let (mut replica, uncommitted_term) = if stored.contains(&id) {
             let mut shard = StoppedShard::open(data, tier, id)?;
-            let entries = shard.read_log(at)?;
+            let entries = shard.read_log_with(later, at)?;
             (state_after(&shard.kv, entries)?, shard.uncommitted_term)
         } else {
             missing.push(id);

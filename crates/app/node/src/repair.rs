@@ -145,7 +145,7 @@ pub fn repair(
     let saved = Saved { data: &data.path, dir: data.path.join(format!("{DAMAGED_PREFIX}{}", RealClock.now_ms())) };
     plans.into_iter().try_for_each(|plan| plan.execute(&saved))?;
     if report.loses_entries() {
-        report.mismatches = new_history::begin_after_logs(&data, &tier)?;
+        report.mismatches = new_history::begin_after_logs(&data, &tier, &Default::default())?;
     }
     report.saved_in = Some(saved.dir);
     Ok(report)

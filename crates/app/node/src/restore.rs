@@ -9,13 +9,13 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use daybook::{DataDir, LOCK_FILE, NODE_FILE, SHARD, create_private};
-use daybook_cluster_api::UnreadableSecrets;
+use daybook_cluster_api::{BucketLog, UnreadableSecrets};
 use daybook_shard::Storage;
 use daybook_shard::snapshot::{Backup, Origin};
 use daybook_state::apply::{Mismatch, ShardState};
-use daybook_tier::{BucketRestore, RestoreTarget, RestoredShard, decode_entries};
+use daybook_tier::{BucketRestore, LogReader, RestoreTarget, RestoredShard, TierOptions, decode_entries};
 use daybook_types::{Lsn, ShardId};
 use daybook_world::RealDisk;
 
@@ -32,6 +32,29 @@ pub struct Restored<T> {
     pub outcome: T,
     /// The new directory has no key, so these are all stored secrets.
     pub secrets: UnreadableSecrets,
+}
+
+/// Fails if the bucket of `tier` has later entries of the cluster of a backup, or does not answer. Those entries are not
+/// applied to the backup, because a restore from the bucket has the same result, and also repeats the later erasures.
+pub fn refuse_outdated_backup(backup: &Origin, tier: &TierOptions) -> anyhow::Result<()> {
+    let Some(url) = &tier.url else { return Ok(()) };
+    let reader = LogReader::open(url, tier, &backup.cluster_id, SHARD, Default::default())?;
+    let newest = BucketLog::newest_entry(&reader).map_err(|error| {
+        anyhow!(
+            "the bucket can have later writes than this backup, but it cannot be used: {error}. Try again, or lose those \
+             writes with --without-bucket"
+        )
+    })?;
+
+    match newest {
+        Some((_, lsn)) if lsn > backup.lsn => bail!(
+            "the backup ends at LSN {}, but the bucket has the log up to LSN {lsn}. Keep the later writes with `daybook \
+             restore {url} --cluster-id={}`, or lose them with --without-bucket",
+            backup.lsn,
+            backup.cluster_id
+        ),
+        _ => Ok(()),
+    }
 }
 
 /// Restores `backup` to `path`, which must be missing or empty. The node gets a new cluster id and is its only member.
@@ -54,7 +77,7 @@ pub fn restore(
         let main = copy(SHARD, backup)?;
         let pages = backup.attached_pages()?.map(|page| page.map_err(|error| error.to_string()));
         daybook_view::import_dump(daybook_kv::pages::entries_of(pages), views_dir)
-            .map_err(|error| anyhow::anyhow!("can't restore the materialized views: {error}"))?;
+            .map_err(|error| anyhow!("can't restore the materialized views: {error}"))?;
 
         let parts = backup.data_shards()?;
         new_history::begin(data, &backup.origin().cluster_id, &main, &mut |id, at| {

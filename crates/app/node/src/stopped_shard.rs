@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use daybook::DataDir;
+use daybook_cluster_api::BucketLog;
 use daybook_kv::Store;
 use daybook_shard::{Replay, Storage};
 use daybook_state::apply::ShardState;
@@ -52,11 +53,26 @@ impl StoppedShard {
         Ok(entries)
     }
 
+    /// Like [`Self::read_log`], and continues the log with the `later` entries of the bucket.
+    pub fn read_log_with(&mut self, later: &BucketLog, last: Lsn) -> anyhow::Result<Vec<Record>> {
+        let mut entries = self.read_log(last)?;
+        later.extend(self.id, Storage::checkpoint_id(&self.kv)?, &mut entries);
+        self.uncommitted_term = self.uncommitted_term.max(later.last(self.id).map(|(term, _)| term));
+
+        entries.retain(|entry| entry.lsn <= last);
+        Ok(entries)
+    }
+
     /// Applies the log up to `last` to the checkpoint.
     pub fn replayed_to(mut self, last: Lsn) -> anyhow::Result<Self> {
-        let entries = self.read_log(last)?;
-        self.apply(ShardState::restore(&self.kv)?, entries.into_iter().map(Ok))?;
+        self.replay_with(&BucketLog::default(), last)?;
         Ok(self)
+    }
+
+    /// Applies the entries of [`Self::read_log_with`] to the checkpoint.
+    pub fn replay_with(&mut self, later: &BucketLog, last: Lsn) -> anyhow::Result<()> {
+        let entries = self.read_log_with(later, last)?;
+        self.apply(ShardState::restore(&self.kv)?, entries.into_iter().map(Ok))
     }
 
     /// Applies `entries` to `state`, and makes the result the checkpoint.

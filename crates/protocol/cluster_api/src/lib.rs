@@ -71,7 +71,7 @@ pub use leader_sources::LeaderSources;
 pub use local::Local;
 pub use local_shard::{LocalShard, StoredReplica};
 pub use placement_status::PlacementRow;
-pub use promotion::{BucketLog, Later, PromoteRequest, PromotionReport, PromotionState, find_later_timeline};
+pub use promotion::{BucketLog, Later, OwnLog, PromoteRequest, PromotionReport, PromotionState, find_later_timeline};
 pub use remote_reads::RemoteReader;
 pub use repair::Repairs;
 pub use routes::{routes, starting};

@@ -16,7 +16,7 @@ use daybook_membership::{Prefix, Refusal, is_moving, voters_of};
 use daybook_types::{NodeId, NodeRole};
 use futures::future::join_all;
 
-pub use self::bucket_log::BucketLog;
+pub use self::bucket_log::{BucketLog, OwnLog};
 pub use self::fence::{Later, find_later_timeline};
 pub use self::messages::{PromoteRequest, PromotionReport, PromotionState};
 use self::questions::Question;

@@ -54,7 +54,7 @@ pub use disk::DamagedChunks;
 pub use error::{RestoreError, SplitError, TierError};
 pub use history::{Restorable, decode_entries, encode_entries};
 pub use log_reader::LogReader;
-pub use new_cluster::copy_to_cluster;
+pub use new_cluster::{copy_to_cluster, has_used_bucket};
 pub use objects::{all_objects, stored_clusters};
 pub use options::{TierDirectory, TierOptions};
 pub use positions::positions_of;

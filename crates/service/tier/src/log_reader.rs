@@ -27,12 +27,6 @@ impl Tier {
     pub fn log_after(&self, last: (Term, Lsn)) -> LogReader {
         LogReader { bucket: self.bucket.clone(), last, parts: VecDeque::new() }
     }
-
-    /// The last entry of this shard that the bucket has in its log or as a restore point. Blocks.
-    pub fn newest_entry(&self) -> Result<Option<(Term, Lsn)>, RestoreError> {
-        let point = Listing::read(&self.bucket)?.points.last().map(|point| point.entry);
-        Ok(LogPart::list(&self.bucket)?.last().map(|part| part.last).max(point))
-    }
 }
 
 impl LogReader {
@@ -46,6 +40,17 @@ impl LogReader {
     ) -> Result<Self, RestoreError> {
         let cluster = Bucket::connect(url, &options.bucket)?.below(cluster_id);
         Ok(Self { bucket: of_shard(&cluster, shard), last, parts: VecDeque::new() })
+    }
+
+    /// A reader of the same log that begins after `last`.
+    pub fn after(&self, last: (Term, Lsn)) -> Self {
+        Self { bucket: self.bucket.clone(), last, parts: VecDeque::new() }
+    }
+
+    /// The last entry of the shard that the bucket has in its log or as a restore point.
+    pub fn newest_entry(&self) -> Result<Option<(Term, Lsn)>, RestoreError> {
+        let point = self.newest_point()?;
+        Ok(LogPart::list(&self.bucket)?.last().map(|part| part.last).max(point))
     }
 
     /// Looks for new parts of the log.

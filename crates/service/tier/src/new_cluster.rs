@@ -13,6 +13,11 @@ use crate::options::{TierDirectory, TierOptions};
 use crate::tier::of_cluster;
 use crate::transfer::in_parallel;
 
+/// Whether a server has used the directory together with a bucket.
+pub fn has_used_bucket(data: &TierDirectory) -> bool {
+    data.path.join(Storage::shard_dir(data.shard)).join(TIER_DIR).exists()
+}
+
 /// Copies the segments that are only in the bucket to the part of `cluster_id`. The server uploads the others again.
 /// Afterwards the directory is valid with either id. `progress` receives byte counts.
 pub fn copy_to_cluster(

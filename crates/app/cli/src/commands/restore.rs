@@ -22,6 +22,8 @@ use super::config::TierFlags;
 
 const WITHOUT_ERASURES: &str = "warning: whatever was erased after this backup is present again; if ERASE or `daybook erase` \
                                 was used since then, restore with --erasures FILE";
+const BUCKET_NOT_CHECKED: &str = "if the server had a bucket, that can have later writes; to check, restore with the \
+                                  server's --config";
 
 #[derive(Debug, Args)]
 pub struct RestoreArguments {
@@ -39,6 +41,9 @@ pub struct RestoreArguments {
     /// Continue although an erasure removes a field that a restored table declares NOT NULL. Those records become invalid.
     #[arg(long)]
     allow_rejected_rows: bool,
+    /// Restore a backup directory even if the bucket in [tier] has later writes, or does not answer.
+    #[arg(long)]
+    without_bucket: bool,
     #[command(flatten)]
     bucket: BucketArguments,
     #[command(flatten)]
@@ -75,12 +80,18 @@ pub fn run(session: &Session, arguments: &RestoreArguments) -> anyhow::Result<()
     if let Some(url) = arguments.backup.to_str().filter(|text| text.contains("://")) {
         let url =
             BucketUrl::read(url).with_context(|| format!("the URL is not valid; use {}", BucketUrl::accepted()))?;
+        ensure!(!arguments.without_bucket, "--without-bucket needs a backup directory; use --to-lsn or --to-time");
         return from_bucket(session, arguments, &url);
     }
     let dir = arguments.backup.display();
     ensure!(arguments.bucket == BucketArguments::default(), "{dir} is a directory; these flags need a bucket's URL");
     let backup = Backup::open(&arguments.backup)?;
     let mut warnings = Vec::from_iter(arguments.erasures.is_none().then(|| WITHOUT_ERASURES.to_owned()));
+    if !arguments.without_bucket {
+        let tier = tier_options(&arguments.tier.resolve()?);
+        daybook_node::refuse_outdated_backup(backup.origin(), &tier)?;
+        warnings.extend(tier.url.is_none().then(|| BUCKET_NOT_CHECKED.to_owned()));
+    }
     let erasures = read_erasures(arguments, &backup.origin().cluster_id, &mut warnings)?.erasures;
 
     let data = &arguments.data;

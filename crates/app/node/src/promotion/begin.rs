@@ -8,7 +8,6 @@ use daybook_cluster_api::BucketLog;
 use daybook_command::state_machine::EntryId;
 use daybook_command::{Member, MemberId};
 use daybook_membership::{Prefix, PromotionPlan};
-use daybook_shard::Storage;
 use daybook_state::apply::{Mismatch, ShardState};
 use daybook_types::{Lsn, NodeId, ShardId};
 
@@ -107,10 +106,5 @@ fn promote_replica(
 fn replay(member: &StoppedMember, shard: &mut StoppedShard, plan: &PromotionPlan, last: Lsn) -> anyhow::Result<()> {
     let later =
         BucketLog::load(&member.data.path, plan.id, shard.id).context("can't read the entries of the bucket")?;
-    let mut entries = shard.read_log(last)?;
-    later.extend(shard.id, Storage::checkpoint_id(&shard.kv)?, &mut entries);
-    shard.uncommitted_term = shard.uncommitted_term.max(later.last(shard.id).map(|(term, _)| term));
-
-    let kept = entries.into_iter().take_while(|entry| entry.lsn <= last);
-    shard.apply(ShardState::restore(&shard.kv)?, kept.map(Ok))
+    shard.replay_with(&later, last)
 }

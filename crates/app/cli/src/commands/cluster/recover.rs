@@ -6,7 +6,7 @@ use anyhow::ensure;
 use clap::Args;
 use daybook_client::output::{print_json, print_line, time_text};
 use daybook_client::session::Session;
-use daybook_node::Recovery;
+use daybook_node::{Recovery, RecoveryOptions};
 
 use crate::commands::backup::with_progress;
 use crate::commands::config::TierFlags;
@@ -19,18 +19,21 @@ pub struct RecoverArguments {
     /// Leave the old cluster permanently. Without this flag, the command only reports what the member has.
     #[arg(long)]
     accept_loss: bool,
+    /// Continue from the log of this member, even if the bucket has later writes or does not answer.
+    #[arg(long)]
+    without_bucket: bool,
     #[command(flatten)]
     tier: TierFlags,
 }
 
 pub fn run(session: &Session, arguments: &RecoverArguments) -> anyhow::Result<()> {
     let tier = arguments.tier.resolve()?;
-    let found =
-        with_progress(|progress| daybook_node::recover(&arguments.data, &tier, arguments.accept_loss, progress))?;
+    let options = RecoveryOptions { accept_loss: arguments.accept_loss, without_bucket: arguments.without_bucket };
+    let found = with_progress(|progress| daybook_node::recover(&arguments.data, &tier, options, progress))?;
     if session.is_json {
         print_json(&found)?;
     } else {
-        print_report(&found, tier.url.is_some())?;
+        print_report(&found)?;
     }
 
     ensure!(
@@ -41,12 +44,18 @@ pub fn run(session: &Session, arguments: &RecoverArguments) -> anyhow::Result<()
     Ok(())
 }
 
-fn print_report(found: &Recovery, has_bucket: bool) -> anyhow::Result<()> {
+fn print_report(found: &Recovery) -> anyhow::Result<()> {
     let Recovery { node, term, lsn, time_ms, .. } = found;
     print_line(&format!(
         "node {node} has the log up to term {term}, LSN {lsn}; its last write is from {}",
         time_text(*time_ms)
     ))?;
+    if let Some(lsn) = found.bucket_lsn {
+        print_line(&format!("  added from the bucket: the writes up to LSN {lsn}"))?;
+    }
+    if found.is_bucket_incomplete {
+        print_line("  missing: the last writes in the bucket, because it lacks their records in a data shard")?;
+    }
     print_line("  can be missing: writes that the other members acknowledged without this one")?;
     if found.may_have_lost_writes {
         print_line("  can be missing: the latest writes that this member had stored, after a power failure or damage")?;
@@ -63,9 +72,6 @@ fn print_report(found: &Recovery, has_bucket: bool) -> anyhow::Result<()> {
         ))?;
     }
     found.mismatches.iter().try_for_each(|mismatch| print_line(&format!("  {mismatch}")))?;
-    if has_bucket {
-        print_line("  the bucket can have later writes; compare with `daybook restore URL --list`")?;
-    }
 
     let Some(id) = &found.new_cluster_id else { return Ok(()) };
     print_line(daybook_node::UNRECOGNIZED_READERS)?;

@@ -466,7 +466,7 @@ fn after_all_members_stop_together_the_bucket_and_a_recovered_member_have_everyt
     ledger.check_at(site.without_bucket("restored").start().unwrap().http());
 
     // The first attempt lacks the settings of the bucket.
-    run(&format!("cluster recover --accept-loss --data {}", site.path("old/member-2"))).unwrap_err();
+    run(&format!("cluster recover --accept-loss --without-bucket --data {}", site.path("old/member-2"))).unwrap_err();
     assert_refused(cluster.launch(2), "repeat `daybook cluster recover");
     site.offline("cluster recover --accept-loss", "old/member-2").unwrap();
     let recovered = site.launch("old/member-2").start().unwrap();
