@@ -7,11 +7,13 @@
 //! Where to look:
 //!
 //! - Checking a request: `plan.rs`, `scan.rs`, `renamed_columns.rs`, `key_columns.rs`, `captured_rows.rs`.
+//! - Repeating an erasure that a promotion has lost: `lost.rs`.
 //! - Removing the bytes, and reporting when that is done: `eraser.rs`, `segments.rs`.
 
 mod captured_rows;
 mod eraser;
 mod key_columns;
+mod lost;
 mod plan;
 mod renamed_columns;
 mod scan;
@@ -19,4 +21,5 @@ mod segments;
 
 pub use daybook_record::erasure_rule::Selector;
 pub use eraser::Eraser;
+pub use lost::LostErasure;
 pub use plan::{EraseError, Found, Plan, Request, SELECTORS_MAX, plan, reapply};

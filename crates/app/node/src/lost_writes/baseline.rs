@@ -60,6 +60,10 @@ impl Baseline {
         )
     }
 
+    pub(super) fn kept_ends(&self) -> BTreeMap<PartitionId, Offset> {
+        self.partitions.iter().map(|(id, kept)| (*id, kept.end)).collect()
+    }
+
     /// Nothing was kept of a partition that did not exist yet.
     pub(super) fn records_of(&self, id: PartitionId) -> KeptRecords {
         self.partitions.get(&id).cloned().unwrap_or_default()

@@ -5,14 +5,15 @@
 use daybook::SHARD;
 use daybook_catalog::{AUDIT_TOPIC, Topic};
 use daybook_command::state_machine::EntryId;
-use daybook_handle::{Erasure, SelectorKind};
+use daybook_handle::Erasure;
 use daybook_kv::Space;
 use daybook_membership::{Prefix, PromotionId};
 use daybook_record::{batches, decode};
 use daybook_segment::PartitionStore;
 use daybook_shard::Storage;
 use daybook_state::apply::{DerivedState, PartitionLog, ShardState, TransactionOutcome};
-use daybook_types::{NodeId, PartitionId, PartitionIndex, Term};
+use daybook_types::{NodeId, Term};
+use daybook_upkeep::erasure::LostErasure;
 
 use super::facts::changes_since;
 use super::{Baseline, DIRECTORY, EXTENSION, FileWriter, LostRecord, Summary};
@@ -24,8 +25,8 @@ use crate::stopped_shard::{StoppedShard, WHOLE_LOG};
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 pub(crate) struct Saved {
-    /// The lost erasures, in the form in which the new timeline must apply them.
-    pub erasures: Vec<Erasure>,
+    /// The new timeline must apply them.
+    pub erasures: Vec<LostErasure>,
     /// The term of the last entry of shard 0.
     pub last_term: Term,
 }
@@ -66,7 +67,7 @@ pub(crate) fn save(
         last_time_ms: last.time,
         missing_shards: missing.map(|id| id.0).collect(),
         changes: if is_ahead { changes_since(&baseline.facts, &derived) } else { Vec::new() },
-        erasures: erasures.iter().map(|erasure| erasure.id.to_string()).collect(),
+        erasures: erasures.iter().map(|lost| lost.erasure.id.to_string()).collect(),
         erased: derived.erasures().iter().map(|erasure| erasure.id.as_u128()).collect(),
     };
 
@@ -96,28 +97,11 @@ fn place_acknowledged(main: &ShardState, shard: &StoppedShard) -> anyhow::Result
     store(shard, replica, EntryId { lsn: last.lsn.next(), ..last })
 }
 
-/// The offsets after the promotion now name other records, so a rule must end there. But a later version of a row or a
-/// later dead letter can be a copy of what should have been erased, so those rules apply up to the present.
-fn lost_erasures(state: &DerivedState, baseline: &Baseline) -> Vec<Erasure> {
+/// Omits the follow-ups, because the new timeline derives its own.
+fn lost_erasures(state: &DerivedState, baseline: &Baseline) -> Vec<LostErasure> {
     let all = state.erasures();
     let lost = all.iter().filter(|erasure| erasure.lsn > baseline.kept.lsn && erasure.parent.is_none());
-    let mut lost: Vec<_> = lost.map(|erasure| Erasure::clone(erasure)).collect();
-
-    let catalog = state.catalog();
-    for rule in lost.iter_mut().flat_map(|erasure| &mut erasure.rules) {
-        let topic = catalog.topic_by_id(rule.topic);
-        let is_keyed = topic.is_some_and(|topic| topic.settings.streams || topic.settings.cleanup_compact);
-        let selects_by_content =
-            rule.kinds.iter().all(|kind| matches!(kind, SelectorKind::Key | SelectorKind::Header(_)));
-        if selects_by_content && (is_keyed || !rule.letters_of.is_empty()) {
-            rule.ends.clear();
-        }
-
-        for (index, end) in (0..).zip(&mut rule.ends) {
-            *end = baseline.records_of(PartitionId { topic: rule.topic, index: PartitionIndex(index) }).end.min(*end);
-        }
-    }
-    lost
+    lost.map(|erasure| LostErasure { erasure: Erasure::clone(erasure), kept_ends: baseline.kept_ends() }).collect()
 }
 
 fn report(summary: &Summary, records: u64) {

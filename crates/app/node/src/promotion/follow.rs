@@ -62,7 +62,7 @@ async fn save_lost_writes(
 
     let saved = on_disk(member, move |member| lost_writes::save(member, missed, baseline, discarded)).await;
     let saved = saved.with_context(failed)?;
-    for erasure in &saved.erasures {
+    for erasure in saved.erasures {
         later.erase(erasure).await?;
     }
 

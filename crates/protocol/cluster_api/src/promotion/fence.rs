@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use daybook_handle::Erasure;
 use daybook_membership::{ChangeError, PromotionId, Remembered, TimelineChange};
 use daybook_types::{NodeId, NodeRole, ShardId};
+use daybook_upkeep::erasure::LostErasure;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::runtime::Handle;
@@ -107,8 +107,8 @@ impl Later {
     }
 
     /// Has the later timeline apply an erasure, unless it has it.
-    pub async fn erase(&self, erasure: &Erasure) -> Result<(), ChangeError> {
-        self.ask(Question::Erase(erasure.encode())).await.map(drop)
+    pub async fn erase(&self, erasure: LostErasure) -> Result<(), ChangeError> {
+        self.ask(Question::Erase(erasure)).await.map(drop)
     }
 
     /// Whether the operator has removed this member since the promotion.

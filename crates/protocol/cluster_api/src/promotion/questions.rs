@@ -1,12 +1,11 @@
 //! What members ask each other about a promotion, and the answers. The tags are part of the protocol between members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Error};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_handle::Erasure;
 use daybook_kv::{Space, Store};
 use daybook_membership::ChangeError::{self, Retry};
 use daybook_membership::{Prefix, PromotionId, PromotionPlan, ReplicaEnd, TimelineChange};
@@ -14,6 +13,8 @@ use daybook_shard::{Replay, Storage};
 use daybook_state::apply::ShardState;
 use daybook_types::codec::{Codec, Reader, Writer};
 use daybook_types::{NodeId, ShardId, TimestampMs};
+use daybook_upkeep::erasure::LostErasure;
+use daybook_view::SqlCatalog;
 use daybook_world::{Clock, RealClock};
 use tokio::task::spawn_blocking;
 
@@ -39,9 +40,9 @@ pub(super) enum Question {
     /// Answered with the baseline of a promotion, or with no bytes if that is no longer stored.
     #[codec(tag = 2)]
     Baseline(PromotionId),
-    /// Applies an encoded erasure of a lost timeline, unless that was done before.
+    /// Applies an erasure of a lost timeline, unless that was done before.
     #[codec(tag = 3)]
-    Erase(Bytes),
+    Erase(LostErasure),
 }
 
 impl Question {
@@ -85,15 +86,23 @@ impl Local {
             Question::Baseline(id) => {
                 Ok(self.main_index()?.get(Space::Meta, id.key().as_bytes()).map_err(retry)?.unwrap_or_default())
             }
-            Question::Erase(erasure) => {
-                let erasure = Erasure::decode(erasure).map_err(retry)?;
-                let id = erasure.id;
-                if daybook_upkeep::erasure::reapply(&self.main.shard, vec![erasure]).await.map_err(retry)? > 0 {
-                    tracing::info!(%id, "applied an erasure again that was lost in a promotion");
-                }
-                Ok(Bytes::new())
-            }
+            Question::Erase(lost) => self.repeat_erasure(lost).await.map(|()| Bytes::new()),
         }
+    }
+
+    async fn repeat_erasure(&self, lost: LostErasure) -> Result<(), ChangeError> {
+        let shard = &self.main.shard;
+        shard.catch_up().await.map_err(retry)?;
+
+        let definitions = SqlCatalog::new(shard.definitions());
+        let own_tables = definitions.tables().filter(|table| table.own_topic.is_some());
+        let own_tables = BTreeSet::from_iter(own_tables.map(|table| table.topic.clone()));
+
+        let id = lost.erasure.id;
+        if lost.repeat(shard, &own_tables).await.map_err(retry)? {
+            tracing::info!(%id, "applied an erasure again that was lost in a promotion");
+        }
+        Ok(())
     }
 
     async fn plan_promotion(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_catalog::Topic;
+use daybook_catalog::{Catalog, Topic};
 use daybook_command::{Command, Erase, Outcome, ProposeError, Stage};
 use daybook_format::{JsonPath, Step};
 use daybook_handle::{ErasureLocation, QueryError, ShardClient, ShardHandle};
@@ -158,12 +158,7 @@ pub async fn reapply(shard: &ShardHandle, erasures: Vec<Erasure>) -> Result<usiz
             continue;
         }
 
-        // A topic that was deleted and created again since the backup has another id.
-        for rule in erasure.rules.clone().iter().filter(|rule| catalog.topic_by_id(rule.topic).is_none()) {
-            let earlier = catalog.topic(&rule.topic_name).filter(|topic| !erasure.concerns(topic.id));
-            erasure.rules.extend(earlier.map(|topic| rule.for_predecessor(topic.id)));
-        }
-
+        add_predecessors(&mut erasure, &catalog);
         let mut tombstones = Vec::new();
         for rule in &erasure.rules {
             let Some(topic) = catalog.topic_by_id(rule.topic) else { continue };
@@ -172,10 +167,26 @@ pub async fn reapply(shard: &ShardHandle, erasures: Vec<Erasure>) -> Result<usiz
             }
         }
 
-        Plan { erasure, tombstones, ..Plan::default() }.commit(shard).await?;
+        commit(shard, erasure, tombstones).await?;
         count += 1;
     }
     Ok(count)
+}
+
+/// Adds rules for the topics that a lost history has deleted and created again, because they have other ids in `catalog`.
+pub(super) fn add_predecessors(erasure: &mut Erasure, catalog: &Catalog) {
+    for rule in erasure.rules.clone().iter().filter(|rule| catalog.topic_by_id(rule.topic).is_none()) {
+        let earlier = catalog.topic(&rule.topic_name).filter(|topic| !erasure.concerns(topic.id));
+        erasure.rules.extend(earlier.map(|topic| rule.for_predecessor(topic.id)));
+    }
+}
+
+pub(super) async fn commit(shard: &ShardHandle, erasure: Erasure, tombstones: Vec<Command>) -> Result<Lsn, EraseError> {
+    let commands = [vec![Command::from(Erase(erasure))], tombstones].concat();
+    match shard.acknowledging(Stage::Durable).propose_all(commands).await?.into_iter().next() {
+        Some(Outcome::Erase(lsn)) => Ok(lsn),
+        _ => Err(ProposeError::Unknown.into()),
+    }
 }
 
 impl Plan {
@@ -204,11 +215,7 @@ impl Plan {
 
     /// Returns the LSN of the erasure. It also covers the records that were written since the plan was made.
     pub async fn commit(self, shard: &ShardHandle) -> Result<Lsn, EraseError> {
-        let commands = [vec![Command::from(Erase(self.erasure))], self.tombstones].concat();
-        match shard.acknowledging(Stage::Durable).propose_all(commands).await?.into_iter().next() {
-            Some(Outcome::Erase(lsn)) => Ok(lsn),
-            _ => Err(ProposeError::Unknown.into()),
-        }
+        commit(shard, self.erasure, self.tombstones).await
     }
 
     /// Erases the same keys in a topic that a captured table has left. If that finds nothing, its rows can have other keys

@@ -17,9 +17,12 @@ use uuid::Uuid;
 
 use crate::erasure::captured_rows::CapturedRows;
 use crate::erasure::key_columns::KeyForms;
+use crate::erasure::lost::LaterWrites;
 
 /// Less than Kafka's consumers fetch by default.
 const TOMBSTONE_BATCH_BYTES: usize = 512 * 1024;
+/// Each further pass reads what was written during the one before, and so is much shorter.
+const LATER_WRITES_PASSES: usize = 3;
 
 #[derive(Default)]
 pub(crate) struct Matches {
@@ -53,6 +56,10 @@ struct Scan {
     selected_by_key: Erasures,
     /// `None` unless a source captures the topic.
     captured: Option<CapturedRows>,
+    /// `None` unless the rule is from a lost erasure.
+    later: Option<LaterWrites>,
+    /// Where the next pass continues.
+    next: BTreeMap<PartitionId, Offset>,
     matches: Matches,
 }
 
@@ -63,20 +70,22 @@ pub(crate) fn has_keyed_state(topic: &Topic) -> bool {
 
 /// Includes the records of open transactions.
 pub(crate) async fn scan(shard: &ShardHandle, topic: &Arc<Topic>, rule: &ErasureRule) -> Result<Matches, QueryError> {
-    let mut scan = Scan::new(shard, topic, rule);
-    let ids = Vec::from_iter(topic.partition_ids());
-    for partition in ids {
-        let ends = shard.partition(partition).ok_or(QueryError::UnknownPartition { partition })?;
-        scan.matches.may_have_letters |= ends.start_offset > Offset(0);
-
-        let mut next = ends.start_offset;
-        while next < ends.end_offset {
-            let step = on_decoding_thread(move || scan.read(partition, next..ends.end_offset).map(|next| (scan, next)));
-            (scan, next) =
-                step.await.ok_or_else(|| QueryError::Failed { cause: "the node is stopping".to_owned() })??;
-        }
-    }
+    let scan = Scan::new(shard, topic, rule).pass().await?;
     Ok(Matches { captured_row: scan.captured.and_then(|rows| rows.remaining()), ..scan.matches })
+}
+
+/// Like [`scan`], and passes each selected record to `later`.
+pub(crate) async fn scan_with_later_writes(
+    shard: &ShardHandle,
+    topic: &Arc<Topic>,
+    rule: &ErasureRule,
+    later: LaterWrites,
+) -> Result<(Matches, LaterWrites), QueryError> {
+    let mut scan = Scan { later: Some(later), captured: None, ..Scan::new(shard, topic, rule) };
+    for _ in 0..LATER_WRITES_PASSES {
+        scan = scan.pass().await?;
+    }
+    Ok((scan.matches, scan.later.expect("it was set above")))
 }
 
 impl Scan {
@@ -94,8 +103,30 @@ impl Scan {
             selected_by_key: only(ErasureRule { kinds: vec![SelectorKind::Key], ..rule.clone() }),
             captured: shard.capturing_source(topic.name.as_str()).map(|_| CapturedRows::new(shard)),
             rule,
+            later: None,
+            next: BTreeMap::new(),
             matches: Matches::default(),
         }
+    }
+
+    /// Examines each partition up to its present end.
+    async fn pass(self) -> Result<Self, QueryError> {
+        let mut scan = self;
+        let ids = Vec::from_iter(scan.topic.partition_ids());
+        for partition in ids {
+            let ends = scan.shard.partition(partition).ok_or(QueryError::UnknownPartition { partition })?;
+            scan.matches.may_have_letters |= ends.start_offset > Offset(0);
+
+            let mut next = scan.next.get(&partition).copied().unwrap_or(ends.start_offset);
+            while next < ends.end_offset {
+                let step =
+                    on_decoding_thread(move || scan.read(partition, next..ends.end_offset).map(|next| (scan, next)));
+                (scan, next) =
+                    step.await.ok_or_else(|| QueryError::Failed { cause: "the node is stopping".to_owned() })??;
+            }
+            scan.next.insert(partition, next.min(ends.end_offset));
+        }
+        Ok(scan)
     }
 
     /// Examines the first batches of `offsets`, and returns where to continue.
@@ -133,9 +164,14 @@ impl Scan {
 
         if !is_selected {
             let deleted = record.key.clone().filter(|_| record.value.is_none() && self.rule.letters_of.is_empty());
-            self.matches.has_tombstones |=
-                deleted.is_some_and(|key| self.rule.position_of(&Selector::Key(key)).is_some());
+            if let Some(selector) = deleted.and_then(|key| self.rule.position_of(&Selector::Key(key))) {
+                self.matches.has_tombstones = true;
+                self.later.iter_mut().for_each(|later| later.add_deletion(selector));
+            }
             return;
+        }
+        if let Some(later) = &mut self.later {
+            later.add(partition, record);
         }
         self.matches.used_selectors.extend(self.rule.positions_for(partition.index, record));
 

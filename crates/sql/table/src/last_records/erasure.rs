@@ -67,17 +67,20 @@ impl LastRecords {
 
     /// Removes those of the stored `keys` whose records `erasures` remove. Returns the change of the rows, and their keys.
     ///
-    /// Returns `None` if only some records of a key are removed. The caller must then drop this value without a commit.
+    /// Returns `None` if only some records of a key are removed, or if a key that `is_selected` accepts has a later record.
+    /// Only an erasure that is repeated after a promotion leaves such a record, and the history then has the erased
+    /// versions of its row. The caller must then drop this value without a commit.
     pub fn erase(
         &mut self,
         keys: &[Bytes],
         erasures: &Erasures,
+        is_selected: &dyn Fn(&Bytes) -> bool,
     ) -> Result<Option<(ZBatch, Vec<FormerKey>)>, RelationError> {
         let mut replacements = Vec::new();
         for key in keys {
             let are_removed = self.removed_records(key, erasures)?;
             if are_removed.contains(&false) {
-                if are_removed.contains(&true) {
+                if are_removed.contains(&true) || self.has_selected_record(key, is_selected)? {
                     return Ok(None);
                 }
                 continue;

@@ -70,7 +70,7 @@ impl RunContext {
             true => records.lock().stored_keys_of(&Vec::from_iter(known)).map_err(relation_failed)?,
             false => self.search_keys(records, &is_selected)?,
         };
-        let removed = records.lock().erase(&keys, &erasures).map_err(relation_failed)?;
+        let removed = records.lock().erase(&keys, &erasures, &is_selected).map_err(relation_failed)?;
         let (change, current) = removed.ok_or(RunError::Rewrite)?;
 
         former.extend(current);
