@@ -1,6 +1,7 @@
 """Decides whether what the clients saw could have come from one log. No I/O. The examples are run before each campaign."""
 
 import collections
+import enum
 import itertools
 import math
 import typing
@@ -34,6 +35,17 @@ class Write(typing.NamedTuple):
     offset: int | None = None
     lsn: int = 0
     is_aborted: bool = False
+
+
+class Promise(enum.Enum):
+    """What a reader may expect. It always gets every stored write."""
+
+    # It can also get a write again.
+    AT_LEAST_ONCE = enum.auto()
+    ONCE = enum.auto()
+    ONCE_IN_ORDER = enum.auto()
+    # It has one row for each stored write, and none for a lost one.
+    ONLY_STORED = enum.auto()
 
 
 class PauseMeter:
@@ -144,3 +156,35 @@ def lost_suffix(writes, offsets, transaction_records):
             require(write.offset in (None, stored[0]), f"{write.name} was acknowledged at offset {write.offset}, and is at {stored}")
             require(write.begin < first.end, f"{write.name} is stored, but the earlier write {first.name} is lost")
     return lost
+
+
+def delivered(what, promise, stored, lost_names, received):
+    """Checks a reader that has continued through a loss of writes. `stored` and `received` are lists of (partition, name).
+
+    >>> stored = [(0, "kept"), (0, "new 1"), (0, "new 2")]
+    >>> delivered("reader", Promise.ONCE_IN_ORDER, stored, {"lost"}, [(0, "kept"), (0, "lost"), (0, "new 1"), (0, "new 2")])
+    >>> delivered("reader", Promise.AT_LEAST_ONCE, stored, {"lost"}, [(0, "kept"), (0, "lost"), (0, "new 2")])
+    Traceback (most recent call last):
+    judges.Violation: reader: item 1 is 'new 2', expected 'new 1'
+    >>> delivered("reader", Promise.ONCE, stored, set(), stored + [(0, "new 2")])
+    Traceback (most recent call last):
+    judges.Violation: reader: item 3 is 'new 2', expected None
+    >>> delivered("reader", Promise.ONCE_IN_ORDER, stored, set(), stored[::-1])
+    Traceback (most recent call last):
+    judges.Violation: reader: item 0 is (0, 'new 2'), expected (0, 'kept')
+    >>> delivered("reader", Promise.ONLY_STORED, stored, {"lost"}, stored + [(0, "lost")])
+    Traceback (most recent call last):
+    judges.Violation: reader: item 1 is 'lost', expected 'new 1'
+    """
+    def names(records):
+        return {name for _, name in records}
+
+    if promise is not Promise.ONLY_STORED:
+        received = [(partition, name) for partition, name in received if name not in lost_names]
+
+    if promise is Promise.ONCE_IN_ORDER:
+        same(what, *(sorted(records, key=lambda record: record[0]) for records in (stored, received)))
+    elif promise is Promise.AT_LEAST_ONCE:
+        same(what, sorted(names(stored)), sorted(names(received)))
+    else:
+        same(what, sorted(names(stored)), sorted(name for _, name in received))

@@ -124,7 +124,7 @@ class RegionCampaign(Campaign):
 
     def expect_primary_voters(self):
         status = wait_until("the status of the leader", self.cluster.status)
-        nodes = [member.node for member in self.cluster.primary]
+        nodes = sorted(member.node for member in self.cluster.primary)
         same("the voters of shard 0", nodes, [row["node"] for row in status["members"] if row["role"] in ("leader", "follower")])
         for row in status["shards"]:
             same(f"the voters of shard {row['id']}", nodes, sorted(row["voters"]))

@@ -30,7 +30,9 @@ class Credentials(typing.NamedTuple):
         if not self.user:
             return {}
         return {"security.protocol": "SASL_SSL", "ssl.ca.location": self.ca,
-                "sasl.mechanism": "SCRAM-SHA-256", "sasl.username": self.user, "sasl.password": self.password}
+                "sasl.mechanism": "SCRAM-SHA-256", "sasl.username": self.user, "sasl.password": self.password,
+                # A sign-in needs much processor time. During an outage, quick repetitions would take it from the servers.
+                "reconnect.backoff.ms": 250, "reconnect.backoff.max.ms": 2000}
 
     def sql_url(self, address):
         if not self.user:

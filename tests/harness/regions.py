@@ -43,8 +43,9 @@ class TwoRegions(Cluster):
     # A switchover can move any member out of the primary region.
     has_stale_reads = True
 
-    def __init__(self, directory, settings, voters=3, serving=0, standbys=3, round_trip_seconds=0.08, program=PROGRAM, prepare=lambda member: None):
-        self.network = RegionNetwork(round_trip_seconds)
+    def __init__(self, directory, settings, voters=3, serving=0, standbys=3, round_trip_seconds=0.08, program=PROGRAM, prepare=lambda member: None,
+                 network=None):
+        self.network = network or RegionNetwork(round_trip_seconds)
         self.primary_region = "east"
 
         def attach(member):
