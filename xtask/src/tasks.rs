@@ -47,6 +47,7 @@ pub const TASKS: &[Task] = &[
     ("suite model", "tests/model/run", "random operations on the whole program, compared with PostgreSQL"),
     ("suite monitoring", "tests/monitoring/run", "the alert rules and the dashboard with a real Prometheus"),
     ("suite placement", "tests/cluster/placement", "places and moves tables, views and sinks among real members"),
+    ("suite production", "tests/soak/production", "an hour of kills, a promotion and a restore; needs root"),
     ("suite promises", "tests/promises/run", "holds, hidden data, row locks and queues behave as in the original"),
     ("suite promotion", "tests/cluster/promotion", "promotes standbys, and lets the lost region return"),
     ("suite packaging", "packaging/check", "the packages and the manifests for one node"),
