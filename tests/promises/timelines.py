@@ -39,6 +39,26 @@ def test_a_running_consumer_gets_all_records_after_a_restore():
             assert read_until(consumer, new[-1]) == new
 
 
+def test_a_group_cannot_commit_the_offsets_of_lost_records():
+    def commit(offset, epoch):
+        consumer.commit(offsets=[TopicPartition("orders", 0, offset, leader_epoch=epoch)], asynchronous=False)
+        return consumer.committed([TopicPartition("orders", 0)], WAIT_SECONDS_MAX)[0].offset
+
+    with Deployment() as app:
+        app.run("topic", "create", "orders", "--partitions=1")
+        produce(app, "kept", 1)
+        back_up(app)
+        with consumer_of(app) as consumer:
+            lost_epoch = next_message(consumer).leader_epoch()
+        produce(app, "lost", 2)
+        restore(app)
+        produce(app, "new", 3)
+
+        with consumer_of(app) as consumer:
+            new_epoch = [next_message(consumer).leader_epoch() for _ in range(2)][-1]
+            assert [commit(3, lost_epoch), commit(3, new_epoch), commit(4, -1)] == [1, 3, 4]
+
+
 def test_event_readers_get_all_events_after_a_restore():
     with event_store() as (app, store):
         append(store, "order-1", "kept")

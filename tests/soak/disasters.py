@@ -70,8 +70,6 @@ class ProductionRun(RegionCampaign):
         # The names of the writes that a promotion or a restore has removed, or may have removed before they were answered.
         self.lost_names = set()
         self.lost_payments = 0
-        # The names of the writes that the standby can have lacked when its region was alone.
-        self.unknown_to_standby = set()
         # A wrong answer to one client fails the run only at its end, because the other checks do not depend on it.
         self.violations = []
 
@@ -232,7 +230,6 @@ class ProductionRun(RegionCampaign):
         standby, = cluster.standbys
         self.mark("promotion")
         self.await_ready()
-        followed_at = time.monotonic()
         self.await_standbys()
 
         # The promotion must keep the writes that only the bucket has.
@@ -242,7 +239,6 @@ class ProductionRun(RegionCampaign):
                 with self.timed("promotion"):
                     loss.lsn = cluster.promote()["lsn"]
                 standby.run("cluster", "resume")
-        self.unknown_to_standby = {write.name for write in loss.run.writes() if not write.end or write.end > followed_at}
         self.continue_after(loss, standby)
 
         self.await_ready()
@@ -397,25 +393,7 @@ class ProductionRun(RegionCampaign):
 
         wait_until(lambda: f"{missing()} for the {receiver.name}", lambda: not missing(), pause_seconds=0.5)
         received = [(partition, name) for partition, name in receiver.received() if name in self.ledger.judged]
-        if isinstance(receiver, consumers.KafkaConsumer):
-            received = self.without_repetitions_of_standby(receiver, received)
         delivered(f"the {receiver.name}", receiver.promise, stored, self.lost_names, received)
-
-    def without_repetitions_of_standby(self, consumer, received):
-        """Until its promotion, the standby answers from its own data. A consumer that has read further returns to the end of that data.
-
-        If the promotion then finds the later records in the bucket, the consumer gets them a second time.
-        """
-        seen = set()
-        remaining = []
-        for partition, name in received:
-            if name not in self.unknown_to_standby or (partition, name) not in seen:
-                remaining.append((partition, name))
-            seen.add((partition, name))
-
-        if repeated := len(received) - len(remaining):
-            self.say(f"the {consumer.name} has repeated {repeated} records that the standby lacked before its promotion")
-        return remaining
 
     def expect_access_rules(self):
         for member in self.cluster.members:

@@ -2,7 +2,7 @@
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::OffsetToCommit;
-use daybook_types::{GroupId, Offset, PartitionId};
+use daybook_types::{GroupId, LeaderEpoch, Offset, PartitionId};
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
@@ -60,8 +60,15 @@ fn to_commit(broker: &Broker, partition: PartitionId, asked: AskedOffset) -> Res
     if metadata.len() > broker.options.offset_metadata_bytes_max {
         return Err(ErrorCode::OffsetMetadataTooLarge);
     }
-    let offset = Offset(asked.offset);
+
+    // A consumer can commit records that a restore or a promotion has lost. New records have those offsets now, and the
+    // next owner of the partition would skip them. An epoch of -1 means that the client does not know it.
     let leader_epoch = asked.leader_epoch;
+    let lost_from = broker.shards.of_topic(partition.topic).end_of_lost_epoch(partition, LeaderEpoch(leader_epoch));
+    let offset = match lost_from {
+        Some(lost_from) if leader_epoch >= 0 => lost_from.min(Offset(asked.offset)),
+        _ => Offset(asked.offset),
+    };
     Ok(OffsetToCommit { partition, offset, leader_epoch, metadata: metadata.to_string() })
 }
 

@@ -63,7 +63,9 @@ fn end(
     }
 
     let lost_from = shard.end_of_lost_epoch(partition, LeaderEpoch(asked.leader_epoch));
-    Ok((asked.leader_epoch, lost_from.unwrap_or(ends.end_offset).0))
+    // A standby without a leader can lack records that the client has read, and a promotion can still find them.
+    let end = if shard.serves_without_leader() { i64::MAX } else { ends.end_offset.0 };
+    Ok((asked.leader_epoch, lost_from.map_or(end, |offset| offset.0)))
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

@@ -194,6 +194,9 @@ fn read_all(shard: &ShardHandle, targets: &[Target], limits: Limits, may_block: 
         };
 
         let gathered = match target.partition {
+            Ok(id) if is_ahead_of_standby(shard, id, target.from) => {
+                PartitionReadResult::nothing(ErrorCode::OffsetNotAvailable)
+            }
             Ok(_) if target.nearer.is_some() => PartitionReadResult::without_records(shard, target),
             // Records that have arrived since `gather` chose this thread are read in the next pass.
             Ok(_) if target.is_relayed && !may_block => PartitionReadResult::without_records(shard, target),
@@ -213,6 +216,12 @@ fn read_all(shard: &ShardHandle, targets: &[Target], limits: Limits, may_block: 
         gathered
     };
     targets.iter().map(&mut read).collect()
+}
+
+/// A standby without a leader cannot know whether later records exist. `OffsetOutOfRange` would make the consumer give up
+/// its position, so it is asked to try again.
+fn is_ahead_of_standby(main: &ShardHandle, partition: PartitionId, from: Offset) -> bool {
+    main.serves_without_leader() && main.partition(partition).is_some_and(|ends| from > ends.end_offset)
 }
 
 /// A read may stop at the boundary between file and memory, so read again while there is room.
