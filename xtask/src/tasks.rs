@@ -78,6 +78,7 @@ pub const TASKS: &[Task] = &[
     ("bench otlp", "bench/otlp", "spans received with OTLP"),
     ("bench partitions", "bench/partitions", "a node with many partitions"),
     ("bench recursion", "bench/recursion", "a recursive view, compared with differential dataflow"),
+    ("bench restore", "bench/restore", "the cost of restore points, backups, a new disk and a restore"),
     ("bench scale", "bench/scale", "throughput and storage of 3, 6 and 9 members"),
     ("bench scans", "bench/scans", "TPC-H and other scans, compared with DuckDB and PostgreSQL"),
     ("bench security", "bench/security", "the cost of TLS, sign-ins and access rules"),
