@@ -47,9 +47,12 @@ def test_restore_points_upload_only_changes_and_an_erasure_reaches_their_chain()
             change(leader, 3)
             wait_for_point(leader)
             expected = sql(leader, TOTALS)
+            now = sql(leader, "SELECT now()::text")[0][0]
 
         restored = Daybook(directory / "restored")
-        restored.run("restore", URL, "--data", restored.data, "--config", config)
+        restore = ("restore", URL, "--data", restored.data, "--config", config)
+        assert "is in the future" in restored.run(*restore, "--to-time", "2999-01-01T00:00:00Z", status=1).stderr
+        assert "ERASE in the new cluster does not reach it" in restored.run(*restore, "--to-time", now).stdout
         assert sql(restored.start(), TOTALS) == expected == [(ROWS, 6 * ROWS // 100)]
 
 

@@ -29,7 +29,7 @@ impl FromStr for Pair {
     }
 }
 
-/// RFC 3339, or milliseconds since 1970.
+/// RFC 3339, a `timestamptz` as SQL prints it, or milliseconds since 1970.
 pub fn timestamp(text: &str) -> anyhow::Result<TimestampMs> {
     if let Ok(ms) = text.parse::<i64>() {
         if ms < 0 {
@@ -38,6 +38,7 @@ pub fn timestamp(text: &str) -> anyhow::Result<TimestampMs> {
         return Ok(TimestampMs(ms));
     }
     let time = DateTime::parse_from_rfc3339(text)
+        .or_else(|_| DateTime::parse_from_str(text, "%Y-%m-%d %H:%M:%S%.f%#z"))
         .map_err(|_| anyhow!("a time is expected as 2026-01-31T12:00:00Z, or as milliseconds since 1970"))?;
     if time.timestamp_millis() < 0 {
         bail!("times before 1970 are not supported");

@@ -15,6 +15,7 @@ use daybook_settings::{BucketUrl, SettingValue};
 use daybook_shard::snapshot::{Backup, Origin};
 use daybook_tier::{BucketRestore, RestoreTarget};
 use daybook_types::{Lsn, TimestampMs};
+use daybook_world::{Clock, RealClock};
 use serde_json::json;
 
 use super::backup::{print, with_progress};
@@ -24,6 +25,7 @@ const WITHOUT_ERASURES: &str = "warning: whatever was erased after this backup i
                                 was used since then, restore with --erasures FILE";
 const BUCKET_NOT_CHECKED: &str = "if the server had a bucket, that can have later writes; to check, restore with the \
                                   server's --config";
+const NOTHING_OMITTED: &str = "warning: the bucket has no write after --to-time, so everything was restored";
 
 #[derive(Debug, Args)]
 pub struct RestoreArguments {
@@ -158,6 +160,13 @@ fn from_bucket(session: &Session, arguments: &RestoreArguments, url: &BucketUrl)
         return serve(arguments);
     }
 
+    // A mistake in the time zone would otherwise restore the very write that the user wants to undo.
+    if let Some(time) = flags.to_time.filter(|time| time.0 > RealClock.now_ms()) {
+        bail!(
+            "--to-time {} is in the future; check its time zone, or omit it to restore everything",
+            time_text(time.0)
+        );
+    }
     let target = flags.to_lsn.map(Lsn).map(RestoreTarget::Lsn).or(flags.to_time.map(RestoreTarget::Time));
     let target = target.unwrap_or(RestoreTarget::Latest);
 
@@ -178,9 +187,21 @@ fn from_bucket(session: &Session, arguments: &RestoreArguments, url: &BucketUrl)
     let limit = limited_by
         .map(|shard| format!("later writes are omitted, because the bucket lacks those of data shard {shard}"));
     warnings.extend(limit);
+    if flags.to_time.is_some() && cluster.restorable().iter().all(|range| range.last <= origin.lsn) {
+        warnings.push(NOTHING_OMITTED.to_owned());
+    }
+    warnings.push(old_objects_warning(&cluster.cluster_id));
     warnings.extend(secrets.warning().map(|warning| format!("warning: {warning}")));
     let tier = format!(" and tier.url = {}", settings.url.as_ref().unwrap_or(url));
     report(session, arguments, &origin, if flags.keep_in_bucket { &tier } else { "" }, count, &warnings)
+}
+
+/// A restore begins a new cluster, which only reads the objects of the old one.
+fn old_objects_warning(old_cluster: &str) -> String {
+    format!(
+        "the bucket keeps the directory of cluster {old_cluster}, and ERASE in the new cluster does not reach it; if the \
+         old cluster will not run again, delete that directory when the new one has a restore point"
+    )
 }
 
 /// Replaces this process with the server of the directory.

@@ -11,6 +11,9 @@ use daybook_node::{Recovery, RecoveryOptions};
 use crate::commands::backup::with_progress;
 use crate::commands::config::TierFlags;
 
+const OLD_OBJECTS: &str = "the bucket keeps the directory of the old cluster, and erasures do not reach it; delete it when \
+                           the new cluster has a restore point";
+
 #[derive(Debug, Args)]
 pub struct RecoverArguments {
     /// Data directory of the stopped member.
@@ -34,6 +37,9 @@ pub fn run(session: &Session, arguments: &RecoverArguments) -> anyhow::Result<()
         print_json(&found)?;
     } else {
         print_report(&found)?;
+        if found.new_cluster_id.is_some() && tier.url.is_some() {
+            print_line(OLD_OBJECTS)?;
+        }
     }
 
     ensure!(

@@ -85,7 +85,10 @@ impl Site {
     }
 
     fn has(&self, text: &str) -> bool {
-        let has = |key: &str| self.s3.get(key).is_some_and(|bytes| String::from_utf8_lossy(&bytes).contains(text));
+        let has_text = |bytes: &[u8]| String::from_utf8_lossy(bytes).contains(text);
+        let has = |key: &str| {
+            self.s3.get(key).is_some_and(|bytes| has_text(&bytes) || has_text(&daybook_kv::decompressed(&bytes)))
+        };
         self.s3.objects("").iter().any(|(key, _)| has(key))
     }
 }
