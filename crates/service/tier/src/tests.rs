@@ -216,7 +216,7 @@ fn segments_that_begin_at_different_offsets_have_mostly_the_same_chunks() {
 #[test]
 fn the_end_of_a_growing_segment_keeps_most_of_its_pieces() {
     let batch = |offset: i64| daybook_record::empty_batch(Offset(offset), LeaderEpoch(0)).1;
-    let [earlier, later] = [60_000, 61_000].map(|count| (0..count).flat_map(batch).collect::<Vec<u8>>());
+    let [earlier, later] = [61_000, 62_000].map(|count| (0..count).flat_map(batch).collect::<Vec<u8>>());
     let earlier_pieces = split_growing_end(&earlier, true).unwrap();
     let pieces = split_growing_end(&later, true).unwrap();
 
