@@ -2,7 +2,7 @@
 
 import json
 
-from harness import Daybook, wait_until
+from harness import Daybook, long_tier, wait_until
 from starting_members import URL, start_bucket, temporary_directory
 from three_members import running_cluster, sql
 
@@ -13,6 +13,7 @@ NOTE = " || ".join(f"md5(n::text || '{part}')" for part in range(12))
 TIER_SETTINGS = {"tier.interval_ms": 200, "tier.restore_point_interval_ms": 500}
 
 
+@long_tier
 def test_restore_points_upload_only_changes_and_an_erasure_reaches_their_chain():
     with temporary_directory() as directory:
         bucket = start_bucket(directory)
