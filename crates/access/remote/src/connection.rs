@@ -22,6 +22,7 @@ use tokio::sync::watch;
 
 use crate::call_limit::CallLimit;
 use crate::server::ToShard;
+use crate::shared_barriers::SharedBarriers;
 
 /// Limits the wake-ups that a busy log causes in both processes.
 const WAKE_INTERVAL_MIN: Duration = Duration::from_micros(250);
@@ -32,6 +33,7 @@ struct Connection {
     reads: CallLimit,
     /// Proposals and read barriers can wait for a leader. They have their own limit, so that reads continue meanwhile.
     proposals: Arc<CallLimit>,
+    barriers: SharedBarriers,
     lost: fn(io::Error) -> !,
     runtime: Handle,
     id: ShardId,
@@ -65,10 +67,17 @@ pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Res
     let (is_watched, watchers) = mpsc::sync_channel(1);
     let (catalog, access, definitions, erasures, members, applied, topics) = Default::default();
     let link = Arc::new(link);
+    let proposals = Arc::new(CallLimit::new());
+    let barriers = {
+        let link = Arc::clone(&link);
+        let limit = Arc::clone(&proposals);
+        SharedBarriers::start(runtime.clone(), move || call_within(&limit, &link, ToShard::read_barrier()))?
+    };
     let connection = Connection {
         link,
         reads: CallLimit::new(),
-        proposals: Arc::new(CallLimit::new()),
+        proposals,
+        barriers,
         lost,
         runtime,
         id,
@@ -143,19 +152,6 @@ impl Connection {
 
     fn call<A: DeserializeOwned>(&self, call: Call<ToShard, A>) -> A {
         self.link.call(call).unwrap_or_else(|error| (self.lost)(error))
-    }
-
-    fn call_async<A: DeserializeOwned + Send + 'static>(
-        &self,
-        call: Call<ToShard, Result<A, ProposeError>>,
-    ) -> Proposed<A> {
-        let link = Arc::clone(&self.link);
-        let limit = Arc::clone(&self.proposals);
-        let answer = self.runtime.spawn_blocking(move || {
-            let _permit = limit.acquire();
-            link.call(call).unwrap_or(Err(ProposeError::Unknown))
-        });
-        Box::pin(async { answer.await.unwrap_or(Err(ProposeError::Unknown)) })
     }
 }
 
@@ -267,10 +263,24 @@ impl ShardConnection for Connection {
 
     fn send_proposal(&self, commands: Vec<Command>, terms: ProposalTerms) -> Proposed<Acknowledged<Vec<Outcome>>> {
         let entry = Entry { time: TimestampMs::NONE, commands }.encode().concat();
-        self.call_async(ToShard::propose(entry.into(), terms))
+        let call = ToShard::propose(entry.into(), terms);
+        let link = Arc::clone(&self.link);
+        let limit = Arc::clone(&self.proposals);
+        let answer = self.runtime.spawn_blocking(move || call_within(&limit, &link, call));
+        Box::pin(async { answer.await.unwrap_or(Err(ProposeError::Unknown)) })
     }
 
     fn read_barrier(&self) -> Proposed<Lsn> {
-        self.call_async(ToShard::read_barrier())
+        self.barriers.pass()
     }
+}
+
+/// Blocks until `limit` permits the call, and the shard has answered it.
+fn call_within<A: DeserializeOwned>(
+    limit: &CallLimit,
+    link: &Link,
+    call: Call<ToShard, Result<A, ProposeError>>,
+) -> Result<A, ProposeError> {
+    let _permit = limit.acquire();
+    link.call(call).unwrap_or(Err(ProposeError::Unknown))
 }

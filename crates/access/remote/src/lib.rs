@@ -8,10 +8,12 @@
 //! - `server.rs`: the side of the shard.
 //! - `connection.rs`: the side of the other process.
 //! - `call_limit.rs`: how many of its calls run at once.
+//! - `shared_barriers.rs`: one call for the read barriers of many sessions.
 
 mod call_limit;
 mod connection;
 mod server;
+mod shared_barriers;
 
 pub use connection::connect;
 pub use server::ShardServer;

@@ -1,12 +1,17 @@
 //! A client over a real link sees what the shard's own handle sees.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use daybook_command::{AppendBatch, CreateDefinition, DefinitionKind, DefinitionRefusal, ProposeError};
 use daybook_handle::{ShardClient, ShardHandle};
 use daybook_net::ipc::Link;
 use daybook_record::{BatchBuilder, Compression};
 use daybook_test_shard::TestShard;
 use daybook_types::{Lsn, Offset, PartitionId, Term, TimestampMs, TopicName};
+use tokio::sync::Mutex;
 
+use crate::shared_barriers::SharedBarriers;
 use crate::{ShardServer, connect};
 
 fn client_of(shard: &ShardHandle) -> ShardClient {
@@ -86,4 +91,32 @@ async fn only_writes_to_watched_topics_wake_the_client() {
     append(&shard, "input").await;
     assert!(wake_ups.has_changed().unwrap());
     changes.wait_for(|lsn| *lsn > before).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_barrier_does_not_share_a_running_call() {
+    let applied = Arc::new(AtomicU64::new(1));
+    let (began, mut beginnings) = tokio::sync::mpsc::unbounded_channel();
+    let may_end = Arc::new(Mutex::new(()));
+    let call = {
+        let applied = Arc::clone(&applied);
+        let may_end = Arc::clone(&may_end);
+        move || {
+            let index = Lsn(applied.load(Ordering::SeqCst));
+            began.send(()).unwrap();
+            drop(may_end.blocking_lock());
+            Ok(index)
+        }
+    };
+    let barriers = SharedBarriers::start(tokio::runtime::Handle::current(), call).unwrap();
+
+    let paused = may_end.lock().await;
+    let early = barriers.pass();
+    beginnings.recv().await.unwrap();
+    applied.store(2, Ordering::SeqCst);
+    let late = [barriers.pass(), barriers.pass()];
+    drop(paused);
+
+    assert_eq!(early.await, Ok(Lsn(1)));
+    assert_eq!(futures::future::join_all(late).await, [Ok(Lsn(2)), Ok(Lsn(2))]);
 }
