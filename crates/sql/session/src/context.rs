@@ -1,7 +1,7 @@
 //! The state that all stages use. Nothing here plans or runs a client's statement.
 //!
 //! - Of a node: `engine_context`, `options`, `members` (the connections for forwarded queries), `commit_turns`, and the caches
-//!   `owner_cache`, `check_constraints` and `stale_source_notices`.
+//!   `owner_cache`, `check_constraints`, `recent_role` and `stale_source_notices`.
 //! - Of a session: `client_connection`, `backend`, `user_limits`, `settings`, `temporary`, `sequences`, `transaction_state`,
 //!   `seen_changes`.
 //! - Of a statement: `running_statement`, `statement_timeout`, `requested_position`, `read_at` (the position that its scans
@@ -22,6 +22,7 @@ pub(crate) mod options;
 pub(crate) mod output;
 pub(crate) mod owner_cache;
 pub(crate) mod read_at;
+pub(crate) mod recent_role;
 pub(crate) mod requested_position;
 pub(crate) mod running_statement;
 pub(crate) mod seen_changes;

@@ -49,6 +49,7 @@ pub struct SqlParts {
 pub(crate) struct EngineContext {
     pub shard: ShardClient,
     pub follows_bucket: bool,
+    pub role: crate::context::recent_role::RecentRole,
     pub access: Access,
     pub views: Views,
     pub owner_rights: Arc<OwnerRights>,
@@ -91,6 +92,7 @@ impl EngineContext {
         let memory = QueryMemory::new(options.memory_bytes_max, options.user_share_percent);
         let shared = Arc::new_cyclic(|shared| Self {
             follows_bucket: shard.follows_bucket(),
+            role: Default::default(),
             shard,
             access,
             views,

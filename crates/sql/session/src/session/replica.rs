@@ -41,7 +41,7 @@ pub(crate) async fn catch_up(
 
 /// Updates the settings by which `target_session_attrs` and JDBC's `targetServerType` find the leader.
 pub(crate) fn note_role(session: &mut SessionState) {
-    let follows = session.shared.follows_bucket || session.shared.shard.follows();
+    let follows = session.shared.follows_bucket || session.shared.role.follows(&session.shared.shard);
     if follows != session.settings.is_standby() {
         session.settings.set_standby(follows);
         session.settings_changed();
