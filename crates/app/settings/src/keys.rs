@@ -324,6 +324,9 @@ settings! {
         restore_point_interval_ms: u64 = "3600000" in 100 ..= 604800000;
         /// How many milliseconds into the past a restore can go. Deleted data stays in the bucket for this time.
         restore_window_ms: u64 = "86400000" in 0 ..= 3153600000000;
+        /// A restore point uploads only patches for the earlier rows of tables and views. After this many milliseconds, it
+        /// uploads the patched rows again, so that deleted rows can leave the bucket.
+        patch_age_ms_max: u64 = "604800000" in 0 ..= 3153600000000;
     }
 
     /// The background verification of all files.

@@ -22,6 +22,8 @@ pub struct TierOptions {
     pub restore_point_interval_ms: u64,
     /// How far back a restore can reach.
     pub restore_window_ms: u64,
+    /// How long new restore points may refer to the bytes of an entry that has been replaced or deleted.
+    pub patch_age_ms_max: u64,
 }
 
 /// One member's copy of a shard. The caller holds the lock of its data directory.

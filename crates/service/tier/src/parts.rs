@@ -8,6 +8,9 @@
 //! 2. Otherwise it adds a patch. A chain that is too long gets one patch for its base, in place of all earlier ones.
 //! 3. If the patches would exceed half the size of the base, it uploads a new base.
 //!
+//! A patch only marks an entry as deleted, and the base keeps its bytes. So a part also gets a new base when its first
+//! patch has reached a maximum age, even if nothing has changed since.
+//!
 //! For example, suppose that 1 % of the rows change in each hour. Every part then gets a small patch in each hour, and a
 //! new base after about two days. Any member can continue a chain, because it depends only on entries and not on files.
 //!
@@ -23,6 +26,7 @@ use std::iter::Peekable;
 
 use daybook_bucket::{Bucket, BucketError};
 use daybook_kv::pages::{Entry, EntryName, apply_patch, digest, encode_page, encode_patch, take_entries};
+use daybook_types::TimestampMs;
 use daybook_types::codec::Codec;
 use daybook_upkeep::rewrite::Stop;
 
@@ -44,6 +48,8 @@ const PAGES_MAX: usize = 16;
 pub(crate) struct Part {
     last: EntryName,
     digest: u128,
+    /// When the base got its first patch. `None` if it has none.
+    pub patched_since: Option<TimestampMs>,
     /// The base, and then the patches.
     pub pages: Vec<Chunk>,
 }
@@ -54,6 +60,9 @@ pub(crate) struct PartWriter<'a> {
     pub bucket: &'a Bucket,
     /// False if the pages of the previous restore point can have erased data.
     pub may_patch: bool,
+    /// The time of the new restore point.
+    pub now: TimestampMs,
+    pub patch_age_ms_max: u64,
     /// The hashes that this process has computed for its previous restore point.
     pub earlier_hashes: &'a HashCache,
     /// Receives those of the new parts. It has the same key.
@@ -77,9 +86,10 @@ impl Part {
         self.pages.iter().map(Chunk::bytes).sum()
     }
 
-    fn of(entries: &[Entry], digest: u128, pages: Vec<Chunk>) -> Self {
+    fn of(entries: &[Entry], digest: u128, pages: Vec<Chunk>, patched_since: Option<TimestampMs>) -> Self {
+        assert_eq!(patched_since.is_some(), pages.len() > 1, "exactly the parts with patches have their time");
         assert!((1..=PAGES_MAX).contains(&pages.len()), "a part has {} pages", pages.len());
-        Self { last: entries.last().expect("a part has entries").name(), digest, pages }
+        Self { last: entries.last().expect("a part has entries").name(), digest, patched_since, pages }
     }
 }
 
@@ -140,7 +150,7 @@ impl PartWriter<'_> {
     }
 
     fn new_part(&mut self, entries: &[Entry]) -> Result<Part, TierError> {
-        let part = Part::of(entries, digest(entries), vec![self.upload.bytes(encode_page(entries))?]);
+        let part = Part::of(entries, digest(entries), vec![self.upload.bytes(encode_page(entries))?], None);
         self.hashes.insert(part.digest, &self.hashes.key().hashes(entries));
         Ok(part)
     }
@@ -153,7 +163,9 @@ impl PartWriter<'_> {
         let digest = digest(entries);
         let is_unchanged = digest == earlier.digest;
         let is_exact_base = is_unchanged && pages.len() == 1;
-        if !self.may_patch && !is_exact_base {
+        let patched_since = earlier.patched_since.unwrap_or(self.now);
+        let is_too_old = patched_since.0.abs_diff(self.now.0) >= self.patch_age_ms_max;
+        if (is_too_old || !self.may_patch) && !is_exact_base {
             return Ok(None);
         }
 
@@ -169,7 +181,7 @@ impl PartWriter<'_> {
         }
 
         self.hashes.insert(digest, &hashes);
-        Ok(Some(Part::of(entries, digest, pages)))
+        Ok(Some(Part::of(entries, digest, pages, (!is_exact_base).then_some(patched_since))))
     }
 
     /// Shortens a full chain to its base, and returns the hashes of the entries that `pages` then make. They are downloaded

@@ -69,6 +69,11 @@ impl RestorePoint {
     pub fn pages(&self) -> impl Iterator<Item = &Chunk> {
         self.index.iter().chain(&self.views).flat_map(|part| &part.pages)
     }
+
+    /// The time of the oldest patch, if there is one.
+    pub fn patched_since(&self) -> Option<TimestampMs> {
+        self.index.iter().chain(&self.views).filter_map(|part| part.patched_since).min()
+    }
 }
 
 impl Listing {

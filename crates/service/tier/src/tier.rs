@@ -130,10 +130,14 @@ impl Tier {
 
     /// Describes the copies of deleted events that remain in the bucket after a scavenge.
     pub fn remaining_copies(&self) -> String {
-        let TierOptions { restore_window_ms, restore_point_interval_ms, interval_ms, .. } = self.options;
-        let minutes = (restore_window_ms + 2 * (restore_point_interval_ms + interval_ms)).div_ceil(60_000);
+        let TierOptions { restore_window_ms, restore_point_interval_ms, interval_ms, patch_age_ms_max, .. } =
+            self.options;
+        let segments_ms = restore_window_ms + 2 * (restore_point_interval_ms + interval_ms);
+        let minutes = segments_ms.div_ceil(60_000);
+        let row_minutes = (segments_ms + patch_age_ms_max + restore_point_interval_ms).div_ceil(60_000);
         format!(
-            "in {}: the old segments and log, for about {minutes} min after all members have run a scavenge",
+            "in {}: the old segments and log, for about {minutes} min after all members have run a scavenge; \
+             the names of streams and the rows of views, for about {row_minutes} min",
             self.bucket
         )
     }
@@ -192,6 +196,7 @@ impl Tier {
             abandoned_at_point: 0,
             erased: Default::default(),
             hashes: Default::default(),
+            patched_since: None,
         };
         worker.report_erasures("the bucket has not been examined yet");
 

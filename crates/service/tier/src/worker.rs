@@ -57,6 +57,8 @@ pub(crate) struct Worker {
     pub erased: ErasureProgress,
     /// Of the last restore point of this process, while it leads.
     pub hashes: HashCache,
+    /// The time of the oldest patch in that restore point.
+    pub patched_since: Option<TimestampMs>,
 }
 
 impl Worker {

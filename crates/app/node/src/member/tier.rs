@@ -31,6 +31,7 @@ pub fn tier_options(settings: &TierSettings) -> TierOptions {
         interval_ms: settings.interval_ms,
         restore_point_interval_ms: settings.restore_point_interval_ms,
         restore_window_ms: settings.restore_window_ms,
+        patch_age_ms_max: settings.patch_age_ms_max,
     }
 }
 

@@ -13,6 +13,7 @@ use crate::references::{PointId, RestorePoint};
 use crate::tests::{Member, bucket};
 
 const ROWS: u64 = 10_000;
+const PATCH_AGE_MS_MAX: u64 = 1000;
 
 /// A table with random keys, and its restore points.
 struct History {
@@ -20,6 +21,7 @@ struct History {
     leader: Member,
     hashes: HashCache,
     rows: BTreeMap<Bytes, Bytes>,
+    now: TimestampMs,
     last: Option<(PointId, RestorePoint)>,
 }
 
@@ -31,7 +33,14 @@ impl History {
     fn new() -> Self {
         let bucket = bucket();
         let rows = (0..ROWS).map(|row| (random(row), random(ROWS + row))).collect();
-        Self { leader: Member::new(&bucket, 1), bucket, hashes: HashCache::default(), rows, last: None }
+        Self {
+            leader: Member::new(&bucket, 1),
+            bucket,
+            hashes: HashCache::default(),
+            rows,
+            now: TimestampMs(0),
+            last: None,
+        }
     }
 
     fn elect(&mut self, node: u32) {
@@ -61,8 +70,16 @@ impl History {
         let upload = &self.leader.uploader.begin(&[], self.last.as_ref(), &|_| true).unwrap();
         let stop = &Stop::default();
         let bucket = &self.bucket;
-        let mut writer =
-            PartWriter { upload, bucket, may_patch, earlier_hashes: &self.hashes, hashes: &mut hashes, stop };
+        let mut writer = PartWriter {
+            upload,
+            bucket,
+            may_patch,
+            now: self.now,
+            patch_age_ms_max: PATCH_AGE_MS_MAX,
+            earlier_hashes: &self.hashes,
+            hashes: &mut hashes,
+            stop,
+        };
         let views = writer.write(entries.iter().cloned().map(Ok), &earlier_parts).unwrap();
         self.hashes = hashes;
         assert!(Vec::from_iter(views.iter().flat_map(|part| part.read(bucket).unwrap())) == entries);
@@ -143,6 +160,24 @@ fn a_point_without_patches_has_no_removed_value() {
 
     assert!(history.take_point(false) < first / 4);
     assert!(!history.has_bytes(&erased));
+}
+
+#[test]
+fn a_deleted_row_leaves_when_the_first_patch_of_its_part_is_too_old() {
+    let mut history = History::new();
+    let first = history.take_point(true);
+    let deleted = history.rows.pop_first().unwrap().1;
+    history.take_point(true);
+
+    // A later patch of the same part does not extend the time.
+    history.now = TimestampMs(999);
+    history.rows.pop_first();
+    history.take_point(true);
+    assert!(history.has_bytes(&deleted));
+
+    history.now = TimestampMs(1000);
+    assert!(history.take_point(true) < first / 4);
+    assert!(!history.has_bytes(&deleted));
 }
 
 #[test]

@@ -30,11 +30,16 @@ impl Worker {
         }
 
         let is_due = last.is_none_or(|PointId { entry: (point_term, lsn), time }| {
-            let is_old = self.shard.clock().now_ms().abs_diff(time.0) >= self.tier.options.restore_point_interval_ms;
+            let age_ms = |time: TimestampMs| self.shard.clock().now_ms().abs_diff(time.0);
+            let is_old = age_ms(time) >= self.tier.options.restore_point_interval_ms;
+            let has_old_patch =
+                self.patched_since.is_some_and(|time| age_ms(time) >= self.tier.options.patch_age_ms_max);
             let is_before_gap = lsn.0 < self.tier.point_needed.load(Ordering::Acquire);
             // Retention waits for the checkpoints of tables and views, which can advance without a new entry.
             let is_awaited = self.tier.views.get().is_some_and(|views| views.holds().is_ahead_of_bucket());
-            point_term < term || is_before_gap || (is_old && (lsn < self.shard.applied() || is_awaited))
+            point_term < term
+                || is_before_gap
+                || (is_old && (lsn < self.shard.applied() || is_awaited || has_old_patch))
         });
         let damage = self.tier.uploader.lock().damaged.len();
         // A replay cannot pass the last batches of an abandoned shard if they have not reached the bucket.
@@ -136,6 +141,8 @@ impl Worker {
             upload: &upload,
             bucket: &self.tier.bucket,
             may_patch: previous.clean_after == last_erasure,
+            now: id.time,
+            patch_age_ms_max: self.tier.options.patch_age_ms_max,
             earlier_hashes: &self.hashes,
             hashes: &mut hashes,
             stop: &self.stop,
@@ -157,6 +164,7 @@ impl Worker {
             positions::write(&self.tier.bucket, &id, &before)?;
         }
         id.write(&self.tier.bucket, &point)?;
+        self.patched_since = point.patched_since();
         if let Some(views) = self.tier.views.get() {
             views.holds().set_in_bucket(stored_offsets);
         }
