@@ -20,11 +20,13 @@ type Object = Option<(String, Bytes)>;
 /// The ids of the clusters that have written below `tier.url`, also those without a restore point.
 pub fn stored_clusters(options: &TierOptions) -> Result<Vec<String>, TierError> {
     let Some(url) = &options.url else { return Ok(Vec::new()) };
-    let root = Bucket::connect(url, &options.bucket)?;
+    Ok(clusters_below(&Bucket::connect(url, &options.bucket)?)?)
+}
 
+pub(crate) fn clusters_below(root: &Bucket) -> Result<Vec<String>, BucketError> {
     let mut found = Vec::new();
     for name in root.directories()? {
-        if !of_cluster(&root, &name, MAIN).directories()?.is_empty() {
+        if !of_cluster(root, &name, MAIN).directories()?.is_empty() {
             found.push(name);
         }
     }

@@ -42,9 +42,11 @@ pub struct Tier {
     pub(crate) shard: ShardId,
     /// See [`TierDirectory::node_id`].
     pub(crate) owner: u32,
-    /// The directory of this shard, and that of its cluster.
+    /// The directory of this shard.
     pub(crate) bucket: Bucket,
-    cluster_bucket: Bucket,
+    /// `tier.url`, which has a directory for each cluster.
+    pub(crate) root: Bucket,
+    pub(crate) cluster_id: String,
     pub(crate) shard_dir: PathBuf,
     pub(crate) disk: Arc<TieredDisk>,
     pub(crate) uploader: Mutex<Uploader>,
@@ -85,8 +87,8 @@ impl Tier {
     /// start while its bucket is unavailable.
     pub fn open(options: &TierOptions, data: &TierDirectory) -> Result<Option<Arc<Self>>, TierError> {
         let Some(url) = &options.url else { return Ok(None) };
-        let cluster_bucket = Bucket::connect(url, &options.bucket)?.below(&data.cluster_id);
-        let bucket = of_shard(&cluster_bucket, data.shard);
+        let root = Bucket::connect(url, &options.bucket)?;
+        let bucket = of_cluster(&root, &data.cluster_id, data.shard);
         let shard_dir = data.path.join(Storage::shard_dir(data.shard));
         let disk = tiered_disk(&bucket, options, data, DamagedChunks::Fail)?;
         let uploader = Uploader::open(bucket.clone(), data.node_id, &shard_dir, data.incoming_dir.clone())?;
@@ -98,7 +100,8 @@ impl Tier {
             shard: data.shard,
             owner: data.node_id,
             bucket,
-            cluster_bucket,
+            root,
+            cluster_id: data.cluster_id.clone(),
             shard_dir,
             disk,
             is_owner: Arc::clone(&uploader.is_owner),
@@ -157,7 +160,7 @@ impl Tier {
 
     /// The directory of another shard, which is only read.
     pub(crate) fn bucket_of(&self, shard: ShardId) -> Bucket {
-        of_shard(&self.cluster_bucket, shard)
+        of_cluster(&self.root, &self.cluster_id, shard)
     }
 
     /// Those of shard 0 have no label.

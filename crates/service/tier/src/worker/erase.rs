@@ -6,6 +6,9 @@
 //! 3. When the earlier points have expired, the leader deletes the unused chunks.
 //!
 //! Each step ends with a mark in the bucket, so any member can continue.
+//!
+//! A restore or a recovery begins a new cluster, with its own directory below the same URL. A cluster never changes the
+//! directory of another one, which may still be running. So it reports each such directory as out of reach.
 
 use std::collections::BTreeSet;
 
@@ -17,10 +20,13 @@ use crate::delete_expired::expire_first;
 use crate::erasures::{Fact, Mark, Marks};
 use crate::error::TierError;
 use crate::local_files::POINT_FILE;
+use crate::objects::clusters_below;
 use crate::positions::{MAIN, positions_of};
 use crate::references::{Listing, PointId};
+use crate::tier::of_cluster;
 
 const LOCATION: &str = "bucket";
+const OTHER_CLUSTERS: &str = "other clusters in the bucket";
 const NOT_CLEANED: &str = "all members must first clean their files and views";
 
 /// What this process knows. Each value is the LSN of an erasure.
@@ -29,12 +35,16 @@ pub(crate) struct ErasureProgress {
     done: Lsn,
     /// The last restore point of this process is clean up to here.
     own_point: Lsn,
+    /// No directory of another cluster has data of the erasures up to here.
+    other_clusters: Lsn,
 }
 
 impl Worker {
-    /// Sends no request if all erasures are done. `leads` means that the term is claimed.
+    /// Sends no request if all erasures are done, also in the directories of other clusters. `leads` means that the term is claimed.
     pub(super) fn follow_erasures(&mut self, leads: bool) -> Result<(), TierError> {
         let erasures = self.main.erasures();
+        // First, so that an erasure never appears to be finished without these locations.
+        self.report_other_clusters(erasures.last_lsn())?;
         if erasures.last_lsn() <= self.erased.done {
             self.report_erasures(NOT_CLEANED);
             return Ok(());
@@ -66,6 +76,31 @@ impl Worker {
                 LocationReport { place: location, done: self.erased.done, reason, ..LocationReport::default() };
             self.main.report_locations(LOCATION.to_owned(), vec![report]);
         }
+    }
+
+    fn report_other_clusters(&mut self, last_erasure: Lsn) -> Result<(), TierError> {
+        if self.tier.shard != MAIN || last_erasure <= self.erased.other_clusters {
+            return Ok(());
+        }
+
+        let mut reports = Vec::new();
+        for id in clusters_below(&self.tier.root)?.into_iter().filter(|id| *id != self.tier.cluster_id) {
+            let marks = Marks::read(&of_cluster(&self.tier.root, &id, MAIN), &self.main.timelines())?;
+            let directory = self.tier.root.below(&id);
+            reports.push(LocationReport {
+                place: format!("bucket of cluster {id}"),
+                done: marks.last(Fact::Done),
+                reason: format!(
+                    "delete {directory} if that cluster will not run again, or else erase the data there too"
+                ),
+                is_out_of_reach: true,
+                ..LocationReport::default()
+            });
+        }
+
+        self.erased.other_clusters = reports.iter().map(|report| report.done).fold(last_erasure, Lsn::min);
+        self.main.report_locations(OTHER_CLUSTERS.to_owned(), reports);
+        Ok(())
     }
 
     fn marks_of(&self, shard: ShardId) -> Result<Marks, TierError> {
