@@ -99,6 +99,7 @@ def create_databases(test, replica, accounts):
     for path in [pagila / "pagila-schema.sql", pagila / "pagila-data.sql"] if pagila else [pathlib.Path(__file__).with_suffix(".sql")]:
         run_file(path, replica.name, "admin")
     replica.server.client("pgbench", "--initialize", "--init-steps=tpf", replica.name)
+    replica.source("ALTER TABLE pgbench_history REPLICA IDENTITY FULL")
     replica.source(f"""INSERT INTO pgbench_branches VALUES (1, 0); INSERT INTO pgbench_tellers SELECT generate_series(1, 10), 1, 0;
         INSERT INTO pgbench_accounts SELECT generate_series(1, {accounts}), 1, 0, ''""")
 

@@ -48,7 +48,7 @@ pub use daybook_net::http::{exchange, with_causes};
 pub use error::TargetError;
 pub use group::{Delivery, RefusedRows, TargetGroup};
 pub use options::TargetOptions;
-pub use ownership::{SinkCluster, TAKE_OVER_OPTION, check_owner};
+pub use ownership::{SinkCluster, TAKE_OVER_OPTION, check_owner, sink_of_cluster};
 pub use position::{Epoch, ParkedAppend, ParkedAppends, SinkPosition, WriteVersion};
 pub use reach_servers::reach_servers;
 pub use refusals::BatchRefusals;

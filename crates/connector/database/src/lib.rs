@@ -52,6 +52,7 @@ pub use step::{CapturedTopics, Destination, Keeper, Mark, OutboxEvent, Record, S
 pub use stopped_tables::{Obstacles, StoppedTables, can_stop_alone};
 pub use table::{Column, ColumnOf, Table, Value, fingerprint};
 pub use table_phase::{AfterStop, CopyPosition, Phase, TableEvent};
+pub use tables_for_sinks::own_sinks;
 pub use tracked_tables::{TableState, TrackedTables, read_progress};
 pub use wait_for_source::Rounds;
 pub use write_changes::Changes;

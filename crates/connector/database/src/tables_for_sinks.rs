@@ -7,12 +7,19 @@ use std::collections::BTreeSet;
 use daybook_command::{AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange};
 use daybook_connector_api::source::{CaptureError, SourceContext, ensure_table_topic, register_tables};
 use daybook_connector_statements::sink::SinkInput;
-use daybook_connector_statements::source::{CapturedTable, DatabaseSource, TableName, UpstreamTable};
+use daybook_connector_statements::source::{CapturedTable, DatabaseSource, OwnSinks, TableName, UpstreamTable};
 use daybook_handle::{DefinitionKind, ShardClient};
-use daybook_sql_catalog::SqlCatalog;
+use daybook_sql_catalog::{CatalogReader, SqlCatalog};
 use daybook_table::TableDefinition;
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, quoted, stored_name};
 use tracing::info;
+
+/// The sinks of the cluster in which a source runs. The source does not capture the tables that they create.
+pub fn own_sinks(context: &SourceContext) -> OwnSinks {
+    let definitions = CatalogReader::new(context.shard().clone().into()).current();
+    let names = definitions.sinks().map(|sink| sink.first_name().to_owned()).collect();
+    OwnSinks { cluster: context.shard().timelines().first, names }
+}
 
 /// Binds the options of sinks to the tables that have appeared since, so that they keep their meaning after a rename.
 pub(crate) async fn bind_options(

@@ -5,7 +5,7 @@ use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceKind, TLS_OPT
 
 use crate::MySqlUpstream;
 
-const OPTIONS: &[&str] = &["server_id", "tls"];
+const OPTIONS: &[&str] = &["server_id", "tls", "zero_dates"];
 
 pub const KIND: UpstreamKind = UpstreamKind {
     source: SourceKind {

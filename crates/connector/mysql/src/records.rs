@@ -40,12 +40,16 @@ static DIALECT: Dialect = Dialect {
     decode_bytes: <[u8]>::to_vec,
 };
 
+/// Replaces the zero date. As in MySQL, it is less than all dates, and differs from NULL.
+const EARLIEST: &[u8] = b"-infinity";
+
 /// How the rows of a table are read and written.
 #[derive(Debug)]
 pub(crate) struct RowFormat {
     pub table: Table,
     pub types: Vec<ColumnType>,
     envelope: Envelope,
+    has_null_zero_dates: bool,
 }
 
 impl RowFormat {
@@ -75,7 +79,8 @@ impl RowFormat {
 
         let envelope = Envelope::new(&DIALECT, source.first_name(), &name.schema);
         let table = Table::treated(source, &DIALECT, fingerprint(&name.to_string()), name, columns, least);
-        Self { table: table.with_numbering(numbers.map_or(0, |numbers| numbers.numbering)), types, envelope }
+        let table = table.with_numbering(numbers.map_or(0, |numbers| numbers.numbering));
+        Self { table, types, envelope, has_null_zero_dates: source.has_null_zero_dates }
     }
 
     pub fn record(
@@ -101,7 +106,8 @@ pub(crate) struct RowBuffer {
 }
 
 impl RowBuffer {
-    pub fn read_logged(&mut self, types: &[ColumnType], input: &mut Input<'_>) -> Result<Vec<Value<'_>>, Malformed> {
+    pub fn read_logged(&mut self, format: &RowFormat, input: &mut Input<'_>) -> Result<Vec<Value<'_>>, Malformed> {
+        let types = &format.types;
         let nulls = input.take(types.len().div_ceil(8).max(1))?;
 
         self.text.clear();
@@ -113,12 +119,12 @@ impl RowBuffer {
             }
             self.cells.push(is_present.then_some(start..self.text.len()));
         }
-        Ok(self.values())
+        Ok(self.values(format))
     }
 
-    pub fn read_selected(&mut self, types: &[ColumnType], row: &mysql_async::Row) -> Vec<Value<'_>> {
+    pub fn read_selected(&mut self, format: &RowFormat, row: &mysql_async::Row) -> Vec<Value<'_>> {
         self.text.clear();
-        for (at, column_type) in types.iter().enumerate() {
+        for (at, column_type) in format.types.iter().enumerate() {
             let start = self.text.len();
             let value = row.as_ref(at).filter(|value| **value != mysql_async::Value::NULL);
             if let Some(value) = value {
@@ -126,11 +132,20 @@ impl RowBuffer {
             }
             self.cells.push(value.map(|_| start..self.text.len()));
         }
-        self.values()
+        self.values(format)
     }
 
-    fn values(&mut self) -> Vec<Value<'_>> {
-        self.cells.drain(..).map(|cell| cell.map_or(Value::Null, |range| Value::Text(&self.text[range]))).collect()
+    fn values(&mut self, format: &RowFormat) -> Vec<Value<'_>> {
+        let mut values = Vec::with_capacity(self.cells.len());
+        for (at, cell) in self.cells.drain(..).enumerate() {
+            values.push(match cell.map(|range| &self.text[range]) {
+                Some(text) if !format.types[at].is_zero_date(text) => Value::Text(text),
+                // A key cannot be NULL.
+                Some(_) if !format.has_null_zero_dates || format.table.columns[at].is_key => Value::Text(EARLIEST),
+                _ => Value::Null,
+            });
+        }
+        values
     }
 }
 

@@ -168,6 +168,15 @@ impl CatalogColumn {
         Self { name, is_key: false, column_type, charset, collation, declared, attributes }
     }
 
+    /// Whether the records have NULL instead of its zero dates.
+    pub fn has_null_zero_dates(&self, source: &DatabaseSource) -> bool {
+        source.has_null_zero_dates && self.column_type.has_date() && !self.is_key
+    }
+
+    fn can_be_null(&self, source: &DatabaseSource) -> bool {
+        self.attributes.is_nullable || self.has_null_zero_dates(source)
+    }
+
     /// PostgreSQL's type for the same values, if the SQL type does not determine it. MySQL does not pad a `char`.
     fn postgres_type(&self) -> Option<String> {
         let length = self.declared.strip_prefix("varchar(").or_else(|| self.declared.strip_prefix("char("))?;
@@ -226,7 +235,7 @@ impl CatalogTable {
                 listed.sql_type()
             },
             is_key: column.is_key,
-            is_required: !listed.attributes.is_nullable && !column.is_masked,
+            is_required: !listed.can_be_null(source) && !column.is_masked,
             upstream_type: listed.postgres_type().filter(|_| !column.is_masked),
             label_ids: Default::default(),
             name: column.name,
@@ -243,6 +252,7 @@ impl CatalogTable {
             is_ahead: numbers.is_none(),
             lacks_columns: numbers.is_some_and(|numbers| !numbers.are_all_defined()),
             warning: None,
+            lacks_identity: false,
         }
     }
 }

@@ -118,6 +118,15 @@ impl ColumnType {
         name.to_owned()
     }
 
+    pub fn has_date(&self) -> bool {
+        matches!(self, Self::Date | Self::Datetime { .. } | Self::Timestamp { .. })
+    }
+
+    /// Whether `text` is the value that MySQL uses for "no date". Other invalid dates have information, and are kept.
+    pub fn is_zero_date(&self, text: &[u8]) -> bool {
+        self.has_date() && matches!(text, b"0000-00-00" | b"0000-00-00T00:00:00" | b"0000-00-00T00:00:00Z")
+    }
+
     /// Reads one value of a row in the binlog.
     pub fn write_logged(&self, input: &mut Input<'_>, out: &mut Vec<u8>) -> Result<(), Malformed> {
         match *self {

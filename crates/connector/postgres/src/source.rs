@@ -12,7 +12,7 @@
 //! - The server: `connection`, `error`, `locks`, `slot`, `slot_hold`, `publication`, `replication_stream`
 //! - One run: `capture`, `assemble_transactions`, `progress`, `stop_tables`
 //! - Tables: `catalog`, `table`, `renamed_tables`; which may be published in `replica_identity` and `set_replica_identity`;
-//!   grants in `table_facts`; the last ids in `sequences`
+//!   grants in `table_facts`; the last ids in `sequences`; without a primary key, `unique_key`; what is not captured in `omissions`
 //! - `ALTER TABLE`: `column_changes`, `column_numbers`, `assemble_transactions/migrations`;
 //!   second copies in `assemble_transactions/comparisons`
 //! - Children of `INHERITS`: `inheritance`, `assemble_transactions/children`
@@ -37,6 +37,7 @@ mod inheritance;
 mod kind;
 mod locks;
 mod numeric_and_array_types;
+mod omissions;
 mod progress;
 mod publication;
 mod renamed_tables;
@@ -51,6 +52,7 @@ mod stop_tables;
 mod table;
 mod table_facts;
 mod transaction_visibility;
+mod unique_key;
 mod upstream;
 mod value_to_json;
 

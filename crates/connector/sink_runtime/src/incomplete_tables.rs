@@ -50,6 +50,16 @@ impl CapturedTopics {
     }
 }
 
+/// If the input is a captured table whose updates and deletes its source cannot get: why the sink must not send it.
+pub(crate) fn identity_problem(view: &KeyedView) -> Option<String> {
+    let definitions = view.view.definitions();
+    let table = definitions.get(&view.view.name())?.captured()?;
+    let problem = table.identity_problem.as_ref()?;
+
+    let is_captured = !table.is_missing && definitions.source_of(table).is_some();
+    (is_captured && !view.is_changelog()).then(|| format!("the target would keep deleted rows: {problem}"))
+}
+
 /// For each input, whether all its captured tables had all their rows at `lsn`. Fails if waiting cannot help.
 pub(crate) fn are_complete(inputs: &[&CapturedTopics], shard: &ShardClient, lsn: Lsn) -> Result<Vec<bool>, Fault> {
     let tables = inputs.iter().enumerate().flat_map(|(at, input)| input.tables.iter().map(move |table| (at, table)));

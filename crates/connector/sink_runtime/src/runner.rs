@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 pub(crate) use self::planning::connect;
 use crate::fault::{Fault, INCOMPLETE, check_owner_rights};
-use crate::incomplete_tables::{CapturedTopics, check_complete};
+use crate::incomplete_tables::{CapturedTopics, check_complete, identity_problem};
 use crate::parking::shortened;
 use crate::progress::{SinkLog, dropped_columns};
 use crate::stopped_tables::{CONSISTENT_OPTION, Omitted, StoppedTables};
@@ -247,6 +247,7 @@ impl Runner {
         }
         self.stopped.end_pause();
         let plans = self.plans()?;
+        self.stop_unidentified_tables(&plans)?;
         self.wait_for_sources(&plans).await?;
         self.wait_for_inputs(&plans).await?;
         let (omitted_plans, plans): (Vec<_>, Vec<_>) =
@@ -289,6 +290,18 @@ impl Runner {
         environment
             .views
             .plan_sink_tables_or_omit(sink, &mut |name, error| stopped.stop(name, SinkState::Failed, &error.message))
+    }
+
+    /// Stops the captured tables that have no replica identity. Fails if the sink cannot continue without one of them.
+    fn stop_unidentified_tables(&mut self, plans: &[SinkPlan]) -> Result<(), Fault> {
+        for plan in plans {
+            let SinkFeed::View(view) = &plan.feed else { continue };
+            let Some(reason) = identity_problem(view) else { continue };
+            if !plan.table.name.as_ref().is_some_and(|name| self.stopped.stop_unidentified(name, &reason)) {
+                return Err(TargetError::Invalid(reason).into());
+            }
+        }
+        Ok(())
     }
 
     /// Waits until the stored inputs can be read. This precedes the claim, because some targets keep each claim, such as

@@ -29,6 +29,8 @@ pub(crate) struct StoppedTables {
     tables: BTreeMap<SinkTableName, (SinkState, String)>,
     /// The tables that have failed before. A single failure can be temporary, so it stops no table.
     failed: BTreeSet<SinkTableName>,
+    /// The tables that were stopped without a failed connection. [`TABLES_MAX`] does not count them.
+    unidentified: BTreeSet<SinkTableName>,
     /// When the first table stopped, and when the last one did.
     times: Option<(Instant, Instant)>,
 }
@@ -46,14 +48,19 @@ impl StoppedTables {
     /// Makes all tables wait for each other from now on.
     pub fn require_consistency(&mut self) {
         self.is_consistent = true;
-        self.tables.clear();
+        self.clear();
     }
 
     /// Call this before each connection. It ends all stops if their retry is due.
     pub fn end_pause(&mut self) {
         if self.retry_at().is_some_and(|time| time <= Instant::now()) {
-            self.tables.clear();
+            self.clear();
         }
+    }
+
+    fn clear(&mut self) {
+        self.tables.clear();
+        self.unidentified.clear();
     }
 
     pub fn contains(&self, name: Option<&SinkTableName>) -> bool {
@@ -70,21 +77,35 @@ impl StoppedTables {
         if self.tables.contains_key(name) {
             return true;
         }
-        if self.is_consistent || self.tables.len() >= TABLES_MAX {
+        if self.is_consistent || self.tables.len() - self.unidentified.len() >= TABLES_MAX {
             return false;
         }
+        self.insert(name, state, reason);
+        true
+    }
 
+    /// Like [`Self::stop`], for a captured table without a replica identity. A database can have any number of them.
+    pub fn stop_unidentified(&mut self, name: &SinkTableName, reason: &str) -> bool {
+        if self.is_consistent {
+            return false;
+        }
+        self.unidentified.insert(name.clone());
+        self.insert(name, SinkState::Failed, reason);
+        true
+    }
+
+    fn insert(&mut self, name: &SinkTableName, state: SinkState, reason: &str) {
         let now = Instant::now();
         self.tables.insert(name.clone(), (state, reason.to_owned()));
         self.times = Some((self.times.map_or(now, |(first, _)| first), now));
-        true
     }
 
     /// Describes the stopped tables for a connection, if there are any. A failure is named before a table that only waits.
     pub fn omitted(&self, ids: Vec<String>) -> Option<Omitted> {
         let (state, reason) = self.tables.values().min_by_key(|(state, _)| *state != SinkState::Failed)?;
-        let names = Vec::from_iter(self.tables.keys().map(ToString::to_string)).join(", ");
-        let reason = format!("{reason}. The other tables continue without {names}");
+        let names = Vec::from_iter(self.tables.keys().take(TABLES_MAX).map(ToString::to_string)).join(", ");
+        let more = if self.tables.len() > TABLES_MAX { " and others" } else { "" };
+        let reason = format!("{reason}. The other tables continue without {names}{more}");
         Some(Omitted { ids, state: *state, reason, retry_at: self.retry_at()? })
     }
 

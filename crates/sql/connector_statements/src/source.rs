@@ -7,7 +7,7 @@
 //! - Which tables are captured: `selection`, `exclude_tables`, `scratch_tables`, `check_selection`
 //! - Which table is which after a migration, what is withheld then, and which tables wait: `lineage`
 //! - The topic and the SQL table of a captured table: `topic_names`, `captured_table`
-//! - Running sources: `control`, `status`, `comparison`, `table_lag`
+//! - Running sources: `control`, `status`, `omission`, `comparison`, `table_lag`
 
 mod captured_table;
 mod check_selection;
@@ -18,6 +18,7 @@ mod definition;
 mod exclude_tables;
 mod kind;
 mod lineage;
+mod omission;
 mod scratch_tables;
 mod selection;
 mod statement;
@@ -41,7 +42,10 @@ pub use database::{ChosenServer, DatabaseSource, Outbox, ReplicaIdentityMode, Sk
 pub use daybook_text::{SqlError, quote_identifier};
 pub use definition::{Promotion, SourceDefinition};
 pub use kind::{DATABASE_OPTIONS, MIRROR_OPTIONS, SourceKind};
-pub use lineage::{ColumnFacts, GeneratedColumn, Lineage, NameChange, TableFacts, TableMoves, Treatment};
+pub use lineage::{
+    ColumnFacts, GeneratedColumn, Lineage, NameChange, OwnSinks, TableCreator, TableFacts, TableMoves, Treatment,
+};
+pub use omission::{Omission, OmittedPart};
 pub use selection::{ColumnName, TableName, TableSelection};
 pub use statement::{Alteration, SourceStatement};
 pub use status::{CopyingRows, KnownDifference, SourceState, SourceStatus, SourceTable, TableStop};

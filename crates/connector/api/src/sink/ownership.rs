@@ -73,6 +73,12 @@ impl TargetSpec {
     }
 }
 
+/// The first name of the sink in a stored `owner`, if it belongs to the cluster that has this first timeline.
+pub fn sink_of_cluster(owner: &str, cluster: TimelineId) -> Option<&str> {
+    let (sink, timeline) = OwningTimeline::split_off(owner)?;
+    (timeline.first == cluster).then(|| sink.strip_suffix(APPENDS).unwrap_or(sink))
+}
+
 /// Fails if `location` belongs to another sink or cluster, or has rows of unknown origin. `has_rows` is awaited only if it
 /// matters.
 pub async fn check_owner(

@@ -233,9 +233,9 @@ impl Capture {
         let mut first = RowBuffer::default();
         let mut second = RowBuffer::default();
         while has_action && !input.is_empty() {
-            let before = first.read_logged(&format.types, &mut input)?;
+            let before = first.read_logged(format, &mut input)?;
             let after = match rows.change {
-                Change::Update => Some(second.read_logged(&format.types, &mut input)?),
+                Change::Update => Some(second.read_logged(format, &mut input)?),
                 _ => None,
             };
             firings.extend(firings_of(plan, &format.table, &before, after.as_deref(), 1));

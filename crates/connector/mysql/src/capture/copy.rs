@@ -299,7 +299,7 @@ impl Capture {
         let mut count = 0;
         let mut last = None;
         while let Some(row) = result.next().await.map_err(|error| explain(error, &connection.account))? {
-            let values = buffer.read_selected(&format.types, &row);
+            let values = buffer.read_selected(&format, &row);
             if let Some(outbox) = outbox {
                 self.output.ready.may_repeat = true;
                 self.output.ready.push_outbox_row(outbox, &format, &values, &origin);

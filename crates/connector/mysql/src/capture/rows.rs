@@ -127,7 +127,7 @@ impl Capture {
         let mut first = RowBuffer::default();
         let mut second = RowBuffer::default();
         while !input.is_empty() {
-            let row = first.read_logged(&format.types, &mut input)?;
+            let row = first.read_logged(format, &mut input)?;
             let batch = &mut changes.batch;
             let earlier_records = batch.records.len();
             match (rows.change, outbox) {
@@ -137,7 +137,7 @@ impl Capture {
                 }
                 (Change::Insert, _) => writer.write(Operation::Create, None, Some(&row), batch),
                 (Change::Delete, _) => writer.write(Operation::Delete, Some(&row), None, batch),
-                (Change::Update, _) => writer.update(&row, &second.read_logged(&format.types, &mut input)?, batch),
+                (Change::Update, _) => writer.update(&row, &second.read_logged(format, &mut input)?, batch),
             }
             writer.origin.row += 1;
 

@@ -219,5 +219,8 @@ fn options_fingerprint(source: &DatabaseSource, table: &CatalogTable, known: Opt
 
     // A column that is granted later looks like a new one, but has values.
     summary.extend(columns.iter().filter(|_| table.has_only_column_grants).map(|(name, _)| format!("|{name}")));
+    if table.columns.iter().any(|column| column.has_null_zero_dates(source)) {
+        summary.push_str("|null zero dates");
+    }
     fingerprint(&summary)
 }

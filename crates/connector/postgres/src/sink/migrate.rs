@@ -15,7 +15,7 @@ use super::positions;
 use super::types::{ColumnType, InputColumn};
 
 /// Begins the comment of a table that a sink has created. The JSON of a [`Mark`] follows.
-const MARK: &str = "Managed by a Daybook sink: ";
+pub(crate) const MARK: &str = "Managed by a Daybook sink: ";
 
 const MARKED_TABLES: &str = "SELECT nspname::text, relname::text, description, c.oid
     FROM pg_description JOIN pg_class c ON c.oid = objoid JOIN pg_namespace n ON n.oid = relnamespace
@@ -360,6 +360,11 @@ impl Mark {
     fn parse(comment: &str) -> Option<Self> {
         serde_json::from_str(comment.strip_prefix(MARK)?).ok()
     }
+}
+
+/// The owner that the comment of a table names, if a sink has created the table.
+pub(crate) fn owner_in_comment(comment: &str) -> Option<String> {
+    Mark::parse(comment).map(|mark| mark.sink)
 }
 
 fn add_column(column: &InputColumn) -> String {

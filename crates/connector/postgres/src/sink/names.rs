@@ -8,7 +8,7 @@ use super::connection::{Connection, field};
 
 /// PostgreSQL truncates longer names.
 const NAME_BYTES_MAX: usize = 63;
-const POSITIONS_TABLE: &str = "daybook_sinks";
+pub(crate) const POSITIONS_TABLE: &str = "daybook_sinks";
 
 /// The parts of a name, and the schema in which it is found or would be created.
 const RESOLVE: &str = "SELECT parse_ident($1), coalesce(

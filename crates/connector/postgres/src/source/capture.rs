@@ -28,7 +28,7 @@ use crate::source::error::from_server;
 use crate::source::progress::{Progress, TableProgress};
 use crate::source::replication_stream::{Confirmation, Feed};
 use crate::source::transaction_visibility::Snapshot;
-use crate::source::{CaptureError, catalog, failover_check, publication, set_replica_identity, slot};
+use crate::source::{CaptureError, catalog, failover_check, omissions, publication, set_replica_identity, slot};
 
 /// The minimum time between two steps of changes. Each step costs a write to a disk that the database may share, so
 /// changes in quick succession are combined.
@@ -371,12 +371,16 @@ impl Capture {
         assembly.take_names(&mut tables);
         self.source = Arc::clone(&assembly.source);
         self.copier.source = Arc::clone(&assembly.source);
+        tables.values_mut().for_each(|table| table.allow_unique_key(&self.source));
         let unset =
             set_replica_identity::apply(&mut assembly.connection, &self.source, &assembly.progress, &mut tables)?;
         self.idle_checks.has_unset_identities = !unset.is_empty();
         warnings.extend(unset);
         let mut taken = publication::keep_up(&mut assembly.connection, &self.source, &assembly.progress, tables)?;
-        self.status.send_modify(|status| status.inserts_only = taken.inserts_only);
+        let omissions = omissions::find(&self.source, assembly.observed_tables(), &taken.tables, taken.lacks_changes);
+        // The definition of a SQL table says whether it lacks a replica identity.
+        assembly.has_column_change |= self.status.borrow().omissions != omissions;
+        self.status.send_modify(|status| status.omissions = omissions);
         assembly.stopped.retry(Instant::now());
         taken.obstacles.extend(assembly.withheld_tables(taken.tables.values()));
         assembly.set_obstacles(taken.tables.values(), taken.obstacles)?;

@@ -11,6 +11,7 @@ use crate::source::error::ServerError;
 use crate::source::inheritance::{CatalogChild, read_children};
 use crate::source::locks;
 use crate::source::transaction_visibility::Snapshot;
+use crate::source::unique_key::{key_constraint, of_unique_index};
 
 /// The first version that refuses updates if a replica identity has a generated column.
 const CHECKS_GENERATED_SINCE: i32 = 18;
@@ -41,8 +42,12 @@ pub(crate) struct CatalogTable {
     pub altered_by: u32,
     /// The number of its file, which changes when it is truncated or rewritten. 0 if it is partitioned.
     pub file: u32,
-    /// The oid of its primary key constraint, or 0.
+    /// The oid of its primary key constraint, or else that of the index of `unique_columns`, or 0.
     pub key_constraint: u32,
+    /// If it has no primary key, the numbers of the columns of a unique index that can replace one.
+    pub unique_columns: Vec<u32>,
+    /// False until [`Self::allow_unique_key`] has checked those columns.
+    pub allows_unique_key: bool,
     /// All columns that it ever had, in the order of their numbers.
     pub attributes: Vec<Attribute>,
     /// The values of added columns in older rows, by the oid of the table, partition or child, and the column's name.
@@ -141,7 +146,8 @@ impl CatalogTable {
         let key_position = |column: &CatalogColumn| match self.identity {
             _ if self.has_unusable_key => None,
             Identity::Index => column.in_identity_index,
-            _ => column.in_primary_key,
+            Identity::Full => column.in_primary_key.or_else(|| self.position_in_unique_key(column.number)),
+            Identity::Default | Identity::Nothing => column.in_primary_key,
         };
         let mut key: Vec<_> = self.columns.iter().filter(|column| key_position(column).is_some()).collect();
         key.sort_by_key(|column| key_position(column));
@@ -184,9 +190,9 @@ impl CatalogTable {
     }
 }
 
-const TABLES: &str = "SELECT c.oid, n.nspname, c.relname, c.relkind, c.relreplident,
+/// Follows `SELECT` and the columns about the key.
+const TABLES: &str = "c.oid, n.nspname, c.relname, c.relkind, c.relreplident,
        greatest(c.reltuples, 0)::bigint, c.relfilenode, c.xmin,
-       (SELECT k.oid FROM pg_catalog.pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'p'),
        (SELECT coalesce(json_agg(json_build_array(a.attnum, CASE WHEN a.attisdropped THEN '' ELSE a.attname END,
                  CASE WHEN a.attisdropped THEN 'Dropped' WHEN a.attgenerated <> '' THEN 'Generated' ELSE 'Plain' END,
                  a.atttypid::int8, a.attlen, a.xmin::text::int8) ORDER BY a.attnum), '[]')
@@ -267,7 +273,7 @@ pub(crate) fn table(connection: &mut Connection, oid: u32) -> Result<Option<Cata
     Ok(read(connection, &format!(" = {oid}"))?.remove(&oid))
 }
 
-/// Whether those of the tables `oids` that still exist have their `known` files, columns and primary keys. It is cheap
+/// Whether those of the tables `oids` that still exist have their `known` files, columns and keys. It is cheap
 /// enough for every step.
 pub(crate) fn are_unchanged(
     connection: &mut Connection,
@@ -278,8 +284,9 @@ pub(crate) fn are_unchanged(
     let members = with_members(&format!(" AND oid = ANY ('{{{oids}}}'::oid[])"));
     let rows = connection.rows(&format!(
         "{members} SELECT root, concat_ws(' ', sum(file::bigint), (SELECT xmin FROM pg_catalog.pg_class WHERE oid = root),
-           coalesce((SELECT oid FROM pg_catalog.pg_constraint WHERE conrelid = root AND contype = 'p'), 0), {})
+           {}, {})
          FROM member GROUP BY root",
+        key_constraint("root"),
         column_versions("root")
     ))?;
     let is_unchanged = |row: Vec<Option<String>>| {
@@ -367,10 +374,11 @@ fn read_in_snapshot(connection: &mut Connection, which: &str) -> Result<BTreeMap
 
     let mut tables = BTreeMap::new();
     let read_at = connection.wal_end()?;
-    for row in connection.rows(&format!("{TABLES}{}", only("c.oid")))? {
-        let [oid, schema, table, kind, identity, rows, file, altered_by, key_constraint, more @ ..] = &row[..] else {
-            continue;
-        };
+    let unique_columns = of_unique_index("to_json((i.indkey::int2[])[0:i.indnkeyatts - 1])", "c.oid");
+    let query = format!("SELECT {}, {unique_columns}, {TABLES}{}", key_constraint("c.oid"), only("c.oid"));
+    for row in connection.rows(&query)? {
+        let [constraint, unique_columns, more @ ..] = &row[..] else { continue };
+        let [oid, schema, table, kind, identity, rows, file, altered_by, more @ ..] = more else { continue };
         let [attributes, has_unusable_key, has_generated, has_row_security] = more else { continue };
         let Some(oid) = number(oid) else { continue };
         let is_partitioned = kind.as_deref() == Some("p");
@@ -385,7 +393,9 @@ fn read_in_snapshot(connection: &mut Connection, which: &str) -> Result<BTreeMap
             read_at,
             altered_by: number(altered_by).unwrap_or_default(),
             file: number(file).unwrap_or_default(),
-            key_constraint: number(key_constraint).unwrap_or_default(),
+            key_constraint: number(constraint).unwrap_or_default(),
+            unique_columns: serde_json::from_str(&text(unique_columns)).unwrap_or_default(),
+            allows_unique_key: false,
             attributes,
             missing_values: BTreeMap::new(),
             merged_columns: BTreeSet::new(),

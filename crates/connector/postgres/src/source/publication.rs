@@ -18,7 +18,6 @@ use crate::source::error::ServerError;
 use crate::source::inheritance::{Family, TABLE_OID, take_families, with_children};
 use crate::source::locks::{self, Access};
 use crate::source::progress::Progress;
-use crate::source::replica_identity::wants_only_inserts;
 
 /// The longest name that PostgreSQL keeps, in bytes.
 const NAME_BYTES_MAX: usize = 63;
@@ -34,8 +33,8 @@ pub(crate) struct CapturedTables {
     /// The oid of each table's publication entry.
     pub entries: BTreeMap<u32, u32>,
     pub warnings: Vec<String>,
-    /// The topics that lack updates or deletes.
-    pub inserts_only: Vec<String>,
+    /// See [`omits_changes`].
+    pub lacks_changes: bool,
     /// Those of `tables` that cannot be captured now.
     pub obstacles: Obstacles,
     /// Those of `tables` that have children.
@@ -93,7 +92,7 @@ pub(crate) fn keep_up(
     let wanted = |table: &CatalogTable| source.takes(&table.name) || is_outbox(source, table);
     let mut tables = with_children(catalog, wanted);
     let mut warnings = Vec::new();
-    let mut omits_changes = false;
+    let lacks_changes = omits_changes(connection, source)?;
     let mut obstacles;
     let entries: BTreeMap<u32, u32> = if source.owns_publication {
         obstacles = Own { connection, source, progress }.keep_up(&tables)?;
@@ -120,14 +119,7 @@ pub(crate) fn keep_up(
         tables.retain(|oid, _| published.contains_key(oid));
         obstacles = read_restrictions(connection, source, progress, &published, &mut tables)?;
 
-        let skip = source.skip;
-        let name = literal(&source.publication);
-        let sends_all = format!(
-            "SELECT (pubupdate OR {}) AND (pubdelete OR {}) FROM pg_publication WHERE pubname = {name}",
-            skip.update, skip.delete
-        );
-        omits_changes = !source.tables.is_empty() && connection.value(&sends_all)?.as_deref() == Some("f");
-        if omits_changes {
+        if lacks_changes {
             warnings.push(format!(
                 "the publication {publication} omits updates or deletes: publish them, or name them in the option skip"
             ));
@@ -140,17 +132,29 @@ pub(crate) fn keep_up(
     warnings.extend(missing(source, &tables));
     let with_rows = tables.values().filter(|table| !is_outbox(source, table));
     warnings.extend(with_rows.clone().filter_map(|table| table.identity_warning(source)));
-    warnings.extend(with_rows.clone().filter(|table| table.columns.is_empty()).map(|table| {
+    warnings.extend(with_rows.filter(|table| table.columns.is_empty()).map(|table| {
         format!(
             "{} has no columns that can be captured, so queries and sinks get none of its changes: add a column, drop the \
              table, or add it to the option exclude_tables",
             table.name
         )
     }));
-    let lacks_changes =
-        |table: &&CatalogTable| !wants_only_inserts(source) && (omits_changes || table.identity_problem().is_some());
-    let inserts_only = with_rows.filter(lacks_changes).map(|table| source.topic_of(&table.name)).collect();
-    Ok(CapturedTables { tables, entries, warnings, inserts_only, obstacles, families })
+    Ok(CapturedTables { tables, entries, warnings, lacks_changes, obstacles, families })
+}
+
+/// Whether the user's publication omits updates or deletes that the option `skip` does not name.
+pub(crate) fn omits_changes(connection: &mut Connection, source: &DatabaseSource) -> Result<bool, CaptureError> {
+    if source.owns_publication || source.tables.is_empty() {
+        return Ok(false);
+    }
+
+    let skip = source.skip;
+    let name = literal(&source.publication);
+    let sends_all = format!(
+        "SELECT (pubupdate OR {}) AND (pubdelete OR {}) FROM pg_publication WHERE pubname = {name}",
+        skip.update, skip.delete
+    );
+    Ok(connection.value(&sends_all)?.as_deref() == Some("f"))
 }
 
 /// Removes the tables that were dropped after the catalog was read. They have lost their entries, so they would otherwise

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use daybook_connector_statements::source::{
-    DatabaseSource, SnapshotMode, SourceColumn, UpstreamTable, check_selection, quote_identifier,
+    DatabaseSource, Omission, OmittedPart, SnapshotMode, SourceColumn, UpstreamTable, check_selection, quote_identifier,
 };
 use daybook_database::Shape;
 
@@ -15,7 +15,7 @@ use crate::source::connection::{Connection, Purpose, literal};
 use crate::source::progress::Progress;
 use crate::source::replica_identity::wants_only_inserts;
 use crate::source::value_to_json::Types;
-use crate::source::{failover_check, locks, publication, set_replica_identity, slot, table_facts};
+use crate::source::{failover_check, locks, omissions, publication, set_replica_identity, slot, table_facts};
 
 /// The result of checking the upstream database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,6 +35,7 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
     }
 
     let mut tables = catalog::tables(connection)?;
+    let source = &with_skipped_tables(connection, source)?;
     let outlines = Vec::from_iter(tables.values().map(CatalogTable::outline));
     check_selection(source, &outlines, is_new)?;
     let unaltered = set_replica_identity::assume(connection, source, &Progress::default(), &mut tables)?;
@@ -73,6 +74,15 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
         }
     }
     Ok(Examined { tables: tables.values().filter(|table| source.takes(&table.name)).count(), warnings })
+}
+
+/// A source that has not run yet does not know which tables it will skip.
+fn with_skipped_tables(connection: &mut Connection, source: &DatabaseSource) -> Result<DatabaseSource, CaptureError> {
+    let mut progress = Progress { lineage: source.lineage.clone(), ..Progress::default() };
+    if !progress.lineage.has_begun() {
+        table_facts::skip_tables(&table_facts::read(connection, source, None)?, source, &mut progress);
+    }
+    Ok(source.with_lineage(progress.lineage))
 }
 
 /// Refuses all tables that seem to have a replica identity, but do not. A table that a running source found by a pattern does
@@ -147,21 +157,12 @@ pub fn upstream_tables(source: &DatabaseSource, progress: &Bytes) -> Result<Vec<
 pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Result<Vec<UpstreamTable>, CaptureError> {
     let connection = &mut Connection::open(source, Purpose::Queries)?;
     failover_check::identify(source, &mut progress, connection)?;
+    let Selected { source, catalog, omissions } = Selected::read(connection, source, &mut progress)?;
+    let source = &source;
+
     let mut types = Types::default();
     let mut tables = Vec::new();
-    let mut catalog = catalog::tables(connection)?;
-    let source = &table_facts::observed(connection, source, &mut progress, &mut catalog)?;
-    if !source.owns_publication {
-        let (published, _) = publication::published(connection, &source.publication)?;
-        catalog.retain(|oid, _| published.contains_key(oid));
-    }
-
-    set_replica_identity::assume(connection, source, &progress, &mut catalog)?;
-
     for table in catalog.into_values() {
-        if !source.takes(&table.name) && !publication::is_outbox(source, &table) {
-            continue;
-        }
         types.learn(connection, table.columns.iter().map(|column| column.type_oid))?;
         let missing_values = new_missing_values(source, &types, &mut progress, &table);
         let extents = progress.tables.remove(&table.oid).unwrap_or_default().extents;
@@ -194,6 +195,7 @@ pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Resu
         });
         let columns = columns.collect();
         let warning = table.identity_warning(source);
+        let lacks_identity = table.identity_problem().is_some();
         tables.push(UpstreamTable {
             oid: table.oid,
             name: table.name,
@@ -204,9 +206,71 @@ pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Resu
             is_ahead: false,
             lacks_columns: false,
             warning,
+            lacks_identity,
         });
     }
+
+    if source.is_preview() {
+        add_to_preview(&mut tables, omissions);
+    }
     Ok(tables)
+}
+
+/// What a source will capture after its next check of the catalog.
+pub(crate) struct Selected {
+    /// With the lineage of that time.
+    source: DatabaseSource,
+    /// The captured tables and the outbox.
+    catalog: BTreeMap<u32, CatalogTable>,
+    pub omissions: Vec<Omission>,
+}
+
+impl Selected {
+    pub fn read(
+        connection: &mut Connection,
+        source: &DatabaseSource,
+        progress: &mut Progress,
+    ) -> Result<Self, CaptureError> {
+        let mut catalog = catalog::tables(connection)?;
+        let (source, all) = table_facts::observed(connection, source, progress, &mut catalog)?;
+        if !source.owns_publication {
+            let (published, _) = publication::published(connection, &source.publication)?;
+            catalog.retain(|oid, _| published.contains_key(oid));
+        }
+
+        catalog.values_mut().for_each(|table| table.allow_unique_key(&source));
+        set_replica_identity::assume(connection, &source, progress, &mut catalog)?;
+        catalog.retain(|_, table| source.takes(&table.name) || publication::is_outbox(&source, table));
+
+        let omissions = omissions::find(&source, &all, &catalog, publication::omits_changes(connection, &source)?);
+        Ok(Self { source, catalog, omissions })
+    }
+}
+
+/// Adds each omission to the warning of its table. A table that is not captured gets a row without columns.
+fn add_to_preview(tables: &mut Vec<UpstreamTable>, omissions: Vec<Omission>) {
+    for Omission { table: name, topic, part, reason, remedy } in omissions {
+        let warning = format!("{reason}: {remedy}");
+        match tables.iter_mut().find(|table| table.name == name) {
+            // Its warning says that already.
+            Some(table) if part == OmittedPart::Changes && table.lacks_identity => {}
+            Some(table) => {
+                table.warning = Some(Vec::from_iter(table.warning.take().into_iter().chain([warning])).join("; "));
+            }
+            None => tables.push(UpstreamTable {
+                oid: 0,
+                name,
+                topic,
+                columns: Vec::new(),
+                numbering: 0,
+                missing_values: Vec::new(),
+                is_ahead: false,
+                lacks_columns: false,
+                warning: Some(warning),
+                lacks_identity: false,
+            }),
+        }
+    }
 }
 
 /// The values that older rows have in the columns which were added since `progress`. Updates its columns of the table.

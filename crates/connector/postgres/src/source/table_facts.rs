@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use daybook_connector_api::sink::sink_of_cluster;
 use daybook_connector_statements::source::{
-    ColumnFacts, DatabaseSource, GeneratedColumn, TableFacts, TableName, quote_identifier,
+    ColumnFacts, DatabaseSource, GeneratedColumn, TableCreator, TableFacts, TableName, quote_identifier,
 };
 
+use crate::sink::migrate::{MARK, owner_in_comment};
+use crate::sink::names::POSITIONS_TABLE;
 use crate::source::CaptureError;
 use crate::source::catalog::{CatalogTable, column_versions};
 use crate::source::connection::{Connection, literal};
@@ -29,6 +32,10 @@ pub(crate) struct GrantedTable {
     pub denied: Vec<u32>,
     /// The numbers in the column list of the user's publication.
     published: Option<Vec<u32>>,
+    /// The extension of which it is a member.
+    extension: Option<String>,
+    /// If a sink has created it, the owner that its comment names.
+    sink_owner: Option<String>,
 }
 
 pub(crate) type GrantedTables = BTreeMap<u32, GrantedTable>;
@@ -51,7 +58,11 @@ const FACTS: &str = "SELECT c.oid, n.nspname, c.relname, c.relpersistence = 'p' 
                   WHERE input.attrelid = c.oid AND strpos(d.adbin::text, ':varattno ' || input.attnum || ' ') > 0
                   ORDER BY input.attnum)) ORDER BY a.attnum)
         FROM pg_catalog.pg_attrdef d JOIN pg_catalog.pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
-        WHERE d.adrelid = c.oid AND a.attgenerated <> '')
+        WHERE d.adrelid = c.oid AND a.attgenerated <> ''),
+       (SELECT e.extname FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_extension e ON e.oid = d.refobjid
+        WHERE d.classid = c.tableoid AND d.objid = c.oid AND d.deptype = 'e' LIMIT 1),
+       (SELECT d.description FROM pg_catalog.pg_description d
+        WHERE d.objoid = c.oid AND d.classoid = c.tableoid AND d.objsubid = 0 AND starts_with(d.description, mark))
 FROM options, pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 LEFT JOIN LATERAL (SELECT (i.indkey::int2[])[0:i.indnkeyatts - 1] AS numbers FROM pg_catalog.pg_index i
                    WHERE i.indrelid = c.oid AND i.indimmediate
@@ -66,8 +77,8 @@ pub(crate) fn read(
 ) -> Result<GrantedTables, CaptureError> {
     let condition = only.map(|oid| format!(" AND c.oid = {oid}")).unwrap_or_default();
     let publication = literal(&source.publication);
-    let rows =
-        connection.rows(&format!("WITH options(publication) AS (SELECT {publication}::name) {FACTS}{condition}"))?;
+    let options = format!("options(publication, mark) AS (SELECT {publication}::name, {}::text)", literal(MARK));
+    let rows = connection.rows(&format!("WITH {options} {FACTS}{condition}"))?;
     Ok(rows.iter().filter_map(|row| GrantedTable::of(row)).map(|table| (table.facts.id, table)).collect())
 }
 
@@ -81,22 +92,30 @@ pub(crate) fn for_source(tables: &GrantedTables, source: &DatabaseSource, progre
     tables.values().map(facts).collect()
 }
 
-/// The source with the lineage that its capture will have after the next check of the catalog. The tables of `catalog`
-/// get the names of that lineage.
+/// Notes in the lineage of `progress` which of the new tables belong to an extension or a sink.
+pub(crate) fn skip_tables(tables: &GrantedTables, source: &DatabaseSource, progress: &mut Progress) {
+    let new = tables.values().filter(|table| table.can_be_captured && !progress.tables.contains_key(&table.facts.id));
+    let skipped = new.filter_map(|table| Some((table.facts.name.clone(), table.creator(source)?))).collect();
+    progress.lineage.skip_tables(&source.own_sinks, skipped);
+}
+
+/// The source with the lineage that its capture will have after the next check of the catalog, and all tables. The tables
+/// of `catalog` get the names of that lineage.
 pub(crate) fn observed(
     connection: &mut Connection,
     source: &DatabaseSource,
     progress: &mut Progress,
     catalog: &mut BTreeMap<u32, CatalogTable>,
-) -> Result<DatabaseSource, CaptureError> {
+) -> Result<(DatabaseSource, GrantedTables), CaptureError> {
     let tables = read(connection, source, None)?;
     take_names(&tables, catalog);
+    skip_tables(&tables, source, progress);
     progress.follow_names(&source.with_lineage(progress.lineage.clone()), &tables);
 
     let source = source.with_lineage(progress.lineage.clone());
     let mut lineage = progress.lineage.clone();
     lineage.observe(&source, &for_source(&tables, &source, progress), false);
-    Ok(source.with_lineage(lineage))
+    Ok((source.with_lineage(lineage), tables))
 }
 
 /// Updates an earlier reading of the catalog for the tables that were renamed or dropped since. With its former name, a
@@ -167,9 +186,22 @@ impl GrantedTable {
         column.map_or(self.has_table_grant || name == TABLE_OID, |column| !self.denied.contains(&column.number))
     }
 
+    /// `None` for a table of the application, or of another cluster's sink.
+    fn creator(&self, source: &DatabaseSource) -> Option<TableCreator> {
+        if let Some(extension) = &self.extension {
+            return Some(TableCreator::Extension(extension.clone()));
+        }
+        if self.facts.name.table == POSITIONS_TABLE {
+            return Some(TableCreator::SinkPositions);
+        }
+        let sink = sink_of_cluster(self.sink_owner.as_ref()?, source.own_sinks.cluster)?;
+        Some(TableCreator::Sink(sink.to_owned()))
+    }
+
     fn of(row: &[Option<String>]) -> Option<Self> {
         let [Some(oid), Some(schema), Some(table), Some(can_be_captured), more @ ..] = row else { return None };
-        let [Some(usage), Some(grant), Some(user), published, parents, columns, generated] = more else { return None };
+        let [Some(usage), Some(grant), Some(user), published, parents, more @ ..] = more else { return None };
+        let [columns, generated, extension, comment] = more else { return None };
         let generated: Vec<(u32, String, Vec<String>)> =
             serde_json::from_str(generated.as_deref().unwrap_or("[]")).ok()?;
         let columns: Vec<(u32, String, bool, u32, bool)> =
@@ -200,6 +232,8 @@ impl GrantedTable {
             has_table_grant: has_usage && grant == "t",
             denied,
             published,
+            extension: extension.clone(),
+            sink_owner: comment.as_deref().and_then(owner_in_comment),
         })
     }
 }

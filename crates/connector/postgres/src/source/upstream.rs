@@ -4,13 +4,13 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_connector_api::source::{CaptureError, SourceContext, Upstream};
 use daybook_connector_statements::source::{DatabaseSource, TableName, UpstreamCounter, UpstreamTable};
-use daybook_database::{ComparisonInputs, StepWriter};
+use daybook_database::{ComparisonInputs, StepWriter, own_sinks};
 
 use crate::source::connection::{Connection, Purpose};
 use crate::source::dialect::lsn_text;
 use crate::source::error::ServerError;
 use crate::source::progress::Progress;
-use crate::source::setup_and_cleanup::tables_at;
+use crate::source::setup_and_cleanup::{Selected, tables_at};
 use crate::source::{Capture, catalog, drop_upstream, examine, failover_check, sequences, slot};
 
 /// `CREATE SOURCE … FROM POSTGRES`
@@ -23,12 +23,12 @@ pub(crate) struct PostgresUpstream {
 #[async_trait]
 impl Upstream for PostgresUpstream {
     async fn examine(&self, context: &SourceContext, is_new: bool) -> Result<Vec<String>, CaptureError> {
-        Ok(examine(&context.database()?, is_new)?.warnings)
+        Ok(examine(&with_sinks(context.database()?, context), is_new)?.warnings)
     }
 
     async fn run(&self, context: &SourceContext) -> Result<(), CaptureError> {
         let writer = StepWriter::open(context).await?;
-        let source = DatabaseSource::of(&context.source)?;
+        let source = with_sinks(DatabaseSource::of(&context.source)?, context);
         if writer.progress().is_empty() {
             // No statement has checked a source of the configuration file.
             examine(&source, true)?;
@@ -45,7 +45,7 @@ impl Upstream for PostgresUpstream {
     async fn tables(&self, context: &SourceContext, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
         let mut progress = Progress::read(progress)?;
         progress.history.restores = progress.history.restores.max(self.restores);
-        tables_at(&DatabaseSource::of(&context.source)?, progress)
+        tables_at(&with_sinks(DatabaseSource::of(&context.source)?, context), progress)
     }
 
     async fn counters(
@@ -58,7 +58,7 @@ impl Upstream for PostgresUpstream {
 
     async fn observe(&self, context: &SourceContext) -> Result<(), CaptureError> {
         let source = context.database()?;
-        let progress = Progress::read(&context.shard().source_progress(&source.name).body)?;
+        let mut progress = Progress::read(&context.shard().source_progress(&source.name).body)?;
         if !progress.has_slot {
             return Ok(());
         }
@@ -78,6 +78,12 @@ impl Upstream for PostgresUpstream {
             status.tables = tables;
             status.warnings = slot.warnings(&source);
         });
+
+        // In the other states, the status still has those of the last check.
+        if source.paused {
+            let selected = Selected::read(connection, &with_sinks(source, context), &mut progress)?;
+            context.status.send_modify(|status| status.omissions = selected.omissions);
+        }
         Ok(())
     }
 
@@ -87,4 +93,9 @@ impl Upstream for PostgresUpstream {
             format!("The database retains WAL until you run SELECT pg_drop_replication_slot('{}') there", source.slot);
         drop_upstream(&source).map_err(|error| error.remedy(remedy))
     }
+}
+
+fn with_sinks(mut source: DatabaseSource, context: &SourceContext) -> DatabaseSource {
+    source.own_sinks = own_sinks(context);
+    source
 }

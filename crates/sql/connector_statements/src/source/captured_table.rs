@@ -34,6 +34,9 @@ pub struct CapturedTable {
     /// Whether the source no longer captures the upstream table, so that the rows can be out of date.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_missing: bool,
+    /// If the upstream table has no usable replica identity: why only its inserts are captured, and the remedy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity_problem: Option<String>,
     #[serde(default)]
     pub lag: TableLag,
     /// That of the source.
@@ -103,6 +106,7 @@ impl CapturedTable {
             outdated_name: None,
             oid: table.oid,
             is_missing: false,
+            identity_problem: table.identity_problem(),
             lag: TableLag::default(),
             format: None,
             subject: None,
@@ -205,6 +209,7 @@ impl CapturedTable {
             upstream: table.name.clone(),
             oid: table.oid,
             is_missing: false,
+            identity_problem: table.identity_problem(),
             topic: table.topic.clone(),
             topic_id: history.topic,
             subject: self.subject.clone().filter(|_| self.topic == table.topic),

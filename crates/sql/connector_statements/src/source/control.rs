@@ -27,11 +27,18 @@ pub struct UpstreamTable {
     pub lacks_columns: bool,
     /// Why some changes of the table are not captured, and the remedy.
     pub warning: Option<String>,
+    /// Whether it has no usable replica identity, so that only its inserts are captured. `warning` then says so.
+    pub lacks_identity: bool,
 }
 
 impl UpstreamTable {
     pub fn has_key(&self) -> bool {
         self.columns.iter().any(|column| column.is_key)
+    }
+
+    /// See [`crate::source::CapturedTable::identity_problem`].
+    pub(super) fn identity_problem(&self) -> Option<String> {
+        self.warning.clone().filter(|_| self.lacks_identity)
     }
 
     /// The columns for a schema version. Only the running source adds their key fields and the other missing values.

@@ -10,8 +10,8 @@ use crate::options::ConnectorOptions;
 use crate::source::exclude_tables::Exclusion;
 use crate::source::selection::list;
 use crate::source::{
-    Alteration, ColumnName, Lineage, SourceDefinition, SourceKind, SqlError, TableName, TableOutline, TableSelection,
-    Treatment,
+    Alteration, ColumnName, Lineage, OwnSinks, SourceDefinition, SourceKind, SqlError, TableName, TableOutline,
+    TableSelection, Treatment,
 };
 
 /// The longest name of a slot or a publication, in bytes (PostgreSQL's `NAMEDATALEN` less one).
@@ -43,6 +43,8 @@ pub struct DatabaseSource {
     /// The slot outlives a failover of the database (PostgreSQL 17 and later).
     pub failover: bool,
     pub replica_identity: ReplicaIdentityMode,
+    /// Whether MySQL's date `0000-00-00` becomes NULL instead of `-infinity`.
+    pub has_null_zero_dates: bool,
     pub snapshot: SnapshotMode,
     pub snapshot_workers: u32,
     pub snapshot_chunk_rows: u32,
@@ -63,6 +65,8 @@ pub struct DatabaseSource {
     pub lineage: Lineage,
     /// The server that a run has chosen. All its connections must reach that one.
     pub server: Option<ChosenServer>,
+    /// It is not part of the definition either.
+    pub own_sinks: OwnSinks,
 }
 
 /// One of the servers that the option `connection` can lead to.
@@ -184,6 +188,14 @@ impl DatabaseSource {
                 return Err(SqlError::invalid_parameter(what));
             }
         };
+        let has_null_zero_dates = match options.text_or("zero_dates", "-infinity").to_ascii_lowercase().as_str() {
+            "-infinity" => false,
+            "null" => true,
+            other => {
+                let what = format!("zero_dates must be '-infinity' or 'null', not '{other}'");
+                return Err(SqlError::invalid_parameter(what));
+            }
+        };
 
         let format = schema_type_of_option(&options.text_or("format", "json")).map_err(SqlError::invalid_parameter)?;
         if format.is_some() && options.flag("schemas", false)? {
@@ -207,6 +219,7 @@ impl DatabaseSource {
             slot,
             failover: options.flag("failover", false)?,
             replica_identity,
+            has_null_zero_dates,
             snapshot,
             snapshot_workers: options.number("snapshot_workers", 2, 1, 64)?,
             snapshot_chunk_rows: options.number("snapshot_chunk_rows", 10_000, 1, 1_000_000)?,
@@ -218,6 +231,7 @@ impl DatabaseSource {
             skip: skipped(&options.text_or("skip", ""))?,
             copied_again: copied_again.map_err(|error| option_error("copied_again", error))?,
             server: None,
+            own_sinks: OwnSinks::default(),
             lineage: Lineage::default(),
         })
     }
@@ -245,7 +259,7 @@ impl DatabaseSource {
     pub fn selection(&self, table: &TableName) -> Option<&TableSelection> {
         match self.named.get(table) {
             Some(at) => self.tables.get(*at),
-            None if self.excludes(table) || self.skips_scratch(table) => None,
+            None if self.excludes(table) || self.skips_scratch(table) || self.skipped_creator(table).is_some() => None,
             None => {
                 let earlier = self.selected_as(table).filter(|earlier| !self.excludes(earlier));
                 let named = earlier.and_then(|earlier| self.tables.get(*self.named.get(earlier)?));

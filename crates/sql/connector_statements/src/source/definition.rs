@@ -84,6 +84,11 @@ impl SourceDefinition {
         Ok(source)
     }
 
+    /// Whether it belongs to `PREVIEW SOURCE`, and is never stored.
+    pub fn is_preview(&self) -> bool {
+        self.name == super::statement::PREVIEW_NAME
+    }
+
     /// The name from which the names of its topics, its slot and its publication are derived.
     pub fn first_name(&self) -> &str {
         self.options.values().get(FIRST_NAME_OPTION).unwrap_or(&self.name)

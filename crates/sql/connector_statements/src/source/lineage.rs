@@ -13,6 +13,7 @@ mod generated_columns;
 mod observe;
 mod present_options;
 mod row_rules;
+mod skipped_tables;
 mod statements;
 mod table_names;
 mod treatment;
@@ -23,6 +24,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::generated_columns::GeneratedColumn;
 use self::row_rules::RowRules;
+use self::skipped_tables::SkippedTables;
+pub use self::skipped_tables::{OwnSinks, TableCreator};
 pub use self::statements::NameChange;
 pub use self::table_names::TableMoves;
 pub(crate) use self::table_names::{TableIdentity, TableNames};
@@ -51,6 +54,8 @@ pub struct Lineage {
     pub(crate) topics: TopicHolders,
     #[serde(skip_serializing_if = "TableNames::is_empty")]
     pub(crate) names: TableNames,
+    #[serde(skip_serializing_if = "is_default")]
+    skipped: SkippedTables,
 }
 
 /// A table in the catalog of the database, selected or not.

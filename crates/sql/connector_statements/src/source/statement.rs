@@ -22,7 +22,7 @@ use crate::source::kind::{ADDRESS_OPTIONS, FIXED};
 use crate::source::{DatabaseSource, Promotion, SourceDefinition, SourceKind, SqlError, TableName, TableSelection};
 
 /// The name of the source in `PREVIEW SOURCE`. Its prefix is reserved, so no stored position belongs to it.
-const PREVIEW_NAME: &str = "pg_preview";
+pub(super) const PREVIEW_NAME: &str = "pg_preview";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceStatement {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::source::TableName;
+use crate::source::{Omission, TableName};
 
 const STOP_WARNINGS_MAX: usize = 10;
 
@@ -48,8 +48,8 @@ pub struct SourceStatus {
     pub wal_retained_bytes: Option<u64>,
     /// How much more WAL it retains before changes are lost, if it has a limit.
     pub spare_bytes: Option<u64>,
-    /// The topics of the tables whose updates or deletes the database does not send.
-    pub inserts_only: Vec<String>,
+    /// See also [`Self::all_omissions`].
+    pub omissions: Vec<Omission>,
     /// The topics that get no changes until their tables are compared with the database, and whether the changes of all
     /// other tables wait for that too.
     pub held_topics: Vec<String>,

@@ -127,7 +127,7 @@ fn problem(shared: &EngineContext, table: &CapturedTable, is_complete: bool) -> 
         (true, true) if status.holds(&table.topic) => {
             "can be out of date: its source is comparing a table with the database".to_owned()
         }
-        (true, true) if status.inserts_only.contains(&table.topic) => {
+        (true, true) if status.omits_changes(&table.topic) => {
             "can be out of date: its source does not receive updates and deletes".to_owned()
         }
         (true, true) => {

@@ -36,6 +36,7 @@ use crate::context::settings::Settings;
 use crate::execute::answer::Answer;
 use crate::execute::session_state::SessionState;
 use crate::execute::source::results::previewed;
+use crate::plan::catalog::source_omissions;
 
 /// The polling interval while a source connects or is promoted.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -135,6 +136,7 @@ async fn create_source(
     change_source(session, vec![], changes).await?;
 
     notices.extend(wait_for_source(&session.shared, &session.settings, &source.name).await?);
+    notices.extend(source_omissions::notice(&session.privileges, &source.name, |_| true));
     Ok(notices)
 }
 

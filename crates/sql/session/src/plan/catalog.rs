@@ -14,6 +14,7 @@ mod placements;
 pub(crate) mod relations;
 mod schema_versions;
 pub(crate) mod sinks;
+pub(crate) mod source_omissions;
 pub(crate) mod sources;
 mod streams;
 pub(crate) mod system_table;
@@ -33,7 +34,7 @@ use crate::plan::names::SessionNames;
 pub(crate) use relations::{RelationInfo, RelationKind, default_of, relation, relations, schemas};
 
 /// The relations of the schema `daybook`.
-pub(crate) const DAYBOOK: [&str; 28] = [
+pub(crate) const DAYBOOK: [&str; 29] = [
     "acls",
     "connections",
     "consumer_groups",
@@ -53,6 +54,7 @@ pub(crate) const DAYBOOK: [&str; 28] = [
     "readers",
     "schema_versions",
     "sinks",
+    "source_omissions",
     "source_tables",
     "sources",
     "streams",
@@ -104,6 +106,7 @@ fn daybook_table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn Tabl
         "sinks" => Arc::new(sinks::sinks(names)),
         "parked_rows" => Arc::new(sinks::parked_rows(names)),
         "sources" => Arc::new(sources::sources(privileges)),
+        "source_omissions" => Arc::new(source_omissions::omissions(privileges)),
         "source_tables" => Arc::new(sources::tables(privileges)),
         "definitions" => Arc::new(definitions::definitions(names)),
         _ => return Ok(None),

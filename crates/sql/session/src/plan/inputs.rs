@@ -120,7 +120,9 @@ impl Uses {
 
     /// Whether the result can show how far a source has come.
     pub fn shows_source_status(&self) -> bool {
-        self.daybook_relations.iter().any(|name| matches!(name.as_str(), "sources" | "source_tables"))
+        self.daybook_relations
+            .iter()
+            .any(|name| matches!(name.as_str(), "sources" | "source_omissions" | "source_tables"))
     }
 
     pub fn add_definition(&mut self, name: &str) {

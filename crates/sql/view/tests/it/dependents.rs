@@ -185,6 +185,7 @@ async fn a_source_that_changes_a_table_does_not_discard_removed_input() {
             is_ahead: false,
             lacks_columns: false,
             warning: None,
+            lacks_identity: false,
         };
         CapturedTable::new("shop", &table, &Default::default(), &[]).unwrap().text(name)
     };

@@ -200,6 +200,11 @@ impl Children {
         self.families.contains_key(&oid)
     }
 
+    /// `None` for a parent, whose descriptions come from its members.
+    pub fn last_description(&self, oid: u32) -> Option<&Relation> {
+        self.streamed.get(&oid).filter(|_| !self.is_parent(oid))
+    }
+
     /// Its parents are described again with its next change, because their grants can have changed too.
     fn note(&mut self, oid: u32, relation: Relation) {
         self.streamed.insert(oid, relation);

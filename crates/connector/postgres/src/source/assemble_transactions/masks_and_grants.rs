@@ -48,7 +48,8 @@ impl Assembly {
         let has_caught_up = self.withholding.release_lsn.is_some_and(|lsn| self.progress.lsn >= lsn);
 
         let tables = table_facts::read(&mut self.connection, &self.source, None)?;
-        self.progress.follow_names(&self.source, &tables);
+        table_facts::skip_tables(&tables, &self.source, &mut self.progress);
+        self.progress.follow_names(&self.source.with_lineage(self.progress.lineage.clone()), &tables);
         table_facts::take_names(&tables, &mut self.tables);
         let source = self.source.with_lineage(self.progress.lineage.clone());
         let facts = table_facts::for_source(&tables, &source, &self.progress);
@@ -79,6 +80,11 @@ impl Assembly {
     /// Gives the tables the names that [`Self::observe_tables`] has found.
     pub fn take_names(&self, tables: &mut BTreeMap<u32, CatalogTable>) {
         table_facts::take_names(&self.withholding.tables, tables);
+    }
+
+    /// All tables of the database, as [`Self::observe_tables`] has found them.
+    pub fn observed_tables(&self) -> &GrantedTables {
+        &self.withholding.tables
     }
 
     pub(super) fn observed_name(&self, oid: u32) -> Option<TableName> {

@@ -193,7 +193,8 @@ impl Assembly {
             return Ok(Some(checked.clone()));
         }
 
-        let Some(table) = catalog::table(&mut self.connection, oid)? else { return Ok(None) };
+        let Some(mut table) = catalog::table(&mut self.connection, oid)? else { return Ok(None) };
+        table.allow_unique_key(&self.source);
         self.is_catalog_stale = true;
         if !self.progress.tables.contains_key(&oid) {
             // Another session published the table since the last check.
@@ -246,6 +247,10 @@ impl Assembly {
 
         let has_other_columns = before.is_none_or(|before| before.columns != next.columns);
         let has_new_key_index = before.is_some_and(|before| before.key_added_before != next.key_added_before);
+        let has_other_key = before.is_some_and(|before| before.key != next.key);
+        if has_other_key && !table.unique_columns.is_empty() {
+            self.describe_again(table.oid);
+        }
         let Some(progress) = self.progress.tables.get_mut(&table.oid) else { return };
         progress.extents.retain(|number, _| table.column(*number).is_some());
         progress.known = Some(next);
@@ -261,6 +266,14 @@ impl Assembly {
         }
         if let Some(reason) = reason {
             self.compare_altered(table.oid, &table.name, reason);
+        }
+    }
+
+    /// Repeats the last description of a table before its next change. A mask decides whether a unique index is the key,
+    /// so that key can change without a new description in the stream.
+    fn describe_again(&mut self, oid: u32) {
+        if let Some(relation) = self.children.last_description(oid) {
+            self.migrations.doubts.entry(oid).or_insert_with(|| (relation.clone(), 0));
         }
     }
 

@@ -27,6 +27,7 @@ fn upstream(columns: &[(u32, &str)]) -> UpstreamTable {
         is_ahead: false,
         lacks_columns: false,
         warning: None,
+        lacks_identity: false,
     }
 }
 

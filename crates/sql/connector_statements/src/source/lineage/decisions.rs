@@ -147,8 +147,7 @@ impl DatabaseSource {
         let mut warnings = Vec::new();
         for table in tables {
             let name = &table.name;
-            let is_matched = || !self.excludes(name) && self.tables.iter().any(|selection| selection.takes(name));
-            if !table.is_selected && table.parents.is_empty() && self.skips_scratch(name) && is_matched() {
+            if !table.is_selected && table.parents.is_empty() && self.skips_scratch(name) && self.matches(name) {
                 warnings.push(format!(
                     "{name} is not captured, because it is named like a temporary table of a migration tool; to capture it: \
                      ALTER SOURCE {} ADD TABLE {name}",

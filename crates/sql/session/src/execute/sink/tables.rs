@@ -18,6 +18,7 @@ use crate::context::define_error::unknown_schema;
 use crate::execute::session_state::SessionState;
 use crate::execute::source::lookup::defined_source;
 use crate::execute::source::wait::wait_for_tables;
+use crate::plan::catalog::source_omissions::notice_for_sink;
 
 /// How long the status of a source and its SQL tables may differ after a table was created or dropped upstream.
 const DIFFERENCE_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -67,7 +68,7 @@ pub(super) fn warnings_about_tables(
 
     let unknown = sink.excluded_tables.iter().filter(|excluded| !known.contains(&excluded.table));
     let warnings = unknown.map(|name| format!("exclude_tables: {} has no table {name} now", sink.input));
-    warnings.chain(privileges.shared.omitted_tables(sink)).collect()
+    warnings.chain(privileges.shared.omitted_tables(sink)).chain(notice_for_sink(privileges, sink)).collect()
 }
 
 /// Waits until `source` has caught up, including its new tables. Fails if the sink would lack one of them.

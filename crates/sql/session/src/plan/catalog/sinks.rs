@@ -12,6 +12,7 @@ use daybook_query::StoredQuery;
 use daybook_sql_catalog::{CatalogItem, query_of_sink};
 use daybook_view::Views;
 
+use super::source_omissions::notice_for_sink;
 use super::system_table::{Row, SystemTable, bigint, moment, number, text, texts, time};
 use crate::plan::names::SessionNames;
 
@@ -19,7 +20,7 @@ pub(super) fn sinks(names: &SessionNames) -> SystemTable {
     let mut fields = Vec::from(["name", "input", "target", "state"].map(text));
     fields.extend(["lsn", "lag_ms", "rows_written", "parked_rows"].map(bigint));
     fields.extend(["last_error", "owner"].map(text));
-    fields.extend([bigint("member"), text("paused_by")]);
+    fields.extend([bigint("member"), text("paused_by"), text("omissions")]);
 
     let names = names.unchecked();
     SystemTable::new(fields, move || {
@@ -34,6 +35,7 @@ pub(super) fn sinks(names: &SessionNames) -> SystemTable {
             let status = statuses.iter().flatten().find(|status| status.name == stored.name);
             row.push(ScalarValue::Int64(status.and_then(|status| status.member).map(|node| node.0.into())));
             row.push(paused_by(stored, stored.sink()?.paused));
+            row.push(ScalarValue::Utf8(notice_for_sink(&names.privileges, stored.sink()?)));
             Ok(row)
         };
         visible.map(with_owner).collect()

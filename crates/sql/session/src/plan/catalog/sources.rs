@@ -151,7 +151,7 @@ fn count_rejected(shared: &EngineContext, rows: &mut [Row], is_cancelled: &dyn F
     Ok(())
 }
 
-fn statuses(Privileges { identity, shared, .. }: &Privileges) -> Vec<(String, SourceStatus)> {
+pub(super) fn statuses(Privileges { identity, shared, .. }: &Privileges) -> Vec<(String, SourceStatus)> {
     if !identity.allows(Operation::Describe, Resource::CLUSTER) {
         return vec![];
     }

@@ -76,7 +76,10 @@ async fn a_move_delivers_masked_dates_and_does_not_finish_with_a_missed_delete()
     let address = postgres.connection().replace("dbname=postgres", "dbname=replica");
     let target = &connect(&address).await.unwrap();
 
-    rows(here, &format!("CREATE SINK replica FROM SOURCE shop INTO POSTGRES (connection = '{address}')")).await;
+    // A sink does not send `visits` itself, because that table has no replica identity.
+    rows(here, "ALTER SOURCE shop CREATE TABLES").await;
+    rows(here, "CREATE MATERIALIZED VIEW pages AS SELECT page, count(*) AS n FROM visits GROUP BY page").await;
+    rows(here, &format!("CREATE SINK replica FROM (people, pages) INTO POSTGRES (connection = '{address}')")).await;
     rows(here, WAIT).await;
     assert_eq!(rows(target, "SELECT * FROM people").await, ["1|****"]);
 
@@ -84,5 +87,5 @@ async fn a_move_delivers_masked_dates_and_does_not_finish_with_a_missed_delete()
     refuses(here, "ALTER SINK replica FINISH", "differs from its captured database").await;
     rows(here, "VERIFY SOURCE shop REPAIR").await;
     rows(here, "ALTER SINK replica FINISH").await;
-    assert_eq!(rows(target, "SELECT * FROM visits").await, ["2"]);
+    assert_eq!(rows(target, "SELECT page FROM pages").await, ["2"]);
 }

@@ -1,0 +1,109 @@
+//! Finds what the source does not capture, although its options select it (decision 295).
+
+use std::collections::BTreeMap;
+
+use daybook_connector_statements::source::{
+    DatabaseSource, Omission, OmittedPart, TableCreator, TableName, quote_identifier,
+};
+use daybook_text::quoted;
+
+use crate::source::catalog::{AttributeKind, CatalogTable};
+use crate::source::replica_identity::wants_only_inserts;
+use crate::source::table_facts::{GrantedTable, GrantedTables};
+
+/// `captured` has those of `all` tables that the source captures. `lacks_changes` is whether the user's publication omits
+/// updates or deletes.
+pub(crate) fn find(
+    source: &DatabaseSource,
+    all: &GrantedTables,
+    captured: &BTreeMap<u32, CatalogTable>,
+    lacks_changes: bool,
+) -> Vec<Omission> {
+    let others = all.values().filter(|table| !captured.contains_key(&table.facts.id));
+    let mut omissions = Vec::from_iter(others.filter_map(|table| skipped_table(source, table)));
+
+    for table in captured.values().filter(|table| !source.is_outbox(&table.name)) {
+        omissions.extend(missed_changes(source, table, lacks_changes));
+        omissions.extend(missing_columns(source, table));
+    }
+    omissions
+}
+
+fn skipped_table(source: &DatabaseSource, table: &GrantedTable) -> Option<Omission> {
+    let name = &table.facts.name;
+    // The rows of a partition or a child belong to its parent.
+    if !source.matches(name) || !table.facts.parents.is_empty() {
+        return None;
+    }
+
+    let skipped = |cause: &str, remedy: String| {
+        Some(omission(source, name, OmittedPart::Table, format!("{name} is not captured, because {cause}"), remedy))
+    };
+    let add_table = match source.is_preview() {
+        true => format!("add {name} to the option tables"),
+        false => format!("ALTER SOURCE {} ADD TABLE {name}", quoted(&source.name)),
+    };
+    match source.skipped_creator(name) {
+        Some(TableCreator::Extension(extension)) => {
+            skipped(&format!("it belongs to the extension {extension}"), add_table)
+        }
+        Some(TableCreator::Sink(sink)) => skipped(&format!("the sink {sink} has created it"), add_table),
+        Some(TableCreator::SinkPositions) => skipped("sinks store their positions in it", add_table),
+        None if source.skips_scratch(name) => {
+            skipped("it is named like a temporary table of a migration tool", add_table)
+        }
+        None if !table.can_be_captured => skipped("it is unlogged", format!("ALTER TABLE {name} SET LOGGED")),
+        None if !source.owns_publication => {
+            let publication = quote_identifier(&source.publication);
+            let remedy = format!("ALTER PUBLICATION {publication} ADD TABLE {name}");
+            skipped(&format!("it is not in the publication {publication}"), remedy)
+        }
+        // It is new, and the next check captures it.
+        None => None,
+    }
+}
+
+fn missed_changes(source: &DatabaseSource, table: &CatalogTable, lacks_changes: bool) -> Option<Omission> {
+    let name = &table.name;
+    let (reason, remedy) = match table.identity_problem() {
+        _ if wants_only_inserts(source) => return None,
+        Some(problem) => (
+            format!("only inserts of {name} are captured, because {}", problem.what),
+            problem.remedy.unwrap_or_default(),
+        ),
+        None if lacks_changes => {
+            let publication = quote_identifier(&source.publication);
+            (
+                format!("the publication {publication} omits updates or deletes"),
+                format!("ALTER PUBLICATION {publication} SET (publish = 'insert, update, delete, truncate')"),
+            )
+        }
+        None => return None,
+    };
+    Some(omission(source, name, OmittedPart::Changes, reason, remedy))
+}
+
+/// The expression of a generated column is not shown, because PostgreSQL locks the table to print it.
+fn missing_columns(source: &DatabaseSource, table: &CatalogTable) -> Vec<Omission> {
+    let name = &table.name;
+    if table.columns.is_empty() {
+        let reason = format!("{name} has no columns that can be captured");
+        let remedy = "Add a column, or add the table to the option exclude_tables.".to_owned();
+        return vec![omission(source, name, OmittedPart::Table, reason, remedy)];
+    }
+    if source.selection(name).is_some_and(|selection| !selection.columns.is_empty()) {
+        return Vec::new();
+    }
+
+    let generated = table.attributes.iter().filter(|attribute| attribute.kind == AttributeKind::Generated);
+    let omissions = generated.map(|column| {
+        let reason = format!("the generated column {} of {name} is not captured", quoted(&column.name));
+        let remedy = "Compute it in a view, or define it as a generated column in the target of a sink.".to_owned();
+        omission(source, name, OmittedPart::Column(column.name.clone()), reason, remedy)
+    });
+    omissions.collect()
+}
+
+fn omission(source: &DatabaseSource, table: &TableName, part: OmittedPart, reason: String, remedy: String) -> Omission {
+    Omission { table: table.clone(), topic: source.topic_of(table), part, reason, remedy }
+}

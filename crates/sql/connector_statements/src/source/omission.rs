@@ -1,0 +1,68 @@
+//! What a database has and its source does not capture, although the options select it (decision 295).
+
+use serde::{Deserialize, Serialize};
+
+use crate::source::{KnownDifference, SourceStatus, TableName};
+
+/// A row of `daybook.source_omissions`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Omission {
+    pub table: TableName,
+    /// The topic that the table has, or would have. It decides who may see the omission.
+    pub topic: String,
+    pub part: OmittedPart,
+    pub reason: String,
+    pub remedy: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OmittedPart {
+    Table,
+    /// Updates or deletes.
+    Changes,
+    Column(String),
+}
+
+impl OmittedPart {
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Table => "table",
+            Self::Changes => "changes",
+            Self::Column(_) => "column",
+        }
+    }
+
+    pub fn column(&self) -> Option<&str> {
+        if let Self::Column(name) = self { Some(name) } else { None }
+    }
+}
+
+impl SourceStatus {
+    /// Whether the database does not send the updates or deletes of the table that has this topic.
+    pub fn omits_changes(&self, topic: &str) -> bool {
+        self.omissions.iter().any(|omission| omission.part == OmittedPart::Changes && omission.topic == topic)
+    }
+
+    /// The field `omissions`, together with the stopped tables and the tables that can miss changes for other reasons.
+    pub fn all_omissions(&self) -> Vec<Omission> {
+        let stopped = self.stopped_tables().map(|(table, stop)| Omission {
+            table: table.name.clone(),
+            topic: table.topic.clone(),
+            part: OmittedPart::Table,
+            reason: stop.reason.clone(),
+            remedy: stop.remedy.clone(),
+        });
+
+        let missed = self.differences.iter().filter(|(_, difference)| *difference != KnownDifference::Collation);
+        let missed = missed.filter_map(|(topic, difference)| {
+            Some(Omission {
+                table: self.tables.iter().find(|table| table.topic == *topic)?.name.clone(),
+                topic: topic.clone(),
+                part: OmittedPart::Changes,
+                reason: difference.text().to_owned(),
+                remedy: "Do what the column warnings of daybook.sources says about this table.".to_owned(),
+            })
+        });
+        self.omissions.iter().cloned().chain(stopped).chain(missed).collect()
+    }
+}
