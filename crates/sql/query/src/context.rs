@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use datafusion::arrow::datatypes::{DataType, FieldRef};
+use datafusion::arrow::datatypes::{DataType, FieldRef, Schema};
 use datafusion::arrow::temporal_conversions::timestamp_ms_to_datetime;
 use datafusion::catalog::TableProvider;
 use datafusion::common::config::Dialect;
@@ -352,6 +352,18 @@ pub fn finish_view_plan(optimized: LogicalPlan) -> datafusion::common::Result<Lo
     shared_rows::without_sharing(optimized)
         .and_then(subquery_order::replace_placeholders)
         .and_then(clock::lift_from_joins)
+}
+
+/// The columns of a result, from those of its plan before and after optimization.
+///
+/// Only the optimized plan has the final Arrow types. But its annotations can be wrong, because the optimizer removes a
+/// cast that changes no bytes, such as that of a `uuid` to `text`.
+pub fn result_columns(planned: &Schema, optimized: &Schema) -> Schema {
+    let typed = planned.fields().iter().zip(optimized.fields()).map(|(planned, optimized)| match planned.data_type() {
+        kind if kind == optimized.data_type() => Arc::clone(planned),
+        _ => Arc::new((**planned).clone().with_data_type(optimized.data_type().clone())),
+    });
+    Schema::new(typed.collect::<Vec<_>>())
 }
 
 /// The successive attempts to give the planner the unique names that it requires.

@@ -20,13 +20,15 @@ pub(crate) mod row_locks;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable, Limit, LogicalPlan};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::Query;
 use daybook_handle::DefinitionKind;
-use daybook_query::{QueryContext, SqlError, cast_parameters, to_sql_error, transform_plan, visit_plan_expressions};
+use daybook_query::{
+    QueryContext, SqlError, cast_parameters, result_columns, to_sql_error, transform_plan, visit_plan_expressions,
+};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_statement::query::{PARAMETERS_MAX, give_position};
 use daybook_statement::{Kind, QueryStatement};
@@ -192,7 +194,7 @@ pub(crate) fn plan(
 
     let (plan, schema) = match context.optimize(&plan) {
         Ok(optimized) => {
-            let schema = output::schema(&with_types(plan.schema().as_arrow(), optimized.schema().as_arrow()));
+            let schema = output::schema(&result_columns(plan.schema().as_arrow(), optimized.schema().as_arrow()));
             (optimized, schema)
         }
         Err(error) => {
@@ -223,15 +225,6 @@ pub(crate) fn plan(
         is_rebuilt: names.from_log,
         locking: None,
     })
-}
-
-/// The planned columns with their final types, after coercion across all branches.
-fn with_types(planned: &Schema, optimized: &Schema) -> Schema {
-    let typed = planned.fields().iter().zip(optimized.fields()).map(|(planned, optimized)| match planned.data_type() {
-        kind if kind == optimized.data_type() => Arc::clone(planned),
-        _ => Arc::new((**planned).clone().with_data_type(optimized.data_type().clone())),
-    });
-    Schema::new(typed.collect::<Vec<_>>())
 }
 
 /// The parameter types known before planning, from the client and from casts.

@@ -34,6 +34,8 @@ pub(crate) type Restrict<'a> = &'a dyn Fn(Arc<dyn Names>) -> Arc<dyn Names>;
 /// A planned query.
 pub(crate) struct Compiled {
     pub plan: LogicalPlan,
+    /// The columns of the plan before it was optimized.
+    planned_columns: SchemaRef,
     context: QueryContext,
     /// The input relations, indexed by source id.
     pub inputs: Vec<Arc<Relation>>,
@@ -116,7 +118,9 @@ impl Compiled {
         restrict: Restrict<'_>,
     ) -> Result<Self, SqlError> {
         let context = QueryContext::in_time_zone(restrict(Arc::clone(names) as _), time_zone);
-        let plan = optimize_for_maintenance(context.maintainable_stored(select)?, context.state()).map_err(refused)?;
+        let plan = context.maintainable_stored(select)?;
+        let planned_columns = Arc::clone(plan.schema().inner());
+        let plan = optimize_for_maintenance(plan, context.state()).map_err(refused)?;
         let plan = daybook_query::finish_view_plan(plan).map_err(daybook_query::to_sql_error)?;
 
         let reads_stored_tables = names.reads_stored_tables;
@@ -158,6 +162,7 @@ impl Compiled {
         let definition_hash = xxhash_rust::xxh3::xxh3_128(texts.join("\0").as_bytes());
         Ok(Self {
             plan,
+            planned_columns,
             context,
             inputs,
             views,
@@ -185,6 +190,7 @@ impl Compiled {
         let plan = LogicalPlanBuilder::scan(TableReference::bare("rows"), source, None).and_then(|scan| scan.build());
         Ok(Self {
             plan: plan.map_err(to_sql_error)?,
+            planned_columns: relation.schema(),
             context: CONTEXT.clone(),
             inputs: vec![Arc::clone(relation)],
             views: Vec::new(),
@@ -277,7 +283,7 @@ impl Compiled {
 
     /// The columns of the result.
     pub fn schema(&self, dataflow: &Dataflow) -> SchemaRef {
-        self.table().map_or_else(|| output_schema(dataflow), TableDefinition::schema)
+        self.table().map_or_else(|| output_schema(&self.planned_columns, dataflow), TableDefinition::schema)
     }
 
     /// Encodes the rows of the result.
@@ -423,20 +429,29 @@ pub(crate) fn refused(error: CompileError) -> SqlError {
 }
 
 /// The result's columns, with PostgreSQL's names. As in a table, the type of an instant has the time zone UTC.
-pub(crate) fn output_schema(dataflow: &Dataflow) -> SchemaRef {
-    let schema = dataflow.schema();
-    let named = |field: &Arc<Field>| in_utc(field).with_name(daybook_query::output_name(field.name()));
-    Arc::new(Schema::new(schema.fields().iter().map(named).collect::<Vec<_>>()))
+///
+/// As in a query, the annotations of the types are those of the `planned` columns. See [`daybook_query::result_columns`].
+fn output_schema(planned: &Schema, dataflow: &Dataflow) -> SchemaRef {
+    let computed = dataflow.schema();
+    assert_eq!(planned.fields().len(), computed.fields().len(), "the optimizer keeps the columns of the result");
+
+    let columns = computed.fields().iter().zip(planned.fields()).map(|(field, planned)| {
+        in_utc(field).with_name(daybook_query::output_name(field.name())).with_metadata(planned.metadata().clone())
+    });
+    Arc::new(Schema::new(columns.collect::<Vec<_>>()))
 }
 
 /// Gives the changes of a dataflow the types of its [`output_schema`]. No value changes.
 pub(crate) fn with_output_types(changes: ZBatch, schema: &SchemaRef) -> Result<ZBatch, ArrowError> {
-    let columns = || changes.rows.columns().iter().zip(schema.fields());
-    if columns().all(|(column, field)| column.data_type() == field.data_type()) {
+    let has_type = |(own, field): (&Arc<Field>, &Arc<Field>)| {
+        own.data_type() == field.data_type() && own.metadata() == field.metadata()
+    };
+    if changes.rows.schema_ref().fields().iter().zip(schema.fields()).all(has_type) {
         return Ok(changes);
     }
 
-    let columns = columns().map(|(column, field)| cast(column, field.data_type())).collect::<Result<_, _>>()?;
+    let columns = changes.rows.columns().iter().zip(schema.fields());
+    let columns = columns.map(|(column, field)| cast(column, field.data_type())).collect::<Result<_, _>>()?;
     Ok(ZBatch { rows: RecordBatch::try_new(Arc::clone(schema), columns)?, weights: changes.weights })
 }
 

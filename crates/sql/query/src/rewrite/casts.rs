@@ -236,8 +236,11 @@ fn is_integer(data_type: &DataType) -> bool {
 }
 
 fn is_text(data_type: &DataType) -> bool {
-    matches!(
-        data_type,
-        DataType::Text | DataType::Varchar(None) | DataType::CharacterVarying(None) | DataType::String(None)
-    )
+    match data_type {
+        DataType::Text | DataType::Varchar(None) | DataType::CharacterVarying(None) | DataType::String(None) => true,
+        DataType::Custom(name, arguments) if arguments.is_empty() => {
+            matches!(super::result_names::last(name).as_deref(), Some("name" | "bpchar" | "text"))
+        }
+        _ => false,
+    }
 }

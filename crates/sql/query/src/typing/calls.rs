@@ -7,7 +7,7 @@ use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions::math::log10;
 use datafusion::functions_nested::expr_fn::cardinality;
 use datafusion::logical_expr::expr::ScalarFunction;
-use datafusion::logical_expr::{Expr, cast, lit, when};
+use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit, when};
 use daybook_function::{
     chosen_by_key, comparison_key, converted, failure, has_key, numeric_call, rectangular, round_to_even,
 };
@@ -59,6 +59,10 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
         "make_array" if kinds.iter().any(|kind| matches!(kind, DataType::List(_))) => {
             unify(&mut operands(&mut *args, schema))?;
             return Ok(Some(rectangular(call.func.call(take(args)))));
+        }
+        // The function would see the type of `x` in `x::text`, because the optimizer removes a cast that changes no bytes.
+        "pg_typeof" if matches!(&args[..], [value] if value.any_column_refs() && is_plain_text(value, schema)) => {
+            args[0] = lit("");
         }
         "pg_typeof" => args.iter_mut().for_each(|value| *value = narrowed(take(value))),
         "array_ndims" if args.len() == 1 => {
@@ -196,6 +200,11 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
         }
     }
     Ok(None)
+}
+
+/// Whether `value` is a text without the annotation of another type.
+fn is_plain_text(value: &Expr, schema: &DFSchema) -> bool {
+    value.to_field(schema).is_ok_and(|(_, field)| *field.data_type() == Utf8 && field.metadata().is_empty())
 }
 
 /// Converts a `numeric`, which Arrow would take for a string of bytes.

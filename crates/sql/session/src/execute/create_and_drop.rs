@@ -3,17 +3,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::Schema;
+use datafusion::logical_expr::LogicalPlan;
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::Topic;
 use daybook_command::{
     AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DropDefinition, Stage,
 };
-use daybook_query::{CreateView, QueryContext, SqlError, StoredQuery};
+use daybook_query::{CreateView, QueryContext, SqlError, StoredQuery, result_columns};
 use daybook_sql_catalog::{SqlCatalog, stored_text};
 use daybook_statement::{Drop, DropKind, QueryStatement};
 use daybook_table::{CreateTable, Inferred, Relation, TableDefinition, with_schema_ids};
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::Lsn;
+use daybook_value::type_of_field;
 use daybook_view::table_option_change;
 
 use super::pending::{change_definition, change_together, commit_pending};
@@ -144,9 +147,9 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
     let (checked, uses) = if view.materialized {
         let checked = session.shared.views.check_with(view, Arc::clone(&names.definitions)).map_err(moved)?;
         // Operand types are checked only in queries, because existing views must continue to run.
-        QueryContext::in_time_zone(Arc::clone(&names) as _, view.time_zone())
-            .plan_stored(&view.select)
-            .map_err(moved)?;
+        let context = QueryContext::in_time_zone(Arc::clone(&names) as _, view.time_zone());
+        let query = context.plan_stored(&view.select).map_err(moved)?;
+        check_types(&checked.schema, &query, &context).map_err(moved)?;
         refuse_stored_result(&names.uses().restricted)?;
         // An existing view can keep its state. If it does not, the commit makes this check.
         if !session.settings.partial_history() && names.definitions.get(&view.name).is_none() {
@@ -169,6 +172,29 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
     }
     let create = CreateDefinition { kind, name: view.name.clone(), text: stored, uses };
     create_definition(session, create, view.if_not_exists, tag, None).await
+}
+
+/// Fails unless the `columns` of a materialized view have the types that its `query` returns to a client.
+///
+/// A view is optimized with other rules than a query, so a fault in one of them could otherwise store another type.
+fn check_types(columns: &Schema, query: &LogicalPlan, context: &QueryContext) -> Result<(), SqlError> {
+    let first_difference = |returned: &Schema| {
+        let mut pairs = columns.fields().iter().zip(returned.fields());
+        let (stored, returned) = pairs.find(|(stored, returned)| type_of_field(stored) != type_of_field(returned))?;
+        Some((stored.name(), type_of_field(stored), type_of_field(returned)))
+    };
+
+    // Most types are final before optimization.
+    let planned = query.schema().as_arrow();
+    if first_difference(planned).is_none() {
+        return Ok(());
+    }
+
+    let returned = result_columns(planned, context.optimize(query)?.schema().as_arrow());
+    let Some((name, stored, returned)) = first_difference(&returned) else { return Ok(()) };
+    let message =
+        format!("column \"{name}\" would have the type {stored} in the view, but has the type {returned} in its query");
+    Err(SqlError::unsupported(message).with_hint("cast the column to the type that you need"))
 }
 
 /// The notice for a statement that moves an existing materialized view to `zone` without naming that zone.

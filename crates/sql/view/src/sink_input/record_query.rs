@@ -17,7 +17,7 @@ use daybook_types::{Offset, PartitionId};
 
 use super::keys::batch_of;
 use crate::columns::nullable;
-use crate::compiled::{Compiled, output_schema, refused};
+use crate::compiled::{Compiled, refused};
 use crate::runner::catching_panics;
 use crate::{LogChunks, Views};
 
@@ -72,7 +72,7 @@ impl RecordQuery {
             hidden,
             chunks: views.log_chunks().clone(),
             open_chunks: BTreeMap::new(),
-            schema: nullable(&output_schema(&dataflow)),
+            schema: nullable(&compiled.schema(&dataflow)),
             dataflow,
             account: Account::open(Owner::View { id, name: sink.view_name(), is_planning: false }),
         }))
