@@ -30,12 +30,13 @@ impl SqlCatalog {
     /// The columns of the table `name`. `None` if it is not a table.
     pub fn table_columns(&self, name: &str) -> Option<Vec<PresentColumn>> {
         let table = self.get(name).filter(|found| found.kind == DefinitionKind::Table)?.table().ok()?;
-        let present = |column: &Column| PresentColumn {
+        let present = |(at, column): (usize, &Column)| PresentColumn {
             name: column.name.clone(),
             ids: [column.id].into_iter().chain(column.predecessors.iter().copied()).collect(),
             category: Some(type_category(&column.field())),
+            is_in_primary_key: table.primary_key.contains(&at),
         };
-        Some(table.columns.iter().map(present).collect())
+        Some(table.columns.iter().enumerate().map(present).collect())
     }
 
     /// The columns of the table or view `name`.

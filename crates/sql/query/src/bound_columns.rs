@@ -49,6 +49,8 @@ struct RecordedInput {
     stand_in: Arc<dyn TableProvider>,
     /// Indexes into `columns`.
     read: BTreeSet<usize>,
+    /// Whether the query groups by its primary key to read other columns.
+    is_grouped_by_key: bool,
 }
 
 impl QueryContext {
@@ -119,6 +121,27 @@ impl InputColumns {
             }
         }
     }
+
+    /// The columns by which the query can group the table with the stored name `name` to read its other columns.
+    ///
+    /// A bound query keeps the key that the table had then. So it has the same groups after a change of the key.
+    pub(crate) fn grouping_key(&self, names: &dyn Names, name: &str) -> Vec<String> {
+        if let Self::Bound(select) = self
+            && let Some((_, bound)) = select.scope().bound_inputs().find(|(input, _)| input == name)
+        {
+            return bound.iter().filter(|column| column.is_grouping_key).map(|column| column.name.clone()).collect();
+        }
+        let present = names.table_columns(name).unwrap_or_default();
+        present.into_iter().filter(|column| column.is_in_primary_key).map(|column| column.name).collect()
+    }
+
+    /// Records that the query depends on the result of [`Self::grouping_key`].
+    pub(crate) fn note_grouping_key(&self, name: &str) {
+        let Self::Recorded(recorder) = self else { return };
+        for input in recorder.0.lock().iter_mut().filter(|input| input.name == name) {
+            input.is_grouped_by_key = true;
+        }
+    }
 }
 
 impl Recorder {
@@ -132,8 +155,13 @@ impl Recorder {
 
     fn record(&self, name: &str, columns: Vec<PresentColumn>, rows: &dyn TableProvider) -> Arc<dyn TableProvider> {
         let stand_in: Arc<dyn TableProvider> = Arc::new(EmptyTable::new(rows.schema()));
-        let name = name.to_owned();
-        self.0.lock().push(RecordedInput { name, columns, stand_in: Arc::clone(&stand_in), read: BTreeSet::new() });
+        self.0.lock().push(RecordedInput {
+            name: name.to_owned(),
+            columns,
+            stand_in: Arc::clone(&stand_in),
+            read: BTreeSet::new(),
+            is_grouped_by_key: false,
+        });
         stand_in
     }
 
@@ -154,7 +182,11 @@ impl Recorder {
 
         let mut inputs = BTreeMap::new();
         for (name, (columns, read)) in merged {
-            let columns = columns.iter().enumerate().map(|(at, column)| BoundColumn::of(column, read.contains(&at)));
+            let is_grouped_by_key = recorded.iter().any(|input| input.name == *name && input.is_grouped_by_key);
+            let columns = columns.iter().enumerate().map(|(at, column)| BoundColumn {
+                is_grouping_key: is_grouped_by_key && column.is_in_primary_key,
+                ..BoundColumn::of(column, read.contains(&at))
+            });
             inputs.insert(name.clone(), columns.collect());
         }
         inputs

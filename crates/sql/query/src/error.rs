@@ -9,6 +9,9 @@ use daybook_text::sqlstate;
 use crate::SqlError;
 use crate::rewrite::without_marks;
 
+/// Occurs in the names of the columns and relations that the planner adds. A message must not show them.
+const INTERNAL_PREFIX: &str = "daybook_";
+
 /// Converts an error of DataFusion or Arrow. A [`SqlError`] that is wrapped in it keeps its code.
 pub fn to_sql_error(error: impl Into<DataFusionError>) -> SqlError {
     let error = from_datafusion(&error.into());
@@ -74,7 +77,8 @@ fn from_schema(error: &SchemaError) -> SqlError {
         SchemaError::FieldNotFound { field, valid_fields } => {
             let mut error =
                 SqlError::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{}\" does not exist", field.flat_name()));
-            let names: Vec<_> = valid_fields.iter().map(|column| column.name.as_str()).collect();
+            let names = valid_fields.iter().map(|column| column.name.as_str());
+            let names: Vec<_> = names.filter(|name| !name.contains(INTERNAL_PREFIX)).collect();
             if let Some(near) = nearest(&field.name, &names) {
                 error = error.with_hint(format!("perhaps you meant the column \"{near}\""));
             } else if !names.is_empty() {
@@ -166,6 +170,11 @@ fn cast(message: &str) -> SqlError {
 }
 
 fn from_plan(message: &str) -> SqlError {
+    if let Some(column) = ungrouped_column(message) {
+        let message =
+            format!("column \"{column}\" must appear in the GROUP BY clause or be used in an aggregate function");
+        return SqlError::new(sqlstate::GROUPING_ERROR, message);
+    }
     if let Some(name) = message.strip_prefix("Invalid function '").and_then(|rest| rest.split('\'').next()) {
         let error = SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("function \"{name}\" does not exist"));
         return match message.split("Did you mean '").nth(1).and_then(|rest| rest.split('\'').next()) {
@@ -207,6 +216,16 @@ fn from_plan(message: &str) -> SqlError {
         return SqlError::unsupported(message);
     }
     SqlError::new(sqlstate::SYNTAX_ERROR, message)
+}
+
+/// The column that the planner reports as not grouped. The rest of its message lists the keys by their internal names.
+fn ungrouped_column(message: &str) -> Option<&str> {
+    let (_, rest) = message.split_once("While expanding wildcard, column \"")?;
+    let (column, _) = rest.split_once("\" must appear in the GROUP BY clause")?;
+    Some(match column.split_once('.') {
+        Some((relation, name)) if relation.starts_with(INTERNAL_PREFIX) => name,
+        _ => column,
+    })
 }
 
 /// Replaces the names of the most common Arrow types.

@@ -54,6 +54,9 @@ pub struct BoundColumn {
     /// If it is read, its [`PresentColumn::category`] at that time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub category: Option<String>,
+    /// Whether it was a part of the primary key, and the text groups by that key to read other columns.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_grouping_key: bool,
 }
 
 /// A column as its relation has it now.
@@ -64,6 +67,7 @@ pub struct PresentColumn {
     pub ids: Vec<ColumnId>,
     /// The kind of its type, such as `number`. `None` in a view.
     pub category: Option<String>,
+    pub is_in_primary_key: bool,
 }
 
 /// The bound columns of one input, matched with its present ones.
@@ -114,7 +118,7 @@ impl Scope {
 impl BoundColumn {
     pub fn of(column: &PresentColumn, is_read: bool) -> Self {
         let category = column.category.clone().filter(|_| is_read);
-        Self { name: column.name.clone(), id: column.ids.first().copied(), input_name: None, is_read, category }
+        Self { name: column.name.clone(), id: column.ids.first().copied(), is_read, category, ..Self::default() }
     }
 
     fn name_in_input(&self) -> &str {

@@ -72,6 +72,16 @@ impl<'a> Provider<'a> {
         Ok(names)
     }
 
+    /// The primary key of the table with this stored name, for `GROUP BY`. Empty if there is none.
+    pub(crate) fn grouping_key(&self, table: &str) -> Vec<String> {
+        self.context.input_columns.grouping_key(&**self.context.names(), table)
+    }
+
+    /// Records that the query is valid only with that key.
+    pub(crate) fn note_grouping_key(&self, table: &str) {
+        self.context.input_columns.note_grouping_key(table);
+    }
+
     /// The columns of `events(…)` or `records(…)`, if the query may read the topic.
     pub(crate) fn topic_column_names(&self, function: &str, topic: Option<&str>) -> Option<Vec<String>> {
         self.topic_rows(function, topic).ok().map(|rows| field_names(&*rows))

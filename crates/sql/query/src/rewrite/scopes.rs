@@ -4,7 +4,10 @@
 //! DataFusion identifies a column by its name and that of its relation, and moves conditions from one level of a query to
 //! another. A relation therefore gets a marked name if an enclosing query has one of the same name (decision 50).
 //! All other names are left to the planner, which also reports unknown ones.
+//!
+//! `grouping_keys` uses the resolved names to complete a `GROUP BY` that has a primary key.
 
+mod grouping_keys;
 mod joins;
 mod positions;
 mod references;
@@ -22,6 +25,7 @@ use super::result_names::{folded, last};
 use super::{named_windows, output_name};
 use crate::SqlError;
 use crate::bind::provider::Provider;
+use grouping_keys::TableColumns;
 use with_queries::WithQuery;
 
 /// Expects that every computed column has an alias. `is_retry` is set if the planner has reported an ambiguous name.
@@ -66,6 +70,8 @@ struct Scope {
     is_before_lateral: bool,
     /// The aliases of the select list. In HAVING and ORDER BY, the planner prefers them to the columns of enclosing queries.
     aliases: Vec<String>,
+    /// The columns that subqueries have named without a relation so far.
+    named_by_subqueries: Vec<String>,
 }
 
 #[derive(Clone)]
@@ -77,6 +83,8 @@ struct Relation {
     /// The name of a table without an alias, as written. Only such a relation can be referred to with a schema.
     table: Option<Vec<String>>,
     columns: ColumnNames,
+    /// Set if each of its rows is one row of a table or a view.
+    source: Option<TableColumns>,
 }
 
 impl Relation {
@@ -266,6 +274,7 @@ impl Resolver<'_> {
         scope.replace_window_bounds(&mut select.projection)?;
         scope.distinguish(&mut select.projection, &outputs)?;
         positions::resolve(select, &scope)?;
+        grouping_keys::add_dependent_columns(select, order, &scope, self.provider);
         if !self.scopes.is_empty() {
             sort_keys::qualify(select, order, &scope);
         }

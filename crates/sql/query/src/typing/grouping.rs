@@ -21,14 +21,18 @@ use super::numbers::narrowed;
 use super::projection::{named, project};
 use super::{compared_text, json};
 use crate::walk::plan::{columns, on_expr, transform_expr};
+use crate::workarounds::dependencies::is_extra_key;
 
 pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     let mut names = node.schema.columns();
     // A key can be written twice, but has only one column.
     let mut seen = HashSet::new();
     node.group_expr.retain(|key| seen.insert(key.clone()));
-    if node.group_expr.pop_if(|key| crate::workarounds::dependencies::is_extra_key(key)).is_some() {
-        names.remove(node.group_expr.len());
+    // The keys after the extra one depend on a primary key. They have the same bytes in all rows of a group.
+    let written_keys = node.group_expr.iter().take_while(|key| !is_extra_key(key)).count();
+    if written_keys < node.group_expr.len() {
+        node.group_expr.remove(written_keys);
+        names.remove(written_keys);
     }
     let (group_names, call_names) = names.split_at(names.len() - node.aggr_expr.len());
     let has_sets = matches!(node.group_expr[..], [Expr::GroupingSet(_)]);
@@ -41,7 +45,7 @@ pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     let mut calls = Calls::new(&schema);
     for (at, (group, name)) in node.group_expr.iter_mut().zip(group_names).enumerate().filter(|_| !has_sets) {
         let value = narrowed(take(group));
-        *group = if needs_key(&value, &schema) {
+        *group = if at < written_keys && needs_key(&value, &schema) {
             keyed.push((at, value.clone()));
             group_key(value, &schema).alias(format!("daybook_group{at}"))
         } else {

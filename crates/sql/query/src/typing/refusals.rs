@@ -21,6 +21,7 @@ use crate::SqlError;
 use crate::rewrite::repeated_random_value;
 use crate::typing::constants::is_comparison;
 use crate::walk::plan::columns;
+use crate::workarounds::dependencies::is_extra_key;
 
 /// 100,000 years, as intervals are compared. With a longer offset, the bound of a frame could overflow.
 const OFFSET_DAYS_MAX: i64 = 36_000_000;
@@ -65,7 +66,9 @@ pub(super) fn node(node: &LogicalPlan, schema: &DFSchema) -> Result<()> {
     node.apply_expressions(|value| whole_subscript(value, schema))?;
     match node {
         LogicalPlan::Sort(sort) => keys(sorted(&sort.expr), schema),
-        LogicalPlan::Aggregate(aggregate) => keys(&aggregate.group_expr, schema),
+        LogicalPlan::Aggregate(aggregate) => {
+            keys(aggregate.group_expr.iter().take_while(|key| !is_extra_key(key)), schema)
+        }
         LogicalPlan::Distinct(Distinct::All(input)) => keys(&columns(input), schema),
         LogicalPlan::Distinct(Distinct::On(own)) if own.on_expr.iter().any(Expr::is_volatile) => {
             Err(external(repeated_random_value()))

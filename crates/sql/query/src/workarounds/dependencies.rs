@@ -31,23 +31,34 @@ pub(crate) fn hide_from_planner(query: &mut Query) {
     let _ = walk(query, &mut ExtraKeys);
 }
 
+/// Appends columns that have one value in each group of `keys`. They follow the constant, so that the typing pass can
+/// tell them from the keys that were written.
+pub(crate) fn append_dependent_keys(keys: &mut Vec<ast::Expr>, dependent: Vec<ast::Expr>) {
+    append_extra_key(keys);
+    keys.extend(dependent);
+}
+
 /// The typing pass removes the constant again.
 pub(crate) fn is_extra_key(key: &Expr) -> bool {
     *key == lit(EXTRA_KEY)
+}
+
+fn append_extra_key(keys: &mut Vec<ast::Expr>) {
+    let is_set = |key: &ast::Expr| {
+        matches!(key, ast::Expr::Rollup(_) | ast::Expr::Cube(_) | ast::Expr::GroupingSets(_) | ast::Expr::Tuple(_))
+    };
+    let extra = ast::Expr::value(Value::SingleQuotedString(EXTRA_KEY.to_owned()));
+    if !keys.is_empty() && !keys.iter().any(is_set) && !keys.contains(&extra) {
+        keys.push(extra);
+    }
 }
 
 struct ExtraKeys;
 
 impl Pass for ExtraKeys {
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
-        let is_set = |key: &ast::Expr| {
-            matches!(key, ast::Expr::Rollup(_) | ast::Expr::Cube(_) | ast::Expr::GroupingSets(_) | ast::Expr::Tuple(_))
-        };
-        if let GroupByExpr::Expressions(keys, _) = &mut select.group_by
-            && !keys.is_empty()
-            && !keys.iter().any(is_set)
-        {
-            keys.push(ast::Expr::value(Value::SingleQuotedString(EXTRA_KEY.to_owned())));
+        if let GroupByExpr::Expressions(keys, _) = &mut select.group_by {
+            append_extra_key(keys);
         }
         ControlFlow::Continue(())
     }

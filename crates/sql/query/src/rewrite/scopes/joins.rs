@@ -51,7 +51,11 @@ impl Resolver<'_> {
         let mut left = self.factor(&mut table.relation, before, &Scope::default())?;
         for join in &mut table.joins {
             let mark = self.time_mark(join, &mut left)?;
-            let right = self.factor(&mut join.relation, before, &left)?;
+            let mut right = self.factor(&mut join.relation, before, &left)?;
+            if mark.is_some() {
+                // A join at a time can return several versions of the row with one key.
+                right.relations.iter_mut().for_each(|relation| relation.source = None);
+            }
             let constraint = constraint(&mut join.join_operator);
             if constraint.as_ref().is_some_and(|(_, optional)| optional.left) {
                 without_lateral(&mut join.relation)?;
@@ -88,6 +92,7 @@ impl Resolver<'_> {
 
     fn factor(&mut self, factor: &mut TableFactor, before: &Scope, left: &Scope) -> Result<Scope, SqlError> {
         let mut table = None;
+        let source = self.source_of(factor);
         let visible = || {
             let mut visible = Scope { is_before_lateral: true, ..before.clone() };
             visible.append(left.clone());
@@ -120,10 +125,11 @@ impl Resolver<'_> {
             qualifier = vec![quoted(&name)];
             alias.get_or_insert_with(|| table_alias(&name)).name = quoted(&name);
         }
+        let source = source.map(|source| source.or_all(columns.as_deref()));
         if let Some(alias) = alias {
             columns = renamed(columns, alias);
         }
-        let relation = Relation { name, qualifier, table, columns };
+        let relation = Relation { name, qualifier, table, columns, source };
         let columns = relation.columns.iter().flatten().map(|name| InputColumn {
             name: output_name(name).to_owned(),
             value: relation.column(name),
@@ -356,7 +362,7 @@ fn constraint(operator: &mut JoinOperator) -> Option<(&mut JoinConstraint, Optio
     Some((on, Optional { left, right }))
 }
 
-fn parts(name: &ObjectName) -> Vec<String> {
+pub(super) fn parts(name: &ObjectName) -> Vec<String> {
     name.0.iter().filter_map(|part| part.as_ident().map(folded)).collect()
 }
 

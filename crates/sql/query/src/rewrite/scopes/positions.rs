@@ -87,7 +87,7 @@ fn by_position_if_number(key: &mut Expr, projection: &[SelectItem], scope: &Scop
     }
 }
 
-fn position(key: &mut Expr) -> Option<usize> {
+pub(super) fn position(key: &mut Expr) -> Option<usize> {
     without_parentheses(key);
     let Expr::Value(value) = key else { return None };
     if let Value::Number(digits, _) = &value.value { digits.parse().ok() } else { None }

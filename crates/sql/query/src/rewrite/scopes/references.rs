@@ -76,9 +76,18 @@ impl Resolver<'_> {
         Ok(())
     }
 
-    fn reference(&self, expr: &mut Expr) -> Result<(), SqlError> {
+    /// If `name` is a column of an enclosing query, records that in the scope of that query.
+    fn note_outer_column(&mut self, name: String) {
+        let Some(level) = self.scopes.iter().rposition(|scope| scope.has(&name)) else { return };
+        if level + 1 < self.scopes.len() {
+            self.scopes[level].named_by_subqueries.push(name);
+        }
+    }
+
+    fn reference(&mut self, expr: &mut Expr) -> Result<(), SqlError> {
         match expr {
             Expr::Identifier(name) => {
+                self.note_outer_column(folded(name));
                 if let Some(value) = self.unqualified(&folded(name))? {
                     *expr = value;
                 }
