@@ -42,7 +42,7 @@ impl Resolver<'_> {
             let joined = self.joined(table, &scope)?;
             scope.append(joined);
         }
-        scope.needs_expansion |= count_present_rows(select, order, &scope)?;
+        scope.needs_expansion |= count_present_rows(select, order, &scope, &self.scopes)?;
         Ok(scope)
     }
 
@@ -271,8 +271,13 @@ fn take(scope: &mut Scope, name: &str, side: &str) -> Result<InputColumn, SqlErr
 }
 
 /// Makes `count(b.*)` skip the rows in which an outer join has no row of `b`, and `to_json(b)` return NULL for them.
-/// Returns whether a column was added for that.
-fn count_present_rows(select: &mut Select, order: &mut [OrderByExpr], scope: &Scope) -> Result<bool, SqlError> {
+/// Returns whether a column was added for that. `outer` has the scopes of the enclosing queries.
+fn count_present_rows(
+    select: &mut Select,
+    order: &mut [OrderByExpr],
+    scope: &Scope,
+    outer: &[Scope],
+) -> Result<bool, SqlError> {
     // The row of a table has its own column names, but the scope only knows those of its alias.
     let mut all = Vec::new();
     select.from.iter_mut().for_each(|table| optional_factors(table, true, &mut all));
@@ -288,6 +293,7 @@ fn count_present_rows(select: &mut Select, order: &mut [OrderByExpr], scope: &Sc
     let names: Vec<_> = optional.iter().map(|factor| written_name(factor)).collect();
     let mut counted = HashSet::new();
     let mut count = |expr: &mut Expr| {
+        counted_relation_as_wildcard(expr, scope, outer);
         rows_as_json(expr, &mut |table| {
             let columns = scope
                 .relation(table)
@@ -335,6 +341,20 @@ fn count_present_rows(select: &mut Select, order: &mut [OrderByExpr], scope: &Sc
         *factor = selected(&format!("*, true AS {PRESENT}"), factor.clone(), table_alias(&own.name))?;
     }
     Ok(!counted.is_empty())
+}
+
+/// `count(b)` is `count(b.*)` if `b` is a relation, and no visible column has that name.
+fn counted_relation_as_wildcard(expr: &mut Expr, scope: &Scope, outer: &[Scope]) {
+    let Expr::Function(function) = expr else { return };
+    let FunctionArguments::List(list) = &mut function.args else { return };
+    let [FunctionArg::Unnamed(argument)] = &mut list.args[..] else { return };
+    let FunctionArgExpr::Expr(Expr::Identifier(name)) = &*argument else { return };
+
+    let name = folded(name);
+    let can_be_column = outer.iter().chain([scope]).any(|own| own.is_partial || own.has(&name));
+    if last(&function.name).as_deref() == Some("count") && !can_be_column && scope.relation(&name).is_some() {
+        *argument = FunctionArgExpr::QualifiedWildcard(vec![quoted(&name)].into());
+    }
 }
 
 /// Collects the relations that an outer join can replace by NULLs.
