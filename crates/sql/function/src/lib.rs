@@ -45,6 +45,7 @@ mod overloads;
 mod patterns;
 mod quantified;
 mod regexp;
+mod row_counts;
 mod session;
 mod session_window;
 mod strings;
@@ -85,6 +86,7 @@ pub use overloads::{
     Parameter, Type, adds_time_zone, bind, check_texts, function as overloaded, move_to_utc, parameters,
 };
 pub use quantified::QUANTIFIED;
+pub use row_counts::{WITH_TIES_MARK, last_row, skipped_rows};
 pub use session::{FunctionSettings, VERSION};
 pub use session_window::{SESSION_END, SESSION_START};
 pub use text::texts;
@@ -108,6 +110,7 @@ pub fn register(state: &mut SessionState, settings: FunctionSettings<'_>) {
         optional::functions(),
         ordered_sets::functions(),
         quantified::functions(),
+        row_counts::functions(),
         session::functions(settings),
         text::functions(),
         time::functions(settings.time_zone),

@@ -5,6 +5,7 @@ pub(crate) mod grouped_subqueries;
 pub(crate) mod operators;
 pub(crate) mod provider;
 pub(crate) mod types;
+mod with_ties;
 
 use datafusion::arrow::datatypes::FieldRef;
 use datafusion::logical_expr::LogicalPlan;
@@ -30,6 +31,7 @@ pub(crate) fn plan(
         .sql_statement_to_plan_with_context(Statement::Query(Box::new(query)), &mut context)
         .and_then(|plan| if provider.reads_views() { expansion::check_size(&plan).map(|()| plan) } else { Ok(plan) })
         .and_then(|plan| if has_hidden_types { with_queries::restore_types(plan) } else { Ok(plan) })
+        .and_then(with_ties::replace)
         .and_then(grouped_subqueries::read_grouped_operands)
         .and_then(|plan| correlated_subqueries::refuse_shared_random_values(plan, &with))
         .map_err(to_sql_error)

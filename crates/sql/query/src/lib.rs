@@ -27,6 +27,7 @@
 //! - Operators and casts: `bind/operators` and `rewrite`. Enums, `citext`, `char(n)` and `money`:
 //!   `typing/compared_text`.
 //! - Which rows `FOR UPDATE` and `FOR SHARE` lock: `row_locks`.
+//! - `FETCH FIRST … WITH TIES`: `bind/with_ties`. `GROUP BY` a primary key: `rewrite/scopes/grouping_keys`.
 //! - The limits of nested views: `bind/expansion`.
 //! - Time windows: `parse/time_windows`. `now()` in views: `time/clock`.
 //! - Which rows are final, and `EMIT ON WINDOW CLOSE`: `time/finality` and `time/emit`.
@@ -58,6 +59,7 @@ mod query_memory;
 mod rewrite;
 mod row_filter;
 mod row_locks;
+mod row_range;
 mod scope;
 mod settings;
 mod shared_rows;

@@ -220,6 +220,10 @@ impl Taker<'_> {
             return Ok(());
         }
         if is_inner && is_limited(query) {
+            // Further sort keys would change which rows are tied.
+            if query.fetch.as_ref().is_some_and(|fetch| fetch.with_ties) {
+                return Err(not_allowed("in a subquery that has both OFFSET and WITH TIES"));
+            }
             break_ties(query, &keys);
         }
 

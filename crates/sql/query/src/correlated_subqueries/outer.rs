@@ -11,7 +11,6 @@ use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, DFSchema, JoinType, NullEquality, Result, ScalarValue, TableReference, not_impl_err};
 use datafusion::functions_aggregate::expr_fn::count;
 use datafusion::functions_window::expr_fn::row_number;
-use datafusion::logical_expr::logical_plan::{FetchType, SkipType};
 use datafusion::logical_expr::utils::conjunction;
 use datafusion::logical_expr::{
     Aggregate, Distinct, Expr, ExprFunctionExt, Join, Limit, LogicalPlan, LogicalPlanBuilder, Operator, SortExpr,
@@ -21,6 +20,7 @@ use daybook_function::{exact_key, single_outer_row, value_of_exact_key};
 
 use super::free_columns::free_columns;
 use super::{has_random_values, size};
+use crate::row_range::RowRange;
 use crate::shared_rows::check_repeatable;
 use crate::walk::plan::transform_expr;
 
@@ -175,12 +175,17 @@ impl Outer {
             }
             LogicalPlan::Distinct(Distinct::On(own)) => {
                 let order = own.sort_expr.as_deref().unwrap_or_default();
-                let rows = LogicalPlanBuilder::from(self.first(&own.input, &own.on_expr, order, 0, Some(1))?);
+                let rows = LogicalPlanBuilder::from(self.first(
+                    &own.input,
+                    &own.on_expr,
+                    order,
+                    RowRange::constant(0, Some(1)),
+                )?);
                 rows.project(self.own().chain(named(self.all_inside(&own.select_expr)?, &own.schema)))?.build()
             }
             LogicalPlan::Sort(sort) => match sort.fetch {
                 None => self.with(&sort.input),
-                Some(fetch) => self.first(&sort.input, &[], &sort.expr, 0, Some(fetch)),
+                Some(fetch) => self.first(&sort.input, &[], &sort.expr, RowRange::constant(0, Some(fetch))),
             },
             LogicalPlan::Limit(limit) => self.limit(limit, &limit.input),
             LogicalPlan::Aggregate(aggregate) => self.aggregate(aggregate),
@@ -280,36 +285,26 @@ impl Outer {
             LogicalPlan::SubqueryAlias(alias) => return self.renamed(self.limit(limit, &alias.input)?, &alias.schema),
             _ => {}
         }
-        let (SkipType::Literal(skip), FetchType::Literal(fetch)) = (limit.get_skip_type()?, limit.get_fetch_type()?)
-        else {
-            return not_impl_err!("LIMIT and OFFSET must be constant numbers in a correlated subquery");
-        };
+        let range = RowRange::of(limit)?;
         match input {
-            LogicalPlan::Sort(sort) if sort.fetch.is_none() => self.first(&sort.input, &[], &sort.expr, skip, fetch),
-            _ => self.first(input, &[], &[], skip, fetch),
+            LogicalPlan::Sort(sort) if sort.fetch.is_none() => self.first(&sort.input, &[], &sort.expr, range),
+            _ => self.first(input, &[], &[], range),
         }
     }
 
     /// The first rows of `input` in that order, for each outer row and each value of `keys`.
-    fn first(
-        &self,
-        input: &LogicalPlan,
-        keys: &[Expr],
-        order: &[SortExpr],
-        skip: usize,
-        fetch: Option<usize>,
-    ) -> Result<LogicalPlan> {
+    fn first(&self, input: &LogicalPlan, keys: &[Expr], order: &[SortExpr], range: RowRange) -> Result<LogicalPlan> {
         let order = order.iter().map(|by| Ok(by.with_expr(self.inside(&by.expr)?))).collect::<Result<Vec<_>>>()?;
         let number = row_number().partition_by(self.own().chain(self.all_inside(keys)?).collect());
         let number = if order.is_empty() { number.build()? } else { number.order_by(order).build()? };
         let numbered = LogicalPlanBuilder::from(self.with(input)?).window([number])?.build()?;
         let Some(number) = numbered.schema().columns().pop().map(Expr::Column) else { return Ok(numbered) };
         let mut rows = LogicalPlanBuilder::from(numbered);
-        if let Some(fetch) = fetch {
-            rows = rows.filter(number.clone().lt_eq(lit(skip.saturating_add(fetch) as u64)))?;
+        if let Some(last) = range.last {
+            rows = rows.filter(number.clone().lt_eq(last))?;
         }
-        if skip > 0 {
-            rows = rows.filter(number.gt(lit(skip as u64)))?;
+        if let Some(skipped) = range.skipped {
+            rows = rows.filter(number.gt(skipped))?;
         }
         self.renamed(rows.build()?, input.schema())
     }

@@ -5,6 +5,7 @@ use datafusion::sql::sqlparser::ast::{
     FunctionArgExpr, FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident, LimitClause,
     ObjectNamePart, OrderBySort, Query, SetExpr, TimezoneInfo, UnaryOperator, Value,
 };
+use daybook_function::WITH_TIES_MARK;
 
 use super::arguments;
 use super::literals::{string, text};
@@ -248,10 +249,11 @@ pub(super) fn merge_parenthesized(query: &mut Query) {
     }
 }
 
-/// `FETCH FIRST n ROWS ONLY` is `LIMIT n`.
+/// `FETCH FIRST n ROWS ONLY` is `LIMIT n`. For `WITH TIES`, that limit gets a mark.
 pub(super) fn fetch_first(query: &mut Query) {
-    let Some(fetch) = query.fetch.take_if(|fetch| !fetch.with_ties && !fetch.percent) else { return };
-    let rows = fetch.quantity.or_else(|| Some(Expr::value(Value::Number("1".into(), false))));
+    let Some(fetch) = query.fetch.take_if(|fetch| !fetch.percent) else { return };
+    let count = fetch.quantity.unwrap_or_else(|| Expr::value(Value::Number("1".into(), false)));
+    let rows = Some(if fetch.with_ties { call(WITH_TIES_MARK, vec![count]) } else { count });
     match &mut query.limit_clause {
         Some(LimitClause::LimitOffset { limit, .. }) => *limit = rows,
         limit => *limit = Some(LimitClause::LimitOffset { limit: rows, offset: None, limit_by: vec![] }),
