@@ -16,6 +16,7 @@ use daybook_value::calendar::{
 };
 use daybook_value::{TimeError, Zone, date_of_text, interval_of_text, time_of_text, timestamp_of_text};
 
+pub(super) use arithmetic::interval_between;
 pub(super) use fields::extract_from_dates;
 
 use crate::Function;
@@ -103,8 +104,23 @@ pub(super) struct Span {
 
 impl Span {
     pub fn of(row: &Row<'_>, at: usize) -> Self {
-        let value = row.interval(at);
+        Self::of_value(row.interval(at))
+    }
+
+    fn of_value(value: IntervalMonthDayNano) -> Self {
         Self { months: value.months.into(), days: value.days.into(), micros: value.nanoseconds / 1000 }
+    }
+
+    /// Fails if a field is too large.
+    fn value(self) -> Answer<IntervalMonthDayNano> {
+        match (self.months.try_into(), self.days.try_into(), self.micros.checked_mul(1000)) {
+            (Ok(months), Ok(days), Some(nanos)) => Ok(IntervalMonthDayNano::new(months, days, nanos)),
+            _ => Err(out_of_range("interval")),
+        }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self { months: self.months + other.months, days: self.days + other.days, micros: self.micros + other.micros }
     }
 
     fn negated(self) -> Self {
@@ -152,10 +168,7 @@ pub(super) fn date(days: i64) -> Answer {
 }
 
 fn interval(months: i64, days: i64, micros: i64) -> Answer {
-    match (months.try_into(), days.try_into(), micros.checked_mul(1000)) {
-        (Ok(months), Ok(days), Some(nanos)) => Ok(IntervalMonthDayNano::new(months, days, nanos).into()),
-        _ => Err(out_of_range("interval")),
-    }
+    Span { months, days, micros }.value().map(Datum::from)
 }
 
 fn out_of_range(what: &str) -> SqlError {

@@ -1,5 +1,6 @@
 //! Arithmetic on dates, times and intervals.
 
+use datafusion::arrow::datatypes::IntervalMonthDayNano;
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::Zone;
 use daybook_value::calendar::{DAY_MICROS, TIMESTAMPS, civil, days_of_month, days_since_1970};
@@ -89,8 +90,19 @@ pub(super) const TABLE: Table = &[
     ("overlaps(time?, time?, time?, time?) bool", |row| Ok(overlaps(row).into())),
 ];
 
+/// `low + (high - low) * part`, where `part` is between 0 and 1.
+pub(crate) fn interval_between(
+    low: IntervalMonthDayNano,
+    high: IntervalMonthDayNano,
+    part: f64,
+) -> Answer<IntervalMonthDayNano> {
+    let low = Span::of_value(low);
+    let difference = Span::of_value(high).plus(low.negated());
+    low.plus(scaled_span(difference, &|field| field * part)?).value()
+}
+
 fn sum(left: Span, right: Span) -> Answer {
-    interval(left.months + right.months, left.days + right.days, left.micros + right.micros)
+    left.plus(right).value().map(Datum::from)
 }
 
 fn totals(row: &Row<'_>) -> Answer<Span> {
@@ -158,8 +170,12 @@ fn distance(end: i64, start: i64) -> Answer<i64> {
     end.checked_sub(start).ok_or_else(|| out_of_range("interval"))
 }
 
-/// A fraction of a month becomes days, and a fraction of a day becomes time. Both are rounded to six decimal places.
 fn scaled(span: Span, scale: &dyn Fn(f64) -> f64) -> Answer {
+    scaled_span(span, scale)?.value().map(Datum::from)
+}
+
+/// A fraction of a month becomes days, and a fraction of a day becomes time. Both are rounded to six decimal places.
+fn scaled_span(span: Span, scale: &dyn Fn(f64) -> f64) -> Answer<Span> {
     let [months, days, micros] = [span.months, span.days, span.micros].map(|part| scale(part as f64));
     if !(months + days + micros).is_finite() {
         return Err(out_of_range("interval"));
@@ -167,7 +183,8 @@ fn scaled(span: Span, scale: &dyn Fn(f64) -> f64) -> Answer {
     let more_days = micros_of(months.fract() * 30.0) as f64 / 1e6;
     let more_micros = micros_of((days.fract() + more_days - more_days.trunc()) * 86_400.0);
     let days = (days as i64).saturating_add(more_days as i64 + more_micros / DAY_MICROS);
-    interval(months as i64, days, (micros + (more_micros % DAY_MICROS) as f64).round_ties_even() as i64)
+    let micros = (micros + (more_micros % DAY_MICROS) as f64).round_ties_even() as i64;
+    Ok(Span { months: months as i64, days, micros })
 }
 
 /// The difference of each field of the local times. A missing month has the length of the earlier time's month.

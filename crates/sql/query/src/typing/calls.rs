@@ -164,7 +164,7 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
         }
         // The cast around this call rounds exact numbers itself.
         "daybook_round" if widest.is_none_or(|class| class < Class::Real) => return Ok(args.pop()),
-        "percentile_cont_of" => convert_all(&mut operands(args, schema), &Float64)?,
+        "percentile_cont_of" | "percentile_disc_of" if args.len() == 2 => percentile(name, args, schema)?,
         "abs" if common(&kinds, true) == NUMERIC => return numeric_call(name, take(args)).map(Some),
         "abs" => unify(&mut operands(args, schema))?,
         "gcd" | "lcm" | "div" | "scale" | "min_scale" | "trim_scale" | "factorial" => {
@@ -200,6 +200,18 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
         }
     }
     Ok(None)
+}
+
+/// Converts the fractions of a percentile to doubles, and also the numbers between which it interpolates.
+fn percentile(name: &str, args: &mut [Expr], schema: &DFSchema) -> Result<()> {
+    let values = type_of(&args[0], schema);
+    if name == "percentile_cont_of" && !matches!(element(&values), DataType::Interval(_)) {
+        convert_all(&mut operands(&mut *args, schema), &Float64)
+    } else if type_of(&args[1], schema).is_nested() || type_of(&args[1], schema) == NUMERIC {
+        convert_all(&mut operands(&mut args[1..], schema), &Float64)
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether `value` is a text without the annotation of another type.
