@@ -9,7 +9,7 @@ use datafusion::arrow::array::{
     Array, ArrayRef, AsArray, Float64Array, IntervalMonthDayNanoArray, ListArray, UInt64Array,
 };
 use datafusion::arrow::buffer::{NullBuffer, OffsetBuffer};
-use datafusion::arrow::compute::{cast, partition, take};
+use datafusion::arrow::compute::{CastOptions, cast_with_options, partition, take};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Float64Type, IntervalMonthDayNanoType, IntervalUnit};
 use datafusion::common::{Result, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
@@ -82,9 +82,8 @@ fn percentiles(
     let given = args.args[1].to_array(args.number_rows)?;
 
     let (Some(arrays), DataType::List(element)) = (given.as_list_opt::<i32>(), args.return_type()) else {
-        let fractions = cast(&given, &DataType::Float64)?;
-        let fractions = fractions.as_primitive::<Float64Type>().iter().enumerate();
-        let requests = fractions.map(|(row, fraction)| request(known_values(lists, row), fraction));
+        let fractions = doubles(&given)?;
+        let requests = fractions.iter().enumerate().map(|(row, fraction)| request(known_values(lists, row), fraction));
         return compute(lists.values(), &requests.collect::<Result<Vec<_>>>()?).map(ColumnarValue::Array);
     };
 
@@ -97,7 +96,7 @@ fn percentiles(
             continue;
         };
         lengths.push(Some(fractions.len()));
-        for fraction in cast(&fractions, &DataType::Float64)?.as_primitive::<Float64Type>() {
+        for fraction in &doubles(&fractions)? {
             requests.push(request(Some(known.clone()), fraction)?);
         }
     }
@@ -141,14 +140,19 @@ fn continuous(values: &ArrayRef, requests: &[Request]) -> Result<ArrayRef> {
         return Ok(Arc::new(results.collect::<Result<IntervalMonthDayNanoArray>>()?));
     }
 
-    let numbers = cast(values, &DataType::Float64)?;
-    let numbers = numbers.as_primitive::<Float64Type>();
+    let numbers = doubles(values)?;
     let results = neighbors.map(|found| {
         let (low, high, part) = found?;
         let low = numbers.value(low);
         Some(if part == 0.0 { low } else { low + part * (numbers.value(high) - low) })
     });
     Ok(Arc::new(Float64Array::from_iter(results)))
+}
+
+/// Fails for a text that is not a number.
+fn doubles(values: &ArrayRef) -> Result<Float64Array> {
+    let options = CastOptions { safe: false, ..CastOptions::default() };
+    Ok(cast_with_options(values, &DataType::Float64, &options)?.as_primitive::<Float64Type>().clone())
 }
 
 /// The most frequent value; the first one in case of a tie.

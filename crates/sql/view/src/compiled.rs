@@ -190,7 +190,7 @@ impl Compiled {
         let plan = LogicalPlanBuilder::scan(TableReference::bare("rows"), source, None).and_then(|scan| scan.build());
         Ok(Self {
             plan: plan.map_err(to_sql_error)?,
-            planned_columns: relation.schema(),
+            planned_columns: Arc::clone(relation.schema()),
             context: CONTEXT.clone(),
             inputs: vec![Arc::clone(relation)],
             views: Vec::new(),

@@ -13,6 +13,7 @@ pub(crate) mod pg;
 mod placements;
 pub(crate) mod relations;
 mod schema_versions;
+mod sequences;
 pub(crate) mod sinks;
 pub(crate) mod source_omissions;
 pub(crate) mod sources;

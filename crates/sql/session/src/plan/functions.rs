@@ -123,6 +123,7 @@ const NO_TEXT: &[(&str, &[usize])] = &[
     ("pg_get_partkeydef", &[1]),
     ("pg_get_triggerdef", &[1, 2]),
     ("pg_get_ruledef", &[1, 2]),
+    ("pg_get_functiondef", &[1]),
     ("pg_get_function_result", &[1]),
     ("pg_get_function_arguments", &[1]),
     ("pg_get_function_identity_arguments", &[1]),

@@ -18,7 +18,7 @@ const DATABASE: &str = "daybook";
 const TEXT_BYTES_MAX: i32 = 1 << 30;
 
 /// Relations that are always empty.
-const EMPTY: [(&str, &[&str]); 7] = [
+const EMPTY: [(&str, &[&str]); 6] = [
     (
         "referential_constraints",
         &[
@@ -58,7 +58,6 @@ const EMPTY: [(&str, &[&str]); 7] = [
             "data_type",
         ],
     ),
-    ("sequences", &["sequence_catalog", "sequence_schema", "sequence_name", "data_type"]),
     (
         "triggers",
         &[
@@ -86,6 +85,7 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "views" => Arc::new(views(names)),
         "table_privileges" => Arc::new(super::grants::table_privileges(names, true)),
         "role_table_grants" => Arc::new(super::grants::table_privileges(names, false)),
+        "sequences" => Arc::new(super::sequences::standard_sequences(names, DATABASE)),
         "schemata" => Arc::new(schemata(names)),
         "table_constraints" => Arc::new(table_constraints(names)),
         "check_constraints" => Arc::new(check_constraints(names)),
@@ -165,6 +165,9 @@ fn columns(names: &SessionNames) -> SystemTable {
         text("identity_generation"),
         text("identity_start"),
         text("identity_increment"),
+        text("identity_maximum"),
+        text("identity_minimum"),
+        text("identity_cycle"),
         text("is_generated"),
         text("generation_expression"),
         text("is_updatable"),
@@ -234,6 +237,9 @@ fn column_row(relation: &RelationInfo, at: usize, field: &Field) -> Row {
             .map_or_else(none, |own| texts(if own.generation == Generation::Always { "ALWAYS" } else { "BY DEFAULT" })),
         identity.map_or_else(none, |own| texts(own.start.to_string())),
         identity.map_or_else(none, |own| texts(own.increment.to_string())),
+        identity.map_or_else(none, |own| texts(own.max.to_string())),
+        identity.map_or_else(none, |own| texts(own.min.to_string())),
+        texts("NO"),
         texts("NEVER"),
         none(),
         texts("NO"),

@@ -13,6 +13,7 @@ mod oids;
 mod policies;
 mod roles;
 mod schemas_database_settings;
+mod table_oids;
 mod types;
 
 use std::sync::Arc;
@@ -27,6 +28,7 @@ pub(crate) use empty_queries::{fill, nothing};
 pub(crate) use indexes::index_definition;
 pub(crate) use oids::{Oids, hashed, pg_type, schema_oid};
 pub(crate) use roles::{OWNER_NAME, Roles};
+pub(crate) use table_oids::replace_table_oids;
 pub(crate) use types::{type_name, type_oid};
 
 /// A relation of `pg_catalog`.
@@ -43,6 +45,8 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "pg_matviews" => Arc::new(class::pg_matviews(names)),
         "pg_index" => Arc::new(indexes::pg_index(names)),
         "pg_indexes" => Arc::new(indexes::pg_indexes(names)),
+        "pg_stat_user_indexes" => Arc::new(indexes::pg_stat_user_indexes(names)),
+        "pg_sequences" => Arc::new(super::sequences::pg_sequences(names)),
         "pg_constraint" => Arc::new(indexes::pg_constraint(names)),
         "pg_roles" | "pg_authid" => Arc::new(roles::pg_roles(names)),
         "pg_user" => Arc::new(roles::pg_user(names)),

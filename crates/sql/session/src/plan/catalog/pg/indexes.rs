@@ -13,7 +13,7 @@ use super::checks::check_row;
 use super::class::{flag, smallint};
 use super::oids::{Oids, int, name, oid, schema_oid};
 use crate::plan::catalog::relations::IndexInfo;
-use crate::plan::catalog::system_table::{Row, SystemTable, boolean, integer, text, texts};
+use crate::plan::catalog::system_table::{Row, SystemTable, bigint, boolean, integer, text, texts};
 use crate::plan::catalog::{RelationInfo, relations};
 use crate::plan::names::SessionNames;
 
@@ -44,6 +44,26 @@ pub(super) fn pg_indexes(names: &SessionNames) -> SystemTable {
                 row.extend([ScalarValue::Utf8(None), texts(index_definition(relation, index, 0))]);
                 rows.push(row);
             }
+        }
+        Ok(rows)
+    })
+}
+
+/// Tools find the indexes of a table here. Daybook does not count their use, so the statistics are NULL.
+pub(super) fn pg_stat_user_indexes(names: &SessionNames) -> SystemTable {
+    let statistics = ["idx_scan", "idx_tup_read", "idx_tup_fetch"];
+    let mut fields = vec![oid("relid"), oid("indexrelid"), name("schemaname"), name("relname"), name("indexrelname")];
+    fields.extend(statistics.map(bigint));
+
+    let relations = relations(names);
+    SystemTable::new(fields, move || {
+        let oids = Oids::of(&relations);
+        let mut rows = Vec::new();
+        for (relation, index, oid) in oids.indexes(&relations) {
+            let mut row = vec![int(oids.get(relation)), int(oid)];
+            row.extend([&relation.schema_name, &relation.name, &index.name].map(texts));
+            row.extend(statistics.map(|_| ScalarValue::Int64(None)));
+            rows.push(row);
         }
         Ok(rows)
     })
