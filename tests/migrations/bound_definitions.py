@@ -27,6 +27,7 @@ QUERIES = (
     "SELECT team, id, org FROM docs FULL JOIN members USING (team)",
     "SELECT to_jsonb(docs) AS whole FROM docs",
     "SELECT public.docs.tenant, sum(price * 2) FROM public.docs GROUP BY 1",
+    "SELECT docs.tenant, count(*) FROM docs JOIN members m ON m.team <= docs.team GROUP BY docs.id",
     "SELECT c FROM members m (a, b, c)",
     "SELECT id FROM docs WHERE EXISTS (SELECT * FROM members WHERE org = tenant AND name = 'bob')",
     "WITH docs AS (SELECT * FROM docs WHERE team > 1) SELECT id FROM docs UNION ALL SELECT team FROM members",

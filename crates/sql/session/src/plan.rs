@@ -39,7 +39,7 @@ use crate::context::output;
 use crate::context::stale_source_notices::CapturedInputs;
 use crate::plan::applied_policies::AppliedPolicies;
 use crate::plan::captured_columns::CapturedColumns;
-use crate::plan::catalog::pg::{fill, nothing, replace_table_oids};
+use crate::plan::catalog::pg::{complete_name_casts, fill, nothing, replace_table_oids};
 use crate::plan::functions::set_config::{SET_CONFIG, check_calls};
 use crate::plan::functions::signal_backend::refuse_misplaced_calls;
 use crate::plan::inputs::{PlanTopics, Uses};
@@ -169,6 +169,7 @@ pub(crate) fn plan(
     let mut parsed = (*query.query).clone();
     fill(&mut parsed);
     replace_table_oids(&mut parsed);
+    complete_name_casts(&mut parsed);
     let known = known(&context, &query.query, &given);
     // If planning fails for a query over always-empty relations, return an empty result.
     let without_rows = |error: SqlError| match nothing(&query.query) {

@@ -373,7 +373,7 @@ fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayR
             let oid = oid?;
             let found = relations.iter().find(|relation| oids.get(relation) == oid);
             Some(found.map_or_else(
-                || oid.to_string(),
+                || sequences::name_of_oid(&names.now(), oid).unwrap_or_else(|| oid.to_string()),
                 |relation| match &relation.schema_name {
                     schema if path.is_visible(schema, &relation.name) => relation.name.clone(),
                     schema => format!("{schema}.{}", relation.name),

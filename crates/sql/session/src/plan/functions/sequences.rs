@@ -55,6 +55,15 @@ pub(super) fn oid_of(names: &SessionNames, text: &str) -> Option<i32> {
     find(names, text).ok().as_ref().map(oid)
 }
 
+/// The reverse of [`oid_of`]. The name has a schema unless the search path has the table.
+pub(super) fn name_of_oid(names: &SessionNames, oid: i32) -> Option<String> {
+    let sequence = find(names, &oid.to_string()).ok()?;
+    let stored = sequence.name();
+    let (schema, name) = names.definitions.split_name(&stored);
+    let is_visible = names.search_path().is_visible(schema, names.definitions.split_name(&sequence.table.name).1);
+    Some(if is_visible { quoted(name) } else { format!("{}.{}", quoted(schema), quoted(name)) })
+}
+
 pub(super) fn call(names: &SessionNames, function: &str, args: &ScalarFunctionArgs) -> Result<ArrayRef, SqlError> {
     let argument = |at: usize, kind: DataType| -> Result<ArrayRef, SqlError> {
         let values = args.args[at].to_array(args.number_rows).map_err(to_sql_error)?;
