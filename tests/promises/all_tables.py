@@ -10,7 +10,8 @@ KEY = "SELECT column_name FROM information_schema.key_column_usage WHERE table_n
 
 def test_a_source_lists_what_it_omits():
     with Deployment() as app:
-        app.upstream.sql("""CREATE TABLE orders (id int PRIMARY KEY, amount int, twice int GENERATED ALWAYS AS (amount * 2) STORED);
+        app.upstream.sql("""CREATE FUNCTION double(int) RETURNS int IMMUTABLE LANGUAGE sql RETURN $1 * 2;
+            CREATE TABLE orders (id int PRIMARY KEY, amount int, twice int GENERATED ALWAYS AS (double(amount)) STORED);
             INSERT INTO orders VALUES (1, 10); CREATE UNLOGGED TABLE cache (id int PRIMARY KEY);
             CREATE TABLE systems (id int PRIMARY KEY); ALTER EXTENSION plpgsql ADD TABLE systems""")
         preview = app.sql(f"PREVIEW SOURCE FROM POSTGRES (connection = '{app.upstream.url}')")
@@ -33,10 +34,11 @@ def test_a_source_lists_what_it_omits():
         app.expect(OMISSIONS, [("orders", "column", "twice")], user="ann")
 
         app.sql("DROP SINK totals", remedy(app, "systems"))
+        app.wait()
         app.migrate(remedy(app, "cache"), "INSERT INTO cache VALUES (1); INSERT INTO systems VALUES (1)")
         app.expect_equal("cache", "systems")
         with app.paused():
-            app.wait_for_rows(OMISSIONS, [*skipped[2:], ("orders", "column", "twice")])
+            app.wait_for_rows(OMISSIONS, [*skipped[2:], ("orders", "column", "twice"), (None, "source", None)])
 
 
 def test_a_sink_stops_a_table_until_its_rows_are_identified():

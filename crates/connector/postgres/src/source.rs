@@ -15,6 +15,7 @@
 //!   grants in `table_facts`; the last ids in `sequences`; without a primary key, `unique_key`; what is not captured in `omissions`
 //! - `ALTER TABLE`: `column_changes`, `column_numbers`, `assemble_transactions/migrations`;
 //!   second copies in `assemble_transactions/comparisons`
+//! - Generated columns: `generated_columns`, `assemble_transactions/generated_values`
 //! - Children of `INHERITS`: `inheritance`, `assemble_transactions/children`
 //! - Copying rows: `copy_with_changes`, `copy_workers`, `copy_query`, `transaction_visibility`
 //! - Values and types: `value_to_json`, `array_to_json`, `dialect`, `numeric_and_array_types`
@@ -33,6 +34,7 @@ mod copy_workers;
 mod dialect;
 mod error;
 mod failover_check;
+mod generated_columns;
 mod inheritance;
 mod kind;
 mod locks;

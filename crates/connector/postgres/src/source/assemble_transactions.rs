@@ -3,6 +3,8 @@
 mod children;
 mod columns;
 mod comparisons;
+mod gathered;
+mod generated_values;
 mod masks_and_grants;
 mod migrations;
 mod read_back;
@@ -21,6 +23,8 @@ use pg_walstream::{LogicalReplicationMessage, TupleData};
 use tracing::error;
 use uuid::Uuid;
 
+use self::gathered::Gathered;
+use self::generated_values::{GeneratedValues, StreamedChange};
 use self::masks_and_grants::{Withholding, treatment_fingerprint};
 use self::rows::{old_values, piece, values};
 use crate::source::CaptureError;
@@ -67,6 +71,7 @@ pub(crate) struct Assembly {
     described: HashMap<u32, Option<Arc<Table>>>,
     children: children::Children,
     migrations: migrations::Migrations,
+    generated: GeneratedValues,
     /// For partitioned tables: up to which commit position a partition can have logged only the keys of old rows.
     key_only_until: HashMap<u32, u64>,
     /// The relation that the previous message described. The first change in a partition follows its description.
@@ -87,13 +92,6 @@ pub(crate) struct Assembly {
     reported: Option<Vec<(TableName, bool)>>,
 }
 
-#[derive(Debug, Default)]
-struct Gathered {
-    records: Vec<Record>,
-    events: Vec<OutboxEvent>,
-    bytes: usize,
-}
-
 #[derive(Debug)]
 struct Transaction {
     xid: u32,
@@ -106,33 +104,6 @@ struct Transaction {
     truncated: Vec<u32>,
     /// For each table, whether `read_back` can query it.
     readable: HashMap<u32, bool>,
-}
-
-impl Gathered {
-    fn push(&mut self, record: Record) {
-        let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-        self.bytes += length(&record.key) + length(&record.value);
-        self.records.push(record);
-    }
-
-    fn push_event(&mut self, event: OutboxEvent) {
-        self.bytes += event.data.len() + event.metadata.len();
-        self.events.push(event);
-    }
-
-    fn append(&mut self, other: Self) {
-        if self.bytes == 0 && self.records.is_empty() && self.events.is_empty() {
-            *self = other;
-            return;
-        }
-        self.bytes += other.bytes;
-        self.records.extend(other.records);
-        self.events.extend(other.events);
-    }
-
-    fn is_empty(&self) -> bool {
-        self.records.is_empty() && self.events.is_empty()
-    }
 }
 
 impl Assembly {
@@ -157,6 +128,7 @@ impl Assembly {
             described: HashMap::new(),
             children: Default::default(),
             migrations: Default::default(),
+            generated: GeneratedValues::default(),
             key_only_until: HashMap::new(),
             last_described: None,
             open: None,
@@ -181,12 +153,16 @@ impl Assembly {
     }
 
     /// The whole transactions that are waiting, as a step. Check [`Self::is_catalog_current`] first.
-    pub fn flush(&mut self) -> Option<Step> {
-        (!self.whole.is_empty() || (self.is_partly_out && self.is_between())).then(|| {
-            self.is_partly_out = false;
-            let whole = std::mem::take(&mut self.whole);
-            self.step(whole, false)
-        })
+    pub fn flush(&mut self) -> Result<Option<Step>, CaptureError> {
+        let ends_open_steps = self.is_partly_out && self.is_between();
+        if self.whole.is_empty() && !ends_open_steps {
+            return Ok(None);
+        }
+
+        self.is_partly_out = false;
+        let mut whole = std::mem::take(&mut self.whole);
+        self.finish_records(&mut whole)?;
+        Ok(Some(self.step(whole, false)))
     }
 
     /// A step that contains only progress, if there was any since the last step.
@@ -196,13 +172,14 @@ impl Assembly {
 
     /// A step of records that were copied, or of a part of them.
     pub fn copied(&mut self, records: Vec<Record>, events: Vec<OutboxEvent>, is_open: bool) -> Step {
-        Step { may_repeat: true, ..self.step(Gathered { records, events, bytes: 0 }, is_open) }
+        Step { may_repeat: true, ..self.step(Gathered { records, events, ..Gathered::default() }, is_open) }
     }
 
     fn step(&mut self, gathered: Gathered, is_open: bool) -> Step {
         let may_repeat = self.progress.history.repeats_before.is_some_and(|end| self.last.lsn < end);
         self.last = Mark { number: self.last.number + 1, lsn: if is_open { self.last.lsn } else { self.progress.lsn } };
-        let Gathered { records, events, .. } = gathered;
+        let Gathered { records, events, unfinished, .. } = gathered;
+        assert!(unfinished.is_empty(), "the records of a step have their generated values");
         if !is_open {
             self.has_moved = false;
         }
@@ -276,7 +253,7 @@ impl Assembly {
                     readable: HashMap::new(),
                 });
             }
-            M::Commit { end_lsn, .. } => return Ok(self.commit(end_lsn)),
+            M::Commit { end_lsn, .. } => return self.commit(end_lsn),
             M::Relation { relation_id, namespace, relation_name, replica_identity, columns } => {
                 let name = TableName { schema: namespace.to_string(), table: relation_name.to_string() };
                 self.describe(relation_id, name, Identity::from_char(replica_identity), &columns, lsn)?;
@@ -306,16 +283,17 @@ impl Assembly {
         }
         // Complete transactions are emitted first, as their own step; the large part follows with the next message.
         if self.has_whole() && self.is_catalog_current() {
-            return Ok(self.flush());
+            return self.flush();
         }
         // Otherwise they must wait for the check of the catalog, which follows this transaction.
         self.is_partly_out = true;
         let mut part = std::mem::take(&mut self.whole);
         part.append(std::mem::take(&mut self.part));
+        self.finish_records(&mut part)?;
         Ok(Some(self.step(part, true)))
     }
 
-    fn commit(&mut self, end_lsn: u64) -> Option<Step> {
+    fn commit(&mut self, end_lsn: u64) -> Result<Option<Step>, CaptureError> {
         if let Some(transaction) = self.open.take() {
             for (oid, fingerprint) in transaction.fingerprints {
                 self.progress.tables.entry(oid).or_default().described = fingerprint;
@@ -331,7 +309,7 @@ impl Assembly {
         let part = std::mem::take(&mut self.part);
         self.whole.append(part);
         let is_due = self.is_partly_out || self.whole.bytes >= STEP_BYTES;
-        if is_due && self.is_catalog_current() { self.flush() } else { None }
+        if is_due && self.is_catalog_current() { self.flush() } else { Ok(None) }
     }
 
     fn moved_to(&mut self, lsn: u64) {
@@ -460,6 +438,7 @@ impl Assembly {
         if self.source.outbox.as_ref().is_some_and(|outbox| outbox.table == table.name) {
             return Ok(());
         }
+        let table = self.with_generated_columns(&table)?;
         let position = self.next_position(oid, lsn);
         self.part.push(self.envelope.record(&table, Operation::Truncate, None, None, position));
         self.open.iter_mut().for_each(|open| open.truncated.push(oid));
@@ -517,6 +496,13 @@ impl Assembly {
             self.measure(table, row);
             self.note_partition(table.oid);
             let position = self.next_position(table.oid, lsn);
+            if let Some(layout) = self.layout(table)? {
+                return self.push_unfinished(
+                    &layout,
+                    StreamedChange { operation, before, after, position },
+                    destination,
+                );
+            }
             self.part.push(Record { destination, ..self.envelope.record(table, operation, before, after, position) });
         }
         Ok(())

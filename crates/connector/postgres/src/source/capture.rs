@@ -208,7 +208,7 @@ impl Capture {
         if self.assembly.is_between() && self.needs_catalog() {
             self.upkeep()?;
         } else if is_current {
-            self.ready.extend(self.assembly.flush());
+            self.ready.extend(self.assembly.flush()?);
         }
         Ok(!self.assembly.has_whole())
     }
@@ -316,7 +316,7 @@ impl Capture {
             self.assembly.forget_recovered();
         }
         let mut warnings = self.look_at_tables()?;
-        self.ready.extend(self.assembly.flush());
+        self.ready.extend(self.assembly.flush()?);
         if let Some(step) = self.assembly.finish_comparisons()? {
             self.last_copied = step.mark.number;
             self.ready.push_back(step);
@@ -377,6 +377,7 @@ impl Capture {
         self.idle_checks.has_unset_identities = !unset.is_empty();
         warnings.extend(unset);
         let mut taken = publication::keep_up(&mut assembly.connection, &self.source, &assembly.progress, tables)?;
+        taken.tables.values_mut().for_each(|table| table.add_generated_columns(&self.source));
         let omissions = omissions::find(&self.source, assembly.observed_tables(), &taken.tables, taken.lacks_changes);
         // The definition of a SQL table says whether it lacks a replica identity.
         assembly.has_column_change |= self.status.borrow().omissions != omissions;

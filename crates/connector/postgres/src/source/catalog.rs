@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::source::CaptureError;
 use crate::source::connection::Connection;
 use crate::source::error::ServerError;
+use crate::source::generated_columns::{self, GeneratedDefinition};
 use crate::source::inheritance::{CatalogChild, read_children};
 use crate::source::locks;
 use crate::source::transaction_visibility::Snapshot;
@@ -56,9 +57,10 @@ pub(crate) struct CatalogTable {
     pub merged_columns: BTreeSet<String>,
     /// The partitions that can hold rows: the number of each one's file, by its oid.
     pub partitions: BTreeMap<u32, u32>,
-    /// In table order, without generated columns, which the change stream omits too. Also without the columns that the user
-    /// may not select, unless the table then cannot be captured.
+    /// In table order, without the columns that the user may not select, unless the table then cannot be captured. It has no
+    /// generated columns until [`Self::add_generated_columns`] is called.
     pub columns: Vec<CatalogColumn>,
+    pub generated: Vec<GeneratedDefinition>,
     pub leaves: Vec<CatalogPartition>,
     /// The tables that inherit from it. If it has any and a key, `columns` and the key include `tableoid`.
     pub children: Vec<CatalogChild>,
@@ -223,7 +225,7 @@ const COLUMNS: &str = "SELECT a.attrelid, a.attname, a.atttypid, pg_catalog.form
 FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = a.atttypid
 JOIN pg_catalog.pg_class c ON c.oid = a.attrelid AND c.relkind IN ('r', 'p')
   AND c.relnamespace NOT IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)
-WHERE a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
+WHERE a.attnum > 0 AND NOT a.attisdropped
   AND (pg_catalog.has_column_privilege(c.oid, a.attnum, 'SELECT') IS NOT FALSE
        OR NOT pg_catalog.has_any_column_privilege(c.oid, 'SELECT')
        OR EXISTS (SELECT FROM pg_catalog.pg_index i
@@ -401,6 +403,7 @@ fn read_in_snapshot(connection: &mut Connection, which: &str) -> Result<BTreeMap
             merged_columns: BTreeSet::new(),
             partitions: BTreeMap::new(),
             columns: Vec::new(),
+            generated: Vec::new(),
             leaves: Vec::new(),
             children: Vec::new(),
             has_unusable_key: flag(has_unusable_key),
@@ -467,6 +470,7 @@ fn read_in_snapshot(connection: &mut Connection, which: &str) -> Result<BTreeMap
             in_identity_index: number(in_identity_index),
         });
     }
+    generated_columns::read(connection, &mut tables)?;
     read_children(connection, &mut tables, which)?;
     Ok(tables)
 }

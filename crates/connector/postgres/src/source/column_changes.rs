@@ -95,15 +95,17 @@ impl KnownTable {
             let before = self.column(column.number);
             // A rewrite alone (VACUUM FULL) changes no value, and neither does an altered column alone (SET NOT NULL).
             let mut has_new_values = is_rewritten && before.is_none_or(|before| before.altered_by != column.altered_by);
+            let is_virtual = table.generated_column(column.number).is_some_and(|generated| generated.is_virtual);
             match (before, table.column(column.number)) {
                 (Some(before), Some(now)) => {
                     has_new_values |= before.kind != column.kind
                         || !have_same_text(before.type_oid, now.type_oid)
-                        || before.type_parts != type_parts(now, self.last_label);
+                        || before.type_parts != type_parts(now, self.last_label)
+                        || (is_virtual && before.altered_by != column.altered_by);
                 }
                 (None, Some(now)) => {
                     let values = self.missing_values(table, now);
-                    has_new_values |= values.len() > 1 || table.merged_columns.contains(&now.name);
+                    has_new_values |= values.len() > 1 || is_virtual || table.merged_columns.contains(&now.name);
                     column.missing_value = values.into_iter().next().flatten().filter(|_| !has_new_values).cloned();
                 }
                 (_, None) => {}

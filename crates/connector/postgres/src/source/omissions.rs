@@ -8,6 +8,7 @@ use daybook_connector_statements::source::{
 use daybook_text::quoted;
 
 use crate::source::catalog::{AttributeKind, CatalogTable};
+use crate::source::generated_columns::GeneratedObstacle;
 use crate::source::replica_identity::wants_only_inserts;
 use crate::source::table_facts::{GrantedTable, GrantedTables};
 
@@ -24,7 +25,8 @@ pub(crate) fn find(
 
     for table in captured.values().filter(|table| !source.is_outbox(&table.name)) {
         omissions.extend(missed_changes(source, table, lacks_changes));
-        omissions.extend(missing_columns(source, table));
+        let user = all.get(&table.oid).map_or("", |granted| granted.user.as_str());
+        omissions.extend(missing_columns(source, table, user));
     }
     omissions
 }
@@ -83,8 +85,8 @@ fn missed_changes(source: &DatabaseSource, table: &CatalogTable, lacks_changes: 
     Some(omission(source, name, OmittedPart::Changes, reason, remedy))
 }
 
-/// The expression of a generated column is not shown, because PostgreSQL locks the table to print it.
-fn missing_columns(source: &DatabaseSource, table: &CatalogTable) -> Vec<Omission> {
+/// `user` is the quoted name of the source's user.
+fn missing_columns(source: &DatabaseSource, table: &CatalogTable, user: &str) -> Vec<Omission> {
     let name = &table.name;
     if table.columns.is_empty() {
         let reason = format!("{name} has no columns that can be captured");
@@ -95,11 +97,25 @@ fn missing_columns(source: &DatabaseSource, table: &CatalogTable) -> Vec<Omissio
         return Vec::new();
     }
 
-    let generated = table.attributes.iter().filter(|attribute| attribute.kind == AttributeKind::Generated);
-    let omissions = generated.map(|column| {
-        let reason = format!("the generated column {} of {name} is not captured", quoted(&column.name));
-        let remedy = "Compute it in a view, or define it as a generated column in the target of a sink.".to_owned();
-        omission(source, name, OmittedPart::Column(column.name.clone()), reason, remedy)
+    let existing = table.attributes.iter().filter(|attribute| attribute.kind != AttributeKind::Dropped);
+    let omissions = existing.filter(|attribute| table.column(attribute.number).is_none()).map(|attribute| {
+        let (cause, remedy) = match table.generated_column(attribute.number).and_then(|column| column.obstacle.as_ref())
+        {
+            Some(GeneratedObstacle::Unsupported(cause)) => (
+                format!("it is generated, and {cause}"),
+                "Compute it in a view, or define it as a generated column in the target of a sink.".to_owned(),
+            ),
+            Some(GeneratedObstacle::Withheld) => (
+                "it is generated, and could reveal a column that the source withholds".to_owned(),
+                "Remove the masks of the columns that it reads, and grant SELECT on them.".to_owned(),
+            ),
+            None => (
+                "the user of the source may not select it".to_owned(),
+                format!("GRANT SELECT ({}) ON {name} TO {user}", quote_identifier(&attribute.name)),
+            ),
+        };
+        let reason = format!("the column {} of {name} is not captured, because {cause}", quoted(&attribute.name));
+        omission(source, name, OmittedPart::Column(attribute.name.clone()), reason, remedy)
     });
     omissions.collect()
 }

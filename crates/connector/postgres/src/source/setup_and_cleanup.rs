@@ -15,7 +15,9 @@ use crate::source::connection::{Connection, Purpose, literal};
 use crate::source::progress::Progress;
 use crate::source::replica_identity::wants_only_inserts;
 use crate::source::value_to_json::Types;
-use crate::source::{failover_check, locks, omissions, publication, set_replica_identity, slot, table_facts};
+use crate::source::{
+    failover_check, generated_columns, locks, omissions, publication, set_replica_identity, slot, table_facts,
+};
 
 /// The result of checking the upstream database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +39,11 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
     let mut tables = catalog::tables(connection)?;
     let source = &with_skipped_tables(connection, source)?;
     let outlines = Vec::from_iter(tables.values().map(CatalogTable::outline));
-    check_selection(source, &outlines, is_new)?;
+    if let Err(error) = check_selection(source, &outlines, is_new) {
+        // The outlines have no generated columns, so that error would say that such a column does not exist.
+        tables.values().try_for_each(|table| generated_columns::check_options(source, table))?;
+        return Err(error.into());
+    }
     let unaltered = set_replica_identity::assume(connection, source, &Progress::default(), &mut tables)?;
     let mut warnings: Vec<String> = if source.owns_publication {
         tables.retain(|_, table| source.takes(&table.name) || publication::is_outbox(source, table));
@@ -241,6 +247,7 @@ impl Selected {
         catalog.values_mut().for_each(|table| table.allow_unique_key(&source));
         set_replica_identity::assume(connection, &source, progress, &mut catalog)?;
         catalog.retain(|_, table| source.takes(&table.name) || publication::is_outbox(&source, table));
+        catalog.values_mut().for_each(|table| table.add_generated_columns(&source));
 
         let omissions = omissions::find(&source, &all, &catalog, publication::omits_changes(connection, &source)?);
         Ok(Self { source, catalog, omissions })

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use daybook_connector_statements::source::{DatabaseSource, Treatment};
-use daybook_database::{ColumnOf, Shape, Table, Value};
+use daybook_database::{Column, ColumnOf, Shape, Table, Value};
 
 use crate::source::catalog::CatalogTable;
 use crate::source::dialect::DIALECT;
@@ -41,6 +41,27 @@ pub(crate) fn treatments(source: &DatabaseSource, table: &CatalogTable) -> BTree
     let by_name =
         table.columns.iter().map(|column| column.number).zip(source.treatments(table.oid, &table.name, &outline));
     by_name.map(|(number, how)| (number, how.max(source.lineage.treatment_by_number(table.oid, number)))).collect()
+}
+
+/// The description from which a column of records was made.
+pub(crate) fn definition_of(column: &Column) -> ColumnOf {
+    ColumnOf {
+        name: column.name.clone(),
+        type_oid: column.type_oid,
+        shape: column.shape.clone(),
+        is_key: column.is_key,
+        number: column.number,
+        key_field: column.key_field.clone(),
+        missing_value: column.missing_value.clone(),
+    }
+}
+
+pub(crate) fn treatment_of(column: &Column) -> Treatment {
+    match (column.is_taken, column.is_masked) {
+        (false, _) => Treatment::Omit,
+        (true, true) => Treatment::Mask,
+        (true, false) => Treatment::Publish,
+    }
 }
 
 /// The extents of the columns with the values of a row added. `None` if that changes none.

@@ -24,7 +24,7 @@ pub(crate) struct GrantedTable {
     /// It is neither a partition nor unlogged.
     pub can_be_captured: bool,
     /// As `GRANT` names it.
-    user: String,
+    pub user: String,
     has_usage: bool,
     /// Whether the grant also covers the columns that were dropped.
     pub has_table_grant: bool,

@@ -230,7 +230,8 @@ async fn rows_follow_changes_that_the_stream_omits() {
     let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     let schema = "CREATE TYPE mood AS ENUM ('sad'); CREATE TYPE pair AS (a int, b mood[]);
-        CREATE TABLE t (id int PRIMARY KEY, p pair, g int GENERATED ALWAYS AS (id) STORED) PARTITION BY LIST (id);
+        CREATE FUNCTION own(int) RETURNS int IMMUTABLE LANGUAGE sql RETURN $1;
+        CREATE TABLE t (id int PRIMARY KEY, p pair, g int GENERATED ALWAYS AS (own(id)) STORED) PARTITION BY LIST (id);
         CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1); CREATE TABLE t2 PARTITION OF t FOR VALUES IN (2);
         CREATE TABLE t3 PARTITION OF t FOR VALUES IN (3);
         INSERT INTO t SELECT i, '(1,{sad})' FROM generate_series(1, 3) i";

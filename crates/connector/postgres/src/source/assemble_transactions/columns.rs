@@ -108,15 +108,17 @@ impl Assembly {
         };
         let is_outbox = self.source.is_outbox(&name);
         self.types.learn(&mut self.connection, columns.iter().map(|column| column.type_id))?;
-        let table = self.numbered_table(oid, Relation { name, identity, columns: columns.to_vec() })?;
-        self.stop_if_withheld(&table)?;
+        let streamed = Arc::new(self.numbered_table(oid, Relation { name, identity, columns: columns.to_vec() })?);
+        self.stop_if_withheld(&streamed)?;
+
+        let table = self.with_generated_columns(&streamed)?;
         let fingerprint = table.fingerprint();
         if !is_outbox && self.progress.tables.get(&oid).is_some_and(|known| known.described != fingerprint) {
             let record = self.description(&table, lsn);
             self.part.push(record);
             self.open.iter_mut().for_each(|open| open.fingerprints.push((oid, fingerprint)));
         }
-        self.described.insert(oid, Some(Arc::new(table)));
+        self.described.insert(oid, Some(streamed));
         Ok(())
     }
 

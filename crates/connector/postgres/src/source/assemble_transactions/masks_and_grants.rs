@@ -14,6 +14,7 @@ use crate::source::copy_query::becomes_visible;
 use crate::source::dialect::DIALECT;
 use crate::source::inheritance::TABLE_OID;
 use crate::source::progress::Progress;
+use crate::source::table::definition_of;
 use crate::source::table_facts::{self, GrantedTable, GrantedTables};
 use crate::source::{CaptureError, slot};
 
@@ -183,15 +184,7 @@ impl Assembly {
 
     fn treat_described_again(&mut self) {
         for table in Vec::from_iter(self.described.values().flatten().cloned()) {
-            let columns = table.columns.iter().map(|column| ColumnOf {
-                name: column.name.clone(),
-                type_oid: column.type_oid,
-                shape: column.shape.clone(),
-                is_key: column.is_key,
-                number: column.number,
-                key_field: column.key_field.clone(),
-                missing_value: column.missing_value.clone(),
-            });
+            let columns = table.columns.iter().map(definition_of);
             let name = self.captured_name(table.oid, table.name.clone());
             let treated = name.map(|name| self.logged_table(table.oid, name, columns.collect()));
             self.described.insert(table.oid, treated.map(Arc::new));

@@ -48,6 +48,7 @@ impl Assembly {
         for table in tables.values() {
             self.follow_table(table);
             self.follow_treatments(table);
+            self.follow_generated_columns(table)?;
             let Some(progress) = self.progress.tables.get_mut(&table.oid) else { continue };
             if std::mem::take(&mut progress.unchecked_partitions).iter().any(|oid| !table.partitions.contains_key(oid))
             {
@@ -83,6 +84,7 @@ impl Assembly {
                 self.migrations.removed.insert(oid, (known, self.connection.wal_end()?));
             }
         }
+        self.generated.retain_tables(|oid| captured.contains_key(&oid) || self.migrations.removed.contains_key(&oid));
         Ok(())
     }
 
@@ -195,6 +197,7 @@ impl Assembly {
 
         let Some(mut table) = catalog::table(&mut self.connection, oid)? else { return Ok(None) };
         table.allow_unique_key(&self.source);
+        table.add_generated_columns(&self.source);
         self.is_catalog_stale = true;
         if !self.progress.tables.contains_key(&oid) {
             // Another session published the table since the last check.
@@ -202,6 +205,7 @@ impl Assembly {
             self.progress.tables.insert(oid, progress);
         }
         self.follow_table(&table);
+        self.follow_generated_columns(&table)?;
         Ok(Some(table))
     }
 
@@ -284,7 +288,7 @@ impl Assembly {
             return;
         };
         let mut has_changed = false;
-        for column in known.columns.iter_mut().filter(|column| column.kind == AttributeKind::Plain) {
+        for column in known.columns.iter_mut().filter(|column| column.kind != AttributeKind::Dropped) {
             let now = treatments.get(&column.number).copied().unwrap_or(Treatment::Omit) as u8;
             has_changed |= column.treatment.replace(now).is_some_and(|before| before != now);
         }
@@ -336,11 +340,7 @@ fn marks_key(identity: Identity) -> bool {
 /// Whether a streamed table has the present key, and the present type and treatment of each column that still exists.
 fn fits(streamed: &Table, known: &KnownTable, treatments: &BTreeMap<u32, Treatment>) -> bool {
     let is_as_now = |column: &Column| {
-        let treatment = match (column.is_taken, column.is_masked) {
-            (false, _) => Treatment::Omit,
-            (true, true) => Treatment::Mask,
-            (true, false) => Treatment::Publish,
-        };
+        let treatment = table::treatment_of(column);
         let has_type = |now: &KnownColumn| have_same_text(now.type_oid, column.type_oid);
         treatments
             .get(&column.number)

@@ -1,0 +1,44 @@
+//! The output of transactions that has not become a step yet.
+
+use bytes::Bytes;
+use daybook_database::{OutboxEvent, Record};
+
+use super::generated_values::UnfinishedRecord;
+
+#[derive(Debug, Default)]
+pub(super) struct Gathered {
+    pub records: Vec<Record>,
+    /// Those of `records` that still lack the values of their generated columns.
+    pub unfinished: Vec<UnfinishedRecord>,
+    pub events: Vec<OutboxEvent>,
+    pub bytes: usize,
+}
+
+impl Gathered {
+    pub fn push(&mut self, record: Record) {
+        let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+        self.bytes += length(&record.key) + length(&record.value);
+        self.records.push(record);
+    }
+
+    pub fn push_event(&mut self, event: OutboxEvent) {
+        self.bytes += event.data.len() + event.metadata.len();
+        self.events.push(event);
+    }
+
+    pub fn append(&mut self, mut other: Self) {
+        if self.bytes == 0 && self.records.is_empty() && self.events.is_empty() {
+            *self = other;
+            return;
+        }
+        other.unfinished.iter_mut().for_each(|record| record.index += self.records.len());
+        self.unfinished.extend(other.unfinished);
+        self.bytes += other.bytes;
+        self.records.extend(other.records);
+        self.events.extend(other.events);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.events.is_empty()
+    }
+}
