@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
 use daybook_connector_statements::sink::{SinkDefinition, SinkInput};
-use daybook_connector_statements::source::{Omission, SourceStatus, TableName};
+use daybook_connector_statements::source::{Omission, SourceState, SourceStatus, TableName};
+use daybook_text::quoted;
 
 use super::sources::statuses;
-use super::system_table::{SystemTable, text, texts};
+use super::system_table::{Row, SystemTable, text, texts};
 use crate::authorize::privileges::Privileges;
 
 pub(super) fn omissions(privileges: &Privileges) -> SystemTable {
@@ -19,6 +20,7 @@ pub(super) fn omissions(privileges: &Privileges) -> SystemTable {
     SystemTable::new(fields, move || {
         let mut rows = Vec::new();
         for (name, status) in statuses(&privileges) {
+            rows.extend(row_of_source(&name, &status.state));
             for Omission { table, part, reason, remedy, .. } in visible(&privileges, &status) {
                 rows.push(vec![
                     texts(&name),
@@ -33,6 +35,21 @@ pub(super) fn omissions(privileges: &Privileges) -> SystemTable {
         }
         Ok(rows)
     })
+}
+
+/// The omissions come from the running source. Without this row, a source that does not run could seem to be complete.
+fn row_of_source(name: &str, state: &SourceState) -> Option<Row> {
+    let remedy = match state {
+        SourceState::Copying | SourceState::Streaming | SourceState::Promoting | SourceState::Promoted => return None,
+        SourceState::Connecting => "Wait until it has connected.".to_owned(),
+        SourceState::Paused => format!("ALTER SOURCE {} RESUME", quoted(name)),
+        SourceState::Retrying { .. } | SourceState::Stopped { .. } => {
+            "daybook.sources has the reason and the remedy.".to_owned()
+        }
+    };
+    let reason = format!("the source is {}, so it captures nothing, and this list can be incomplete", state.name());
+    let null = || ScalarValue::Utf8(None);
+    Some(vec![texts(name), null(), null(), texts("source"), null(), texts(reason), texts(remedy)])
 }
 
 /// Counts the tables that a sink `FROM SOURCE` cannot send completely, because of its source.
