@@ -124,6 +124,38 @@ class OpenSearch(Target):
         self.request("PUT", "/whole", {"mappings": {"properties": {"price": {"type": "long"}}}})
         test.refused("fractions", self, test.table(["id", "price"]), name="whole")
 
+    def check_nested_fields(self, test):
+        """The fields that a query builds are searchable, and the index refuses no value."""
+        sql = test.daybook.sql
+        sql("CREATE TABLE nested_items (id int PRIMARY KEY, shop int, name text, price numeric, sold timestamptz, extra jsonb)")
+        sql("""INSERT INTO nested_items VALUES (1, 1, 'red apple', 1.5, '2026-01-01', '{"a": 1}'), (2, 1, 'pear', 2, NULL, '{"a": {"b": []}}'),
+            (3, 2, '', 'NaN', 'infinity', '[1, {"": 2}]'), (4, 2, repeat('x', 40000), 1e400, '200000-01-01', '"text"'), (5, 3, NULL, NULL, '0044-03-15 BC', NULL)""")
+        sql("""CREATE MATERIALIZED VIEW nested_shops AS SELECT shop, jsonb_agg(name) AS names,
+            jsonb_agg(jsonb_build_object('id', id, 'name', name, 'offer', jsonb_build_object('price', price, 'sold', sold), 'extra', extra)) AS items
+            FROM nested_items GROUP BY shop""")
+        wide = ", ".join(f"'f{number}', id" for number in range(40))
+        sql(f"""CREATE MATERIALIZED VIEW nested_documents AS SELECT id, names, coalesce(items, '[]') AS items, extra, to_jsonb(i) AS own_row,
+                (SELECT json_agg(o) FROM nested_items o WHERE o.shop = i.shop) AS others, (SELECT to_jsonb(o) FROM nested_items o WHERE o.id = i.id + 1) AS next,
+                CASE WHEN id = 1 THEN jsonb_build_object('a', 1) ELSE to_jsonb(name) END AS mixed,
+                jsonb_build_object('a', 1, 'a.b', 2, '', 3) AS odd_keys, jsonb_build_object('a', 1) || extra AS merged, jsonb_build_object({wide}) AS wide
+            FROM nested_items i LEFT JOIN nested_shops s ON s.shop = i.id""")
+
+        self.request("PUT", "/nested_limited", {"settings": {"index.mapping.total_fields.limit": 20}})
+        for index in ("nested", "nested_limited"):
+            sql(f"CREATE SINK {index} FROM nested_documents INTO OPENSEARCH (url = 'http://127.0.0.1:{self.port}', refresh = 'true')")
+            sql(f"WAIT FOR SINK {index} TIMEOUT 120000")
+            assert self.request("GET", f"/{index}/_count")["count"] == 5, sql("SELECT reason FROM daybook.parked_rows")
+            sql(f"DROP SINK {index}")
+
+        for query, ids in [
+            ({"match": {"items.name": "apple"}}, ["1"]), ({"term": {"names.keyword": "pear"}}, ["1"]), ({"term": {"items.id": 5}}, ["3"]),
+            ({"range": {"items.offer.price": {"gt": 1.75}}}, ["1"]), ({"range": {"own_row.sold": {"gte": "2026", "lt": "2027"}}}, ["1"]),
+            ({"term": {"others.id": 5}}, ["5"]), ({"match": {"next.name": "pear"}}, ["1"]),
+            ({"term": {"wide.f39": 4}}, ["4"]), ({"exists": {"field": "items.extra"}}, []),
+        ]:
+            hits = self.request("POST", "/nested/_search", {"query": query})["hits"]["hits"]
+            assert [hit["_id"] for hit in hits] == ids, (query, self.request("GET", "/nested/_mapping"))
+
     def check_late_request(self, test):
         """Requests of an earlier writer arrive after the index has forgotten the version of a deleted document."""
         table = test.table()

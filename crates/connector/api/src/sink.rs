@@ -31,12 +31,14 @@ mod refusals;
 mod separate;
 mod tls;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use bytes::Bytes;
+use daybook_value::JsonShape;
 use futures::future::BoxFuture;
 use uuid::Uuid;
 
@@ -111,6 +113,8 @@ pub struct TargetSpec {
     /// of a row the target must have.
     pub is_multiset: bool,
     pub table: TableDescription,
+    /// What the query shows about the values of JSON columns, by their names.
+    pub json_shapes: BTreeMap<String, JsonShape>,
     /// Whether the rows are the records of a topic, with the columns of [`record_schema`].
     pub is_records: bool,
     pub options: TargetOptions,

@@ -7,6 +7,7 @@ mod bulk;
 mod client;
 mod history;
 mod index_and_mapping;
+mod nested_fields;
 mod position;
 
 use std::collections::{HashMap, HashSet};

@@ -83,7 +83,7 @@ pub use numbers::round_to_even;
 pub use numeric::{numeric_call, sum_of_array};
 pub use optional::{UNTYPED, optional, single_outer_row, single_row};
 pub use overloads::{
-    Parameter, Type, adds_time_zone, bind, check_texts, function as overloaded, move_to_utc, parameters,
+    Parameter, Type, adds_time_zone, argument_types, bind, check_texts, function as overloaded, move_to_utc, parameters,
 };
 pub use quantified::QUANTIFIED;
 pub use row_counts::{WITH_TIES_MARK, last_row, skipped_rows};

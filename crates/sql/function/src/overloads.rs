@@ -83,6 +83,11 @@ pub fn bind(call: &mut ScalarFunction, schema: &DFSchema) -> Result<()> {
     Ok(())
 }
 
+/// The types that [`bind`] has recorded. `None` for a function that has no table of signatures.
+pub fn argument_types(call: &ScalarFunction) -> Option<&[Type]> {
+    call.func.inner().downcast_ref::<Overloaded>()?.given.as_deref()
+}
+
 /// Makes a call equal to the one that a session in UTC has.
 pub fn move_to_utc(call: &mut ScalarFunction) {
     if let Some(own) = call.func.inner().downcast_ref::<Overloaded>().filter(|own| own.zone != "UTC") {

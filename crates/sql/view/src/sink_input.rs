@@ -3,6 +3,7 @@
 
 mod description;
 mod growing_view;
+mod json_shapes;
 pub(crate) mod key_choice;
 mod keyed_view;
 mod keys;

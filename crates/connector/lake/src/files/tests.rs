@@ -34,6 +34,7 @@ fn spec(root: &Path, path: &str) -> TargetSpec {
         key: Vec::new(),
         is_multiset: false,
         table: TableDescription::default(),
+        json_shapes: Default::default(),
         is_records: false,
         options: [("path", path), ("format", "json")].into_iter().collect(),
         files_directory: Some(root.join("allowed")),

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::client::{Client, Shards};
 use super::history::{Histories, History};
+use super::nested_fields;
 
 const INTEGER_TYPES: [&str; 5] = ["byte", "short", "integer", "long", "unsigned_long"];
 
@@ -56,8 +57,20 @@ impl Index {
                 "{name} is an alias or a data stream; name an index, or use mode = 'append'"
             )));
         }
+        let mut nested = nested_fields::searchable(&spec.json_shapes);
         for existing in indexes.values() {
             properties = unmapped(properties, &existing["mappings"])?;
+            nested = nested_fields::missing(nested, &existing["mappings"]);
+        }
+        if !nested.is_empty() {
+            let mut all = properties.clone();
+            all.extend(nested);
+            let answer = client.send(Method::PUT, &path, &json!({"properties": all})).await?;
+            // The index limits the number and the depth of its fields. It must then still store the JSON values.
+            if answer.status != 400 {
+                answer.check()?;
+                properties.clear();
+            }
         }
         if !properties.is_empty() {
             client.send(Method::PUT, &path, &json!({"properties": properties})).await?.check()?;
@@ -183,7 +196,7 @@ fn mapping(field: &Field) -> Value {
         "date" | "timestamp" | "timestamptz" => json!({"type": "date", "format": "strict_date_optional_time"}),
         "uuid" | "time" | "interval" => json!({"type": "keyword"}),
         // Stored but not indexed: documents of different shapes would conflict.
-        "json" | "jsonb" | "bytea" => json!({"type": "object", "enabled": false}),
-        _ => json!({"type": "text", "fields": {"keyword": {"type": "keyword", "ignore_above": 256}}}),
+        "json" | "jsonb" | "bytea" => nested_fields::only_stored(),
+        _ => nested_fields::text(),
     }
 }

@@ -128,6 +128,7 @@ impl Environment {
             is_records: matches!(plan.feed, SinkFeed::Records(None)),
             is_multiset: plan.keys.is_multiset(),
             table: plan.table.clone(),
+            json_shapes: self.views.json_shapes(sink, plan),
             options: options.clone(),
             files_directory: self.policy.directory.clone(),
             may_use_aws_role: self.policy.may_use_aws_role,

@@ -19,6 +19,7 @@ fn sink(first: u64, restores: &[i64], take_over: u64) -> TargetSpec {
         key: Vec::new(),
         is_multiset: false,
         table: crate::sink::TableDescription::default(),
+        json_shapes: Default::default(),
         is_records: false,
         options: [("overwrite", "true")].into_iter().collect(),
         files_directory: None,
