@@ -57,6 +57,36 @@ test("forms capture a database, create a view, add a sink, and show why it parks
   expect(addresses.join()).not.toContain("sesame");
 });
 
+test("a source and its sink show what is omitted, with the statement that corrects it", async ({
+  page,
+  postgres,
+  server,
+}) => {
+  postgres.sql("postgres", `${SETUP} RESET ROLE; ALTER ROLE app REPLICATION;`);
+  postgres.sql("my shop", "SET ROLE app; CREATE UNLOGGED TABLE cache (id int PRIMARY KEY)");
+  const options = (database: string) =>
+    `(connection = 'postgresql://app@127.0.0.1:${postgres.port}/${database}', password = '${PASSWORD.replace("'", "''")}')`;
+  for (const query of [
+    `CREATE SOURCE shop FROM POSTGRES ${options("my%20shop")} FOR ALL TABLES`,
+    `CREATE SINK replica FROM SOURCE shop INTO POSTGRES ${options("reports")}`,
+  ]) {
+    const answer = await page.request.post(new URL("sql", server).href, { data: { query } });
+    expect(answer.ok(), await answer.text()).toBe(true);
+  }
+
+  await page.goto(`${server}#/sinks/replica`);
+  await expect(page.getByText("2 tables of the database are not captured completely")).toBeVisible();
+  await inspect(page, "sink with omissions");
+  await follow(page, "See what is missing");
+  await expect(rows(page, "Omissions")).toHaveText([
+    /public\.cache.*The table.*ALTER TABLE public\.cache SET LOGGED/,
+    /public\.visits.*Some changes.*REPLICA IDENTITY FULL/,
+  ]);
+  await inspect(page, "omissions");
+  await follow(page, "Progress");
+  await expect(page.getByText("The source omits 2 tables")).toBeVisible();
+});
+
 test("the form of each system makes a valid connection, and hides its secrets", async ({ page, server }) => {
   const url = "https://ann:sesame@example.com/sesame";
   const systems: Record<string, Record<string, string>> = {

@@ -104,15 +104,19 @@ function TableChoice({ tables, chosen, onChosen }: TableChoiceProps) {
     <Checkbox
       label={title(table)}
       disabled={takesAll}
-      checked={takesAll || chosen.includes(item(table))}
+      checked={(takesAll && table.columns > 0) || chosen.includes(item(table))}
       onValue={(checked) =>
         onChosen(checked ? [...chosen, item(table)] : chosen.filter((each) => each !== item(table)))
       }
     />
   );
-  const key = ({ key, warning }: UpstreamTable) => (
+  const key = ({ columns, key, warning }: UpstreamTable) => (
     <>
-      {key ? <code>{key}</code> : <Badge tone={warning ? "warning" : "neutral"}>No key</Badge>}
+      {key ? (
+        <code>{key}</code>
+      ) : (
+        <Badge tone={warning ? "warning" : "neutral"}>{columns ? "No key" : "Omitted"}</Badge>
+      )}
       {warning && <small>{sentence(warning)}</small>}
     </>
   );

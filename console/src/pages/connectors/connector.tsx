@@ -19,6 +19,7 @@ import { Status } from "../../ui/status";
 import type { Column } from "../../ui/table";
 import { Distance } from "../distances/distance";
 import { Inputs } from "../relations";
+import { Omissions, SinkOmissionsNotice, SourceOmissionsNotice } from "./omissions";
 import { ParkedRows } from "./parked-rows";
 import { SourceTables } from "./source-tables";
 import { SYSTEMS, systemTitle } from "./systems";
@@ -129,7 +130,13 @@ function SourceTabs({ source: { name, kind, state, definition } }: { source: Sou
       <Distance kind="source" name={name} />
     </>
   );
-  return <Tabs tabs={{ Progress: progress, Definition: definitionTab(definition) }} />;
+  const omissions = hasTables && <Omissions source={name} />;
+  return (
+    <>
+      {hasTables && <SourceOmissionsNotice source={name} />}
+      <Tabs tabs={{ Progress: progress, Omissions: omissions, Definition: definitionTab(definition) }} />
+    </>
+  );
 }
 
 function SinkTabs({ sink }: { sink: Sink }) {
@@ -148,6 +155,7 @@ function SinkTabs({ sink }: { sink: Sink }) {
   );
   return (
     <>
+      {sink.input?.startsWith("SOURCE ") && <SinkOmissionsNotice sink={sink} />}
       {Boolean(parked_rows) && (
         <Notice tone="warning">
           <p>
