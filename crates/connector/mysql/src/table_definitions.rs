@@ -238,6 +238,7 @@ impl CatalogTable {
             is_required: !listed.can_be_null(source) && !column.is_masked,
             upstream_type: listed.postgres_type().filter(|_| !column.is_masked),
             label_ids: Default::default(),
+            collation: None,
             name: column.name,
         });
 

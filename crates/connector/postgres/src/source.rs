@@ -25,6 +25,7 @@ mod array_to_json;
 mod assemble_transactions;
 mod capture;
 mod catalog;
+mod collation;
 mod column_changes;
 mod column_numbers;
 mod connection;

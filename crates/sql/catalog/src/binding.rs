@@ -96,6 +96,8 @@ pub struct BoundType {
     pub postgres: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comparison: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub collation: Option<String>,
 }
 
 impl Binding {

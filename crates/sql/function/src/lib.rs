@@ -15,7 +15,7 @@
 //! - Formatting: `to_char`, `to_char_number`, `to_timestamp` and their `patterns`.
 //! - JSON and arrays: `json` and `expand_array`.
 //! - Casts: `conversions`, `number_casts` and `input`. `fields` marks the types that Arrow lacks.
-//! - Comparisons: `keys`, `compared_text` and `quantified`.
+//! - Comparisons: `keys`, `collation`, `compared_text` and `quantified`.
 //! - Further aggregates: `ordered_sets`, and `user_aggregates` for `CREATE AGGREGATE`.
 //! - Information about the session: `session`.
 //! - Calls that only change the name or the nullability of a value in a plan: `labeled` and `optional`.
@@ -24,6 +24,7 @@ mod aggregates;
 mod as_of;
 mod builder;
 mod checked;
+mod collation;
 mod compared_text;
 mod conversions;
 mod corrected;
@@ -65,6 +66,7 @@ pub use aggregates::{NUMERIC_SUM, ORDERED_AGGREGATES, accurate, spread};
 pub use as_of::{ASOF_MARK, SYSTEM_TIME_MARK, latest, unless_unfit};
 pub use builder::Function;
 pub use checked::checked_operator;
+pub use collation::{COLLATE, COLLATION_KEY, TEXT_OF_COLLATION_KEY, collation_key, text_of_collation_key};
 pub use compared_text::{ComparedText, comparison_refused};
 pub use conversions::{cast_literal_arguments, converted, correct_conversion};
 pub use error::{external, failure};
@@ -99,6 +101,7 @@ pub fn register(state: &mut SessionState, settings: FunctionSettings<'_>) {
     let all = [
         corrected::FUNCTIONS.clone(),
         as_of::functions(),
+        collation::functions(),
         numeric::functions(),
         regexp::functions(),
         expand_array::functions(),

@@ -25,7 +25,7 @@
 //!
 //! - What a name refers to: `rewrite/scopes`; in a stored query, `scope` and `bound_columns`.
 //! - Operators and casts: `bind/operators` and `rewrite`. Enums, `citext`, `char(n)` and `money`:
-//!   `typing/compared_text`.
+//!   `typing/compared_text`. The order of text by a language: `typing/collation`.
 //! - Which rows `FOR UPDATE` and `FOR SHARE` lock: `row_locks`.
 //! - `FETCH FIRST … WITH TIES`: `bind/with_ties`. `GROUP BY` a primary key: `rewrite/scopes/grouping_keys`.
 //! - The limits of nested views: `bind/expansion`.
@@ -115,6 +115,7 @@ pub use time::finality::{Finality, PlanFinality};
 pub use time::intervals::{length_range_us, literal, shifted_time};
 pub use time::watermark::{ColumnWatermark, WatermarkKey};
 pub use time::{TimeCondition, constant_length_us};
+pub use typing::collated_columns;
 pub use walk::ast::visit_expressions;
 pub use walk::plan::{on_expr, on_plan, transform_plan, visit_plan_expressions};
 pub use workarounds::guarded_calls::{needs_guard, with_guards};

@@ -29,7 +29,9 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, BinaryOperator, Expr, Ident, ObjectName, Query, Select, SetExpr, TableFactor, Value,
 };
+use daybook_function::COLLATE;
 use daybook_text::sqlstate;
+use daybook_value::Locale;
 
 use crate::SqlError;
 use crate::build::call;
@@ -204,8 +206,14 @@ impl Pass for Rewriter {
                     *column = table.clone();
                 }
             }
-            // Only collations that sort by bytes are accepted.
-            Expr::Collate { expr: inner, .. } => *expr = std::mem::replace(inner, Expr::value(Value::Null)),
+            Expr::Collate { expr: inner, collation } => {
+                let value = std::mem::replace(&mut **inner, Expr::value(Value::Null));
+                *expr = match result_names::last(collation).and_then(|name| Locale::named(&name)) {
+                    Some(locale) => call(COLLATE, vec![value, literals::text(locale.name())]),
+                    // The only other name that is accepted is "default".
+                    None => value,
+                };
+            }
             Expr::BinaryOp { op, .. } => plain_operator(op),
             Expr::InSubquery { .. } => subqueries::row_in(expr),
             Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {

@@ -8,6 +8,7 @@ mod aggregates;
 mod alternatives;
 mod between_in_case;
 mod calls;
+mod collation;
 mod compared_text;
 mod constants;
 mod expressions;
@@ -42,6 +43,7 @@ use datafusion::logical_expr::{
 use crate::correlated_subqueries::is_correlated;
 use crate::subquery_order::Destination;
 use crate::walk::plan::{has_node, on_expr, on_plan, transform_expr};
+pub use collation::collated_columns;
 pub(crate) use keys::needs_key;
 use keys::{comparable, key, order_keys};
 use numbers::narrowed;
@@ -54,7 +56,7 @@ pub(crate) fn assign(plan: LogicalPlan, destination: Destination) -> Result<Logi
     let is_catalog =
         |node: &LogicalPlan| matches!(node, LogicalPlan::TableScan(scan) if scan.table_name.table().starts_with("pg_"));
     let is_strict = matches!(destination, Destination::Client) && !has_node(&plan, is_catalog);
-    Typing { is_strict, ..Typing::default() }.plan(plan)
+    collation::apply(Typing { is_strict, ..Typing::default() }.plan(plan)?, destination)
 }
 
 /// The names of the columns to which `USING` or `NATURAL` gives a wider type than that of the side that has their value.
@@ -250,6 +252,9 @@ impl Typing {
 
     /// The operands and subqueries of `part` already have their final types.
     fn part(&self, part: Expr, schema: &DFSchemaRef) -> Result<Expr> {
+        if collation::is_clause(&part) {
+            return Ok(part);
+        }
         if self.is_strict {
             refusals::expression(&part, schema)?;
         }

@@ -2,9 +2,9 @@
 
 use daybook_query::SqlError;
 use daybook_sql_catalog::IndexPart;
-use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, sqlstate};
+use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, quote_identifier, sqlstate};
 
-/// Text always sorts by its bytes, so these change nothing.
+/// Every index of a text serves `LIKE`, so these change nothing.
 const OPERATOR_CLASSES: [&str; 3] = ["TEXT_OPS", "TEXT_PATTERN_OPS", "VARCHAR_PATTERN_OPS"];
 
 /// Each is evaluated for every changed row.
@@ -15,12 +15,26 @@ pub(super) fn index_parts(words: &mut TokenCursor<'_>) -> Result<Vec<IndexPart>,
     words.expect_token(&Token::LParen)?;
     let mut parts = Vec::new();
     while parts.is_empty() || words.accept_token(&Token::Comma) {
-        parts.push(part(words)?);
+        let written = part(words)?;
+        parts.push(with_collation(written, words)?);
         words.accept_any(&OPERATOR_CLASSES);
         words.accept_any(&["ASC", "DESC"]);
         let _ = words.accept(&["NULLS", "FIRST"]) || words.accept(&["NULLS", "LAST"]);
     }
     words.expect_token(&Token::RParen).map(|()| parts)
+}
+
+/// Reads `COLLATE name` if it follows, and makes it a part of the expression.
+fn with_collation(part: IndexPart, words: &mut TokenCursor<'_>) -> Result<IndexPart, SqlError> {
+    if !words.accept(&["COLLATE"]) {
+        return Ok(part);
+    }
+
+    let (_, name) = words.qualified_name()?;
+    if name == "default" {
+        return Ok(part);
+    }
+    Ok(IndexPart::Expression { expression: format!("({} COLLATE {})", part.sql(), quote_identifier(&name)) })
 }
 
 fn part(words: &mut TokenCursor<'_>) -> Result<IndexPart, SqlError> {

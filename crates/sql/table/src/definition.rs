@@ -9,7 +9,7 @@ use daybook_format::{JsonPath, Step};
 use daybook_text::Scope;
 use daybook_types::{ColumnId, Lsn, SendSync};
 pub use daybook_value::PG_TYPE_KEY;
-use daybook_value::{COMPARISON_KEY, Comparison};
+use daybook_value::{COMPARISON_KEY, Comparison, Locale};
 
 use crate::time_unit::TimeUnit;
 
@@ -59,6 +59,8 @@ pub struct Column {
     /// The PostgreSQL type, if the Arrow type does not determine it.
     pub pg_type: Option<&'static str>,
     pub comparison: Option<Comparison>,
+    /// The order that its clause `COLLATE` declares.
+    pub locale: Option<Locale>,
     pub nullable: bool,
     pub origin: ColumnOrigin,
     /// The JSON of its value in the records from before it was added. `None` is NULL.
@@ -264,7 +266,12 @@ impl TableDefinition {
         let is_same = |(own, other): (&Column, &Column)| {
             let renamed = Column { name: own.name.clone(), predecessors: own.predecessors.clone(), ..other.clone() };
             let for_writes = Column { default: own.default.clone(), modifier: own.modifier, ..renamed };
-            *own == Column { identity: own.identity, comparison: own.comparison.clone(), ..for_writes }
+            *own == Column {
+                identity: own.identity,
+                comparison: own.comparison.clone(),
+                locale: own.locale,
+                ..for_writes
+            }
         };
         self.columns.len() == other.columns.len()
             && self.columns.iter().zip(&other.columns).all(is_same)
@@ -326,8 +333,9 @@ impl Column {
     pub fn field(&self) -> Field {
         let pg_type = self.pg_type.map(|pg_type| (PG_TYPE_KEY.to_owned(), pg_type.to_owned()));
         let comparison = self.comparison.as_ref().map(|comparison| (COMPARISON_KEY.to_owned(), comparison.encode()));
-        Field::new(&self.name, self.data_type.clone(), self.nullable)
-            .with_metadata(Metadata::from_iter(pg_type.into_iter().chain(comparison)))
+        let field = Field::new(&self.name, self.data_type.clone(), self.nullable)
+            .with_metadata(Metadata::from_iter(pg_type.into_iter().chain(comparison)));
+        Locale::annotate(self.locale, field)
     }
 }
 

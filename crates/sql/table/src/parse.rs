@@ -2,7 +2,7 @@
 //!
 //! ```sql
 //! CREATE [TEMPORARY | UNLOGGED] TABLE [IF NOT EXISTS] name (
-//!     column type [COMPARED AS comparison] [NOT NULL] [DEFAULT expression] [PRIMARY KEY] [UNIQUE]
+//!     column type [COMPARED AS comparison] [COLLATE name] [NOT NULL] [DEFAULT expression] [PRIMARY KEY] [UNIQUE]
 //!         [[CONSTRAINT name] CHECK (expression)] [GENERATED {ALWAYS | BY DEFAULT} AS IDENTITY [(option …)]]
 //!         [UNIT SECONDS | MILLISECONDS | MICROSECONDS | NANOSECONDS]
 //!         [PATH '$.a.b[0]' [OR '$.c' …] | FROM KEY ['$.path']
@@ -282,6 +282,7 @@ impl Body {
             data_type,
             pg_type,
             comparison: types::read_comparison(cursor, &sql_type)?,
+            locale: None,
             nullable: true,
             origin: ColumnOrigin::Value(JsonPath::default()),
             missing_value: None,
@@ -317,6 +318,8 @@ impl Body {
                 self.keys.push((column.name.clone(), option_at));
             } else if column.unit.is_none() && cursor.accept(&["UNIT"]) {
                 types::read_unit(cursor, &mut column)?;
+            } else if column.locale.is_none() && cursor.accept(&["COLLATE"]) {
+                types::read_collation(cursor, &mut column)?;
             } else if cursor.accept(&["MISSING"]) {
                 column.missing_value = Some(cursor.string()?);
             } else if origin.is_none() && cursor.accept(&["FROM", "COLUMN"]) {

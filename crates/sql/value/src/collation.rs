@@ -2,6 +2,9 @@
 //!
 //! A collation gives each character some weights, and compares two texts by their sequences of weights. The files in
 //! `collations/` have the weights that the servers report. `collations/measure.py` writes them and describes their format.
+//! `locale` has the collations of PostgreSQL.
+
+mod locale;
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -9,6 +12,8 @@ use std::io::Read;
 use std::sync::OnceLock;
 
 use flate2::read::GzDecoder;
+
+pub use self::locale::{LOCALE_KEY, Locale};
 
 /// In the key of a collation that pads: precedes what sorts before a space. It is less than [`END`].
 const BEFORE_SPACE: char = '\u{1}';

@@ -10,7 +10,7 @@
 //!   `array`.
 //! - Input: `time_input`, `interval_input`, `time_tokens` and `array_input`.
 //! - Computing with values: `numeric`, `jsonb`, `calendar` and `time_zone`.
-//! - Comparing texts: `comparison` for enums, `citext`, `char(n)` and `money`; `collation` for MySQL's collations.
+//! - Comparing texts: `comparison` for enums, `citext`, `char(n)` and `money`; `collation` for the collations of MySQL and PostgreSQL.
 //! - Parquet, CSV and JSON files: `files` has their types.
 
 mod array;
@@ -40,7 +40,7 @@ mod time_zone;
 pub use array_input::array_elements;
 pub use binary::{put_counted, put_sized, write_binary};
 pub use cells::Cells;
-pub use collation::Collation;
+pub use collation::{Collation, LOCALE_KEY, Locale};
 pub use comparison::{COMPARISON_KEY, Comparison, money_digits};
 pub use copy_lines::{CopyLines, CsvQuoting};
 pub use datetime::{days_of_pg, micros_of_pg};

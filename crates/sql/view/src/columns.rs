@@ -6,7 +6,7 @@ use datafusion::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, new_nu
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use daybook_dataflow::type_digest;
 use daybook_table::write::{convert_exactly, type_name};
-use daybook_value::{Comparison, PG_TYPE_KEY};
+use daybook_value::{Comparison, Locale, PG_TYPE_KEY};
 
 use crate::run_error::{RunError, cannot_encode};
 
@@ -39,6 +39,7 @@ pub(crate) fn batch_of(schema: &SchemaRef, columns: Vec<ArrayRef>, count: usize)
 pub(crate) fn has_same_type(one: &Field, other: &Field) -> bool {
     planned_type(one.data_type()) == planned_type(other.data_type())
         && one.metadata().get(PG_TYPE_KEY) == other.metadata().get(PG_TYPE_KEY)
+        && Locale::of_field(one) == Locale::of_field(other)
         && Comparison::of_field(one).map(without_labels) == Comparison::of_field(other).map(without_labels)
 }
 

@@ -168,15 +168,17 @@ impl ViewHandle {
     /// Whether an index with these parts is built.
     pub fn has_index(&self, parts: &[IndexPart]) -> bool {
         let Ok(key) = IndexKey::new(&self.shared.schema, parts) else { return false };
-        self.shared.recent().is_some_and(|kept| kept.indexes.has(&key))
+        let keys = key.with_collated(&self.shared.schema);
+        self.shared.recent().is_some_and(|kept| keys.iter().all(|key| kept.indexes.has(key)))
     }
 
     /// The estimated size of the index with these parts. `None` until it is built. Blocks.
     pub fn index_bytes(&self, parts: &[IndexPart]) -> Option<u64> {
-        let key = IndexKey::new(&self.shared.schema, parts).ok()?;
+        let keys = IndexKey::new(&self.shared.schema, parts).ok()?.with_collated(&self.shared.schema);
         let kept = self.shared.kept.read();
         let kept = kept.as_ref()?;
-        Some(kept.indexes.entry_bytes(&key)?.saturating_mul(kept.result.count()))
+        let entry_bytes = keys.iter().map(|key| kept.indexes.entry_bytes(key)).sum::<Option<u64>>()?;
+        Some(entry_bytes.saturating_mul(kept.result.count()))
     }
 
     /// The number of rows at the latest LSN.

@@ -178,11 +178,13 @@ impl TableIdentity {
 }
 
 /// Whether a run of the table `running` can also serve the version `other`. After a rename, the table runs again with the
-/// same stored rows, so that its handle has the new names.
+/// same stored rows, so that its handle has the new names. The same holds for a new collation, which its indexes need.
 pub(crate) fn has_same_columns(running: &TableDefinition, other: &TableDefinition) -> bool {
     let mut pairs = running.columns.iter().zip(&other.columns);
     running.decodes_like(other)
-        && pairs.all(|(own, other)| own.name == other.name && own.predecessors == other.predecessors)
+        && pairs.all(|(own, other)| {
+            own.name == other.name && own.predecessors == other.predecessors && own.locale == other.locale
+        })
 }
 
 /// A hash of all that decides which row a record makes. A sink compares it to find out whether a migration has changed rows.

@@ -28,7 +28,9 @@ use crate::source::error::from_server;
 use crate::source::progress::{Progress, TableProgress};
 use crate::source::replication_stream::{Confirmation, Feed};
 use crate::source::transaction_visibility::Snapshot;
-use crate::source::{CaptureError, catalog, failover_check, omissions, publication, set_replica_identity, slot};
+use crate::source::{
+    CaptureError, catalog, collation, failover_check, omissions, publication, set_replica_identity, slot,
+};
 
 /// The minimum time between two steps of changes. Each step costs a write to a disk that the database may share, so
 /// changes in quick succession are combined.
@@ -416,7 +418,9 @@ impl Capture {
         assembly.retain_tables(&taken.tables)?;
         assembly.tables = taken.tables;
         assembly.is_catalog_stale = false;
-        let differences = assembly.set_families(taken.families);
+        let (mut differences, of_collations) = collation::differences(&self.source, assembly.tables.values());
+        warnings.extend(of_collations);
+        differences.extend(assembly.set_families(taken.families));
         self.status.send_modify(|status| status.differences = differences);
         warnings.extend(self.assembly.follow_tables()?);
         self.look_at_partitions()?;

@@ -6,6 +6,7 @@ use daybook_connector_statements::source::{TableName, TableOutline};
 use serde::{Deserialize, Serialize};
 
 use crate::source::CaptureError;
+use crate::source::collation::LOCALE_OF_ATTRIBUTE;
 use crate::source::connection::Connection;
 use crate::source::error::ServerError;
 use crate::source::generated_columns::{self, GeneratedDefinition};
@@ -126,6 +127,8 @@ pub(crate) struct CatalogColumn {
     pub collation: Option<String>,
     /// Whether its collation takes different texts as equal.
     pub is_nondeterministic: bool,
+    /// See [`LOCALE_OF_ATTRIBUTE`].
+    pub locale: Option<String>,
     /// The column's position in the primary key and in the replica identity index, starting at 1.
     pub in_primary_key: Option<u32>,
     pub in_identity_index: Option<u32>,
@@ -209,7 +212,8 @@ FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamesp
 WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition
   AND n.nspname NOT IN ('pg_catalog', 'information_schema')";
 
-const COLUMNS: &str = "SELECT a.attrelid, a.attname, a.atttypid, pg_catalog.format_type(a.atttypid, a.atttypmod),
+/// Follows `SELECT` and the first value of its list.
+const COLUMNS: &str = "a.attrelid, a.attname, a.atttypid, pg_catalog.format_type(a.atttypid, a.atttypmod),
        CASE WHEN a.attcollation <> t.typcollation THEN
          (SELECT pg_catalog.quote_ident(n.nspname) || '.' || pg_catalog.quote_ident(co.collname)
           FROM pg_catalog.pg_collation co JOIN pg_catalog.pg_namespace n ON n.oid = co.collnamespace
@@ -447,8 +451,11 @@ fn read_in_snapshot(connection: &mut Connection, which: &str) -> Result<BTreeMap
         let [of, oid, part] = &row[..] else { continue };
         type_parts.entry(number(of)).or_default().push((number(oid).unwrap_or_default(), text(part)));
     }
-    for row in connection.rows(&format!("{COLUMNS}{} ORDER BY a.attrelid, a.attnum", only("a.attrelid")))? {
-        let [of, name, type_oid, type_name, collation, in_primary_key, in_identity_index, more @ ..] = &row[..] else {
+    let columns =
+        format!("SELECT {LOCALE_OF_ATTRIBUTE}, {COLUMNS}{} ORDER BY a.attrelid, a.attnum", only("a.attrelid"));
+    for row in connection.rows(&columns)? {
+        let Some((locale, row)) = row.split_first() else { continue };
+        let [of, name, type_oid, type_name, collation, in_primary_key, in_identity_index, more @ ..] = row else {
             continue;
         };
         let [position, modifier, dimensions, is_nondeterministic, is_required] = more else {
@@ -463,6 +470,7 @@ fn read_in_snapshot(connection: &mut Connection, which: &str) -> Result<BTreeMap
             type_modifier: text(modifier).parse().unwrap_or(-1),
             dimensions: number(dimensions).unwrap_or_default(),
             is_nondeterministic: flag(is_nondeterministic),
+            locale: locale.clone(),
             is_required: flag(is_required),
             type_name: text(type_name),
             collation: collation.clone(),

@@ -185,6 +185,7 @@ impl CatalogTable {
             type_name: "oid".to_owned(),
             collation: None,
             is_nondeterministic: false,
+            locale: None,
             in_primary_key: key_position,
             in_identity_index: key_position,
         };

@@ -191,6 +191,7 @@ pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Resu
             SourceColumn {
                 number: column.number,
                 name: column.name.clone(),
+                collation: column.sql_collation(&sql_type),
                 sql_type,
                 is_key: captured.is_key,
                 // A child need not have the constraint of its parent.

@@ -293,7 +293,10 @@ impl CapturedColumn {
 
     fn name_and_type(&self) -> String {
         let sql_type = self.declared.as_ref().unwrap_or(&self.upstream.sql_type);
-        format!("{} {sql_type}", quote_identifier(&self.upstream.name))
+        let is_text = ["TEXT", "VARCHAR"].iter().any(|name| sql_type.to_ascii_uppercase().starts_with(name));
+        let collation = self.upstream.collation.as_deref().filter(|_| self.declared.is_none() || is_text);
+        let clause = collation.map(|name| format!(" COLLATE {}", quote_identifier(name))).unwrap_or_default();
+        format!("{} {sql_type}{clause}", quote_identifier(&self.upstream.name))
     }
 
     fn sql(&self) -> String {

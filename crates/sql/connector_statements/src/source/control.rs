@@ -62,6 +62,9 @@ pub struct SourceColumn {
     pub name: String,
     /// The column's type in Daybook SQL.
     pub sql_type: String,
+    /// The name of its collation in Daybook SQL. It is not a part of the type, because a new one changes no value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub collation: Option<String>,
     pub is_key: bool,
     /// Whether its captured values are never NULL.
     #[serde(default)]

@@ -8,6 +8,7 @@ use datafusion::sql::sqlparser::ast::{
     TableWithJoins, Value, VisitMut,
 };
 use daybook_text::sqlstate;
+use daybook_value::Locale;
 
 use super::random_values::{self, is_random_call};
 use super::result_names::{folded, last};
@@ -46,10 +47,10 @@ impl Pass for Invalid {
             Expr::Case { .. } => refuse_sets(expr, "CASE"),
             Expr::IsJson { .. } => Err(SqlError::unsupported("IS JSON is not supported")),
             Expr::Collate { collation, .. }
-                if !matches!(last(collation).as_deref(), Some("C" | "POSIX" | "default" | "ucs_basic")) =>
+                if !last(collation).is_some_and(|name| name == "default" || Locale::named(&name).is_some()) =>
             {
                 Err(SqlError::unsupported(format!("collation {collation} is not supported"))
-                    .with_hint("text is sorted by bytes; omit COLLATE"))
+                    .with_hint("use \"C\", \"en_US\" or \"en-x-icu\""))
             }
             Expr::Like { pattern, escape_char: None, .. } | Expr::ILike { pattern, escape_char: None, .. }
                 if super::literals::string(pattern).is_some_and(|text| text.replace("\\\\", "").ends_with('\\')) =>

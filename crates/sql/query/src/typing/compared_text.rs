@@ -256,6 +256,7 @@ fn is_constant(value: &Expr) -> bool {
     match value {
         Expr::Cast(cast) if cast.field.data_type().is_nested() => is_open(&cast.expr),
         Expr::ScalarFunction(call) if call.name() == "make_array" => call.args.iter().all(is_constant),
+        Expr::ScalarFunction(call) if super::collation::is_clause(value) => call.args.iter().all(is_constant),
         _ => is_open(value),
     }
 }

@@ -6,8 +6,8 @@ use datafusion::arrow::datatypes::{DataType, Field, IntervalUnit, Metadata, Time
 use datafusion::sql::sqlparser::ast::{
     ArrayElemTypeDef, CharacterLength, DataType as SqlType, ExactNumberInfo, TimezoneInfo,
 };
-use daybook_text::{SqlError, Token, TokenCursor};
-use daybook_value::{Collation, Comparison};
+use daybook_text::{SqlError, Token, TokenCursor, sqlstate};
+use daybook_value::{Collation, Comparison, Locale};
 
 use crate::definition::{Column, PG_TYPE_KEY};
 
@@ -65,6 +65,28 @@ fn read_labels(cursor: &mut TokenCursor<'_>) -> Result<Vec<String>, SqlError> {
     }
     cursor.expect_token(&Token::RParen)?;
     Ok(labels)
+}
+
+/// Reads the name after `COLLATE`.
+pub(super) fn read_collation(cursor: &mut TokenCursor<'_>, column: &mut Column) -> Result<(), SqlError> {
+    let at = cursor.position();
+    let (_, name) = cursor.qualified_name()?;
+
+    let mut element = &column.data_type;
+    while let DataType::List(item) = element {
+        element = item.data_type();
+    }
+    if *element != DataType::Utf8 || column.pg_type == Some("uuid") {
+        let message = format!("column \"{}\" cannot have a collation, because its type has no text", column.name);
+        return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).at(at));
+    }
+
+    column.locale = Locale::named(&name);
+    if column.locale.is_none() && name != "default" {
+        let error = SqlError::unsupported(format!("collation \"{name}\" is not supported"));
+        return Err(error.with_hint("use \"C\", \"en_US\" or \"en-x-icu\"").at(at));
+    }
+    Ok(())
 }
 
 /// Reads the word after `UNIT`.

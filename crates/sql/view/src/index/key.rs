@@ -3,6 +3,9 @@
 //! A part of a key has the form in which the planner compares it, such as `sort_key(amount)` for a `numeric`. So equal
 //! values have equal bytes, and a condition of a query contains exactly that expression.
 //!
+//! Text with a collation is compared in two forms: by its bytes for `=` and `LIKE`, and by its key for `<` and `ORDER BY`. A
+//! part has the second form only if it is written with `COLLATE`. [`IndexKey::with_collated`] derives such keys (decision 296).
+//!
 //! Invariant: a value depends only on its row. It is the same in every session and on every member.
 //! Nothing that is stored has the name of a column, so an index keeps its entries when a column is renamed.
 
@@ -24,14 +27,14 @@ use datafusion::physical_expr::{PhysicalExpr, create_physical_expr, expressions}
 use datafusion::sql::sqlparser::ast;
 use daybook_dataflow::evaluate_rows;
 use daybook_query::{
-    QueryContext, SqlError, adds_time_zone, context_of_rows, is_row_by_row, move_to_utc, on_expr, over_scan,
-    parse_expression, select_from_rows, to_sql_error,
+    QueryContext, SqlError, adds_time_zone, collated_columns, context_of_rows, is_row_by_row, move_to_utc, on_expr,
+    over_scan, parse_expression, select_from_rows, to_sql_error,
 };
 use daybook_sql_catalog::{IndexDefinition, IndexPart};
 use daybook_table::TableDefinition;
 use daybook_table::write::{KeyHash, UniqueKey};
 use daybook_text::sqlstate;
-use daybook_value::{Cells, Zone, write_text};
+use daybook_value::{Cells, Locale, Zone, write_text};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
@@ -72,6 +75,8 @@ pub struct KeyPart {
     pub data_type: DataType,
     /// Set if `compared` is only this column.
     column: Option<usize>,
+    /// The collation of its value, unless it is written with `COLLATE`.
+    locale: Option<Locale>,
     values: Arc<dyn PhysicalExpr>,
     /// The value as it was written, for messages.
     shown: (Arc<dyn PhysicalExpr>, FieldRef),
@@ -104,6 +109,23 @@ impl IndexKey {
     pub(crate) fn of_columns(schema: &Schema, columns: &[usize]) -> Option<Arc<Self>> {
         let parts = columns.iter().map(|column| Arc::new(KeyPart::of_column(schema, *column))).collect();
         Self::of_parts(parts).ok().filter(|_| !columns.is_empty()).map(Arc::new)
+    }
+
+    /// This key, and for each part with a collation another key that ends with that part in the order of the collation.
+    /// A range follows equal values of the earlier parts, so together they serve every range that the parts allow.
+    pub(crate) fn with_collated(self, schema: &SchemaRef) -> Vec<Self> {
+        let collated = |(at, part): (usize, &Arc<KeyPart>)| {
+            let locale = part.locale.filter(|locale| *locale != Locale::Bytes)?;
+            let expression = format!("({} COLLATE \"{}\")", part.written.sql(), locale.name());
+            // An enum or JSON has a collation too, but is not sorted by it.
+            let last = KeyPart::cached(schema, &IndexPart::Expression { expression }).ok();
+            let last = last.filter(|last| last.compared != part.compared)?;
+            Self::of_parts(self.parts[..at].iter().cloned().chain([last]).collect()).ok()
+        };
+
+        let mut all = Vec::from_iter(self.parts.iter().enumerate().filter_map(collated));
+        all.insert(0, self);
+        all
     }
 
     /// For each part, its values for `rows`. Fails if an expression fails.
@@ -191,6 +213,7 @@ impl KeyPart {
             compared: ident(field.name()),
             data_type: field.data_type().clone(),
             column: Some(column),
+            locale: None,
             shown: (Arc::clone(&values), Arc::clone(field)),
             values,
         }
@@ -232,7 +255,11 @@ impl KeyPart {
             return Err(not_immutable().with_hint("convert each timestamptz with AT TIME ZONE 'UTC' first"));
         }
 
-        let compared = compared_form(&context, schema, value)?;
+        let is_collated = has_collate_clause(&value);
+        let collated = collated_columns(&plan).map_err(to_sql_error)?;
+        let locale = Locale::of_field(collated.field(0)).filter(|_| !is_collated);
+        let test = if is_collated { ast::BinaryOperator::Lt } else { ast::BinaryOperator::Eq };
+        let compared = compared_form(&context, schema, value, test)?;
         let physical = |expr: &Expr| {
             let planning = PhysicalPlanningContext::default();
             create_physical_expr(expr, &columns, context.state().execution_props(), &planning).map_err(to_sql_error)
@@ -248,6 +275,7 @@ impl KeyPart {
             column: compared.try_as_col().and_then(|column| schema.index_of(&column.name).ok()),
             shown: (physical(&shown)?, shown.to_field(&columns).map_err(to_sql_error)?.1),
             compared,
+            locale,
             values,
         })
     }
@@ -296,14 +324,27 @@ fn is_same_instant(from: &DataType, to: &DataType) -> bool {
     matches!((from, to), (DataType::Timestamp(from, Some(_)), DataType::Timestamp(to, Some(_))) if from == to)
 }
 
-/// What the planner makes of an operand of `value = value`.
-fn compared_form(context: &QueryContext, schema: &SchemaRef, value: ast::Expr) -> Result<Expr, SqlError> {
+fn has_collate_clause(value: &ast::Expr) -> bool {
+    match value {
+        ast::Expr::Nested(inner) => has_collate_clause(inner),
+        other => matches!(other, ast::Expr::Collate { .. }),
+    }
+}
+
+/// What the planner makes of an operand of `value = value` or `value < value`.
+fn compared_form(
+    context: &QueryContext,
+    schema: &SchemaRef,
+    value: ast::Expr,
+    op: ast::BinaryOperator,
+) -> Result<Expr, SqlError> {
     let operand = Box::new(ast::Expr::Nested(Box::new(value)));
-    let test = ast::Expr::BinaryOp { left: operand.clone(), op: ast::BinaryOperator::Eq, right: operand };
+    let test = ast::Expr::BinaryOp { left: operand.clone(), op, right: operand };
     let plan = context.plan_query(select_from_rows([test]), &[])?;
 
     let unsupported = || SqlError::unsupported("values of this type cannot be indexed").with_hint("cast them to text");
-    let Some(Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, .. })) = result_of(&plan, schema) else {
+    let Some(Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq | Operator::Lt, .. })) = result_of(&plan, schema)
+    else {
         return Err(unsupported());
     };
 

@@ -99,7 +99,11 @@ fn migrated_key(key: &IndexKey, old: &TableDefinition, new: &TableDefinition) ->
         let earlier = old.column(name)?;
         let (at, column) = new.columns.iter().enumerate().find(|(_, column)| column.id == earlier.id)?;
         let has_same_entries = match key.is_computed() {
-            true => column.has_type_of(earlier) && column.comparison == earlier.comparison,
+            true => {
+                column.has_type_of(earlier)
+                    && column.comparison == earlier.comparison
+                    && column.locale == earlier.locale
+            }
             false => key_type(&column.data_type) == key_type(&earlier.data_type),
         };
         has_same_entries.then_some(at)

@@ -3,7 +3,7 @@
 use datafusion::arrow::datatypes::{DataType, Field, Metadata};
 use daybook_sql_catalog::BoundType;
 use daybook_table::{Column, ColumnOrigin, TableDefinition};
-use daybook_value::{COMPARISON_KEY, PG_TYPE_KEY};
+use daybook_value::{COMPARISON_KEY, LOCALE_KEY, PG_TYPE_KEY};
 
 use crate::columns::{has_same_type, without_labels};
 
@@ -20,6 +20,7 @@ pub(super) fn captured_table(
             column.data_type = now.data_type.clone();
             column.pg_type = now.pg_type;
             column.comparison.clone_from(&now.comparison);
+            column.locale = now.locale;
             column.nullable |= now.nullable;
         }
         // Each topic numbers its fields by itself.
@@ -42,12 +43,13 @@ pub(super) fn bound_type(field: &Field) -> BoundType {
         arrow: field.data_type().to_string(),
         postgres: field.metadata().get(PG_TYPE_KEY).map(ToString::to_string),
         comparison: field.metadata().get(COMPARISON_KEY).map(ToString::to_string),
+        collation: field.metadata().get(LOCALE_KEY).map(ToString::to_string),
     }
 }
 
 /// A column of another view with the type that it had when it was bound. `None` if it still has that type.
 pub(super) fn with_bound_type(present: &Field, bound: &BoundType) -> Option<Field> {
-    let marks = [(PG_TYPE_KEY, &bound.postgres), (COMPARISON_KEY, &bound.comparison)];
+    let marks = [(PG_TYPE_KEY, &bound.postgres), (COMPARISON_KEY, &bound.comparison), (LOCALE_KEY, &bound.collation)];
     let marks = marks.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value.clone()?)));
 
     let data_type = bound.arrow.parse::<DataType>().ok()?;

@@ -407,6 +407,7 @@ impl Set {
             .into_iter()
             .filter(|(name, _)| labeled.get(name).is_none_or(|index| self.placement.includes_index(index, node)));
         let declared = declared.filter_map(|(_, index)| IndexKey::of_index(&shared.schema, &index).ok());
+        let declared = declared.flat_map(|key| key.with_collated(&shared.schema));
         let of_sinks =
             running.planned.iter().flat_map(|planned| indexes_for_sinks(&shared.name(), &planned.shape, definitions));
         let of_sinks = of_sinks.filter_map(|columns| IndexKey::of_columns(&shared.schema, &columns));

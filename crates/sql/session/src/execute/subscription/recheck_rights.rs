@@ -186,7 +186,8 @@ impl Guard {
         };
         let has_changed = |(at, column): (usize, &Column)| match new.columns.iter().find(|now| now.id == column.id) {
             Some(now) if is_captured => {
-                now.comparison != column.comparison && self.columns.contains(&(name.to_owned(), at))
+                (now.comparison != column.comparison || now.locale != column.locale)
+                    && self.columns.contains(&(name.to_owned(), at))
             }
             Some(now) => now.nullable != column.nullable,
             // A table over a producer's topic now has the records that it had omitted.

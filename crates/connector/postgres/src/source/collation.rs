@@ -1,0 +1,64 @@
+//! The collations of captured columns (decision 296).
+
+use daybook_connector_statements::source::{DatabaseSource, KnownDifference};
+use daybook_value::Locale;
+
+use crate::source::catalog::{CatalogColumn, CatalogTable};
+
+/// An expression for the collation of the attribute `a`, in the form that [`Locale::named`] reads. A type without a
+/// collation, such as `jsonb`, gets that of the database, because the texts that are made of its values have it.
+///
+/// The result is NULL for a database that sorts by bytes. The name of its locale does not show that: with the C library
+/// musl, `en_US` does so too. The columns of the catalogs differ between versions, so their rows are read as JSON.
+pub(crate) const LOCALE_OF_ATTRIBUTE: &str = "CASE
+  WHEN a.attcollation NOT IN (0, 100) THEN
+    (SELECT CASE co ->> 'collprovider'
+              WHEN 'i' THEN concat(coalesce(co ->> 'colllocale', co ->> 'colliculocale', co ->> 'collcollate'),
+                                   CASE WHEN co ->> 'collicurules' <> '' THEN '-with-rules' END, '-x-icu')
+              WHEN 'c' THEN co ->> 'collcollate' ELSE 'C' END
+     FROM (SELECT to_jsonb(own) AS co FROM pg_catalog.pg_collation own WHERE own.oid = a.attcollation) AS found)
+  WHEN 'a'::text < 'B' THEN
+    (SELECT CASE db ->> 'datlocprovider'
+              WHEN 'i' THEN concat(coalesce(db ->> 'datlocale', db ->> 'daticulocale'),
+                                   CASE WHEN db ->> 'daticurules' <> '' THEN '-with-rules' END, '-x-icu')
+              ELSE db ->> 'datcollate' END
+     FROM (SELECT to_jsonb(own) AS db FROM pg_catalog.pg_database own WHERE own.datname = current_database()) AS found)
+  END";
+
+impl CatalogColumn {
+    /// The name of the collation that the column gets in Daybook, where it has `sql_type`.
+    pub fn sql_collation(&self, sql_type: &str) -> Option<String> {
+        let has_text = sql_type.starts_with("TEXT") || sql_type.starts_with("JSON");
+        let name = self.locale.as_deref().filter(|_| has_text && !self.is_nondeterministic)?;
+        Some(Locale::nearest(name).name().to_owned())
+    }
+
+    fn unknown_locale(&self) -> Option<&str> {
+        self.locale.as_deref().filter(|name| Locale::named(name).is_none() && !self.is_nondeterministic)
+    }
+}
+
+/// The topics of the tables that have a collation which Daybook does not implement, and one warning for each such collation.
+pub(crate) fn differences<'t>(
+    source: &DatabaseSource,
+    tables: impl Iterator<Item = &'t CatalogTable>,
+) -> (Vec<(String, KnownDifference)>, Vec<String>) {
+    let mut topics = Vec::new();
+    let mut names = std::collections::BTreeSet::new();
+    for table in tables {
+        let unknown = Vec::from_iter(table.columns.iter().filter_map(CatalogColumn::unknown_locale));
+        if !unknown.is_empty() {
+            topics.push((source.topic_of(&table.name), KnownDifference::Collation));
+        }
+        names.extend(unknown);
+    }
+
+    let warning = |name: &str| {
+        format!(
+            "the collation \"{name}\" is not implemented, so its text is sorted as with \"{}\"; ORDER BY, ranges, min and \
+             max can differ from the database for the letters that the two sort differently",
+            Locale::nearest(name).name()
+        )
+    };
+    (topics, names.into_iter().map(warning).collect())
+}
