@@ -196,7 +196,8 @@ pub(crate) fn plan(
 
     let (plan, schema) = match context.optimize(&plan) {
         Ok(optimized) => {
-            let schema = output::schema(&result_columns(plan.schema().as_arrow(), optimized.schema().as_arrow()));
+            let planned = daybook_query::collated_columns(&plan).map_err(to_sql_error)?;
+            let schema = output::schema(&result_columns(&planned, optimized.schema().as_arrow()));
             (optimized, schema)
         }
         Err(error) => {

@@ -175,6 +175,9 @@ fn alter_column(words: &mut TokenCursor<'_>) -> Result<TableAction, SqlError> {
 fn set_type(words: &mut TokenCursor<'_>, column: String) -> Result<TableAction, SqlError> {
     let start = words.byte();
     let target = words.data_type()?;
+    if words.accept(&["COLLATE"]) {
+        words.qualified_name()?;
+    }
     let sql_type = words.text_since(start).to_owned();
 
     // Migration tools write `USING column::type` for every change of a type.

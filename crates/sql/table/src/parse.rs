@@ -273,7 +273,7 @@ impl Body {
         let serial_type = identity::read_serial(cursor);
         let is_serial = serial_type.is_some();
         let sql_type = serial_type.map_or_else(|| cursor.data_type(), Ok)?;
-        let type_bytes = bytes_since(cursor, type_start);
+        let mut type_bytes = bytes_since(cursor, type_start);
         let (data_type, pg_type) = types::column_type(&sql_type).map_err(|error| error.at(type_at))?;
         let mut column = Column {
             id: ColumnId((self.columns.len() + self.dropped_count + 1) as u32),
@@ -293,6 +293,7 @@ impl Body {
         };
         column.identity = is_serial.then(|| identity::serial(&column)).transpose()?;
 
+        let options_start = cursor.byte();
         let mut origin = None;
         let mut origin_bytes = None;
         let mut defaults = Vec::new();
@@ -320,6 +321,10 @@ impl Body {
                 types::read_unit(cursor, &mut column)?;
             } else if column.locale.is_none() && cursor.accept(&["COLLATE"]) {
                 types::read_collation(cursor, &mut column)?;
+                // A new type replaces the collation that follows the earlier one.
+                if start == options_start && column.comparison.is_none() {
+                    type_bytes = bytes_since(cursor, type_start);
+                }
             } else if cursor.accept(&["MISSING"]) {
                 column.missing_value = Some(cursor.string()?);
             } else if origin.is_none() && cursor.accept(&["FROM", "COLUMN"]) {

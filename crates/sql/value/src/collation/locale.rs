@@ -104,6 +104,11 @@ impl Locale {
         Self::named(field.metadata().get(LOCALE_KEY)?)
     }
 
+    /// What follows the type in the definition of a column like `field`, with a space before it. Empty without a locale.
+    pub fn clause_of(field: &Field) -> String {
+        Self::of_field(field).map(|locale| format!(" COLLATE \"{}\"", locale.name())).unwrap_or_default()
+    }
+
     /// Gives `field` this locale, or removes the one that it has.
     pub fn annotate(locale: Option<Self>, field: Field) -> Field {
         if Self::of_field(&field) == locale {

@@ -17,7 +17,7 @@ use daybook_value::{Comparison, Locale};
 
 use crate::typing::compared_text;
 use crate::typing::numbers::type_of;
-use crate::typing::uuids::holds_uuids;
+use crate::typing::uuids::{holds_uuids, is_annotated};
 
 /// The collation of a value. Of two, the greater one applies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,7 +96,7 @@ impl Scopes {
 
         assert_eq!(locales.len(), width, "each column of a node has one expression or input column");
         for (locale, field) in locales.iter_mut().zip(schema.fields()) {
-            *locale = locale.filter(|_| has_text(field.data_type()));
+            *locale = locale.filter(|_| has_text(field.data_type()) && !is_annotated(field));
         }
         Columns { schema, locales }
     }

@@ -108,7 +108,7 @@ fn columns_of(session: &mut SessionState, query: &Query, names: &[String]) -> Re
     let columns = planned.schema.fields().iter().enumerate().map(|(at, field)| {
         // The precision that the planner has derived must not limit later rows.
         let kind: String = type_name(field).split(['(', ')']).step_by(2).collect();
-        (names.get(at).unwrap_or(field.name()).clone(), kind)
+        (names.get(at).unwrap_or(field.name()).clone(), kind + &daybook_value::Locale::clause_of(field))
     });
     Ok(columns.collect())
 }

@@ -5,6 +5,7 @@ use daybook_sql_catalog::{Commented, IndexDefinition};
 use daybook_statement::{Like, TableElement, TableLike};
 use daybook_table::{ColumnIdentity, CreateTable, Generation};
 use daybook_text::{quote_identifier, stored_name};
+use daybook_value::Locale;
 
 use crate::execute::session_state::SessionState;
 use crate::plan::catalog::pg::{pg_type, type_name};
@@ -56,7 +57,8 @@ fn elements_like(source: &RelationInfo, like: &Like) -> Vec<String> {
     let mut list = Vec::new();
     for (at, field) in source.columns.fields().iter().enumerate() {
         let (oid, _, modifier) = pg_type(field);
-        let mut parts = vec![quote_identifier(field.name()), type_name(oid, if is_table { modifier } else { -1 })];
+        let sql_type = type_name(oid, if is_table { modifier } else { -1 }) + &Locale::clause_of(field);
+        let mut parts = vec![quote_identifier(field.name()), sql_type];
         parts.extend((is_table && !field.is_nullable()).then(|| "NOT NULL".to_owned()));
         parts.extend(default_of(field).filter(|_| like.includes("DEFAULTS")).map(|text| format!("DEFAULT {text}")));
         parts.extend(source.identity(at).filter(|_| like.includes("IDENTITY")).map(identity_clause));
