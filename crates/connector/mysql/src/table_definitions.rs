@@ -229,6 +229,7 @@ impl CatalogTable {
         let taken = table.columns.into_iter().zip(&self.columns).filter(|(column, _)| column.is_taken);
         let columns = taken.map(|(column, listed)| SourceColumn {
             number: column.number,
+            label_ranks: Default::default(),
             sql_type: if column.is_masked && column.shape == Shape::Text {
                 "TEXT".to_owned()
             } else {

@@ -14,7 +14,7 @@
 //!   `policies`, `table_retain` and `conversion`.
 //! - What a materialized view reads, and so which changes affect it: `binding` and `input_topics`.
 //! - Which columns a definition reads, and how it is shown after a migration: `bound_columns`.
-//! - The functions that the defaults of a table call: `defaults`.
+//! - The functions that the defaults of a table call: `defaults`. The enums of captured databases: `enums`.
 //! - The tables of a sink: `sink_tables`. The names in its options: `sink_options`.
 
 mod attributes;
@@ -24,6 +24,7 @@ mod catalog;
 mod comments;
 mod conversion;
 mod defaults;
+mod enums;
 mod indexes;
 mod input_topics;
 mod item;

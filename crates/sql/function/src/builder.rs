@@ -26,7 +26,7 @@ pub struct Function {
     aliases: Vec<String>,
     signature: Signature,
     /// The session setting that the function depends on, passed to `returns` and `call`.
-    setting: String,
+    pub(crate) setting: String,
     returns: Returns,
     call: Call,
     simplify: Simplify,

@@ -9,7 +9,7 @@ use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::{ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, Signature, Volatility};
 use daybook_text::sqlstate;
-use daybook_value::{COMPARISON_KEY, Comparison, money_digits};
+use daybook_value::{Address, COMPARISON_KEY, CapturedType, Comparison, EnumName, money_digits};
 
 use crate::builder::{Call, Returns};
 use crate::number_casts::map_elements;
@@ -44,6 +44,11 @@ impl ComparedText {
         let (name, returns, call): (_, Returns, Call) = match self {
             Self::Mark => ("daybook_compared_as", marked_field, unchanged),
             Self::Plain if *comparison == Comparison::Char => ("unpadded_text", plain_field, key),
+            Self::Plain if *comparison == Comparison::Typed(CapturedType::Inet) => {
+                ("address_text", plain_field, |args, setting| {
+                    convert(&args, setting, |_, text| Some(Address::parse(text).ok()?.with_mask().into()))
+                })
+            }
             Self::Plain => ("plain_text", plain_field, unchanged),
             Self::Digits => ("money_digits", plain_field, |args, setting| {
                 convert(&args, setting, |_, text| Some(money_digits(text).into()))
@@ -64,15 +69,27 @@ impl ComparedText {
         let function = Function::new(name, Signature::any(1, Volatility::Immutable), returns, call);
         function.with_setting(&comparison.encode()).build().call(vec![value])
     }
+
+    /// If `value` computes the key of an enum without knowing its labels: the kind of that call, and the enum.
+    pub fn lacking_labels(value: &Expr) -> Option<(Self, EnumName)> {
+        let Expr::ScalarFunction(call) = value else { return None };
+        let conversion = match call.name() {
+            "text_key" => Self::Key,
+            "sortable_text" => Self::Sortable,
+            _ => return None,
+        };
+        match Comparison::decode(&call.func.inner().downcast_ref::<Function>()?.setting)? {
+            Comparison::Enum(kind) if kind.labels.is_empty() => Some((conversion, kind.name?)),
+            _ => None,
+        }
+    }
 }
 
 /// The error for an expression that would not compare values as their database does.
 pub fn comparison_refused(comparison: &Comparison) -> DataFusionError {
     let message = match comparison {
-        Comparison::Unordered(name) if name == "enum" => {
-            "the order of an enum is unknown in a materialized view, and that of MySQL's SET is not supported; use \
-             array_position(ARRAY['first', …], value::text)"
-                .to_owned()
+        other if other.name() == "enum" && other.is_unordered() => {
+            "the order of this enum or set is unknown; use array_position(ARRAY['first', …], value::text)".to_owned()
         }
         other => format!(
             "this comparison of {} values is not supported; to compare their texts, cast them to text",
@@ -88,40 +105,47 @@ fn plain_field(args: &ReturnFieldArgs<'_>, _: &str) -> Result<FieldRef> {
     Ok(Arc::new(Field::new("text", kind, true)))
 }
 
-fn marked_field(args: &ReturnFieldArgs<'_>, setting: &str) -> Result<FieldRef> {
+pub(super) fn marked_field(args: &ReturnFieldArgs<'_>, setting: &str) -> Result<FieldRef> {
     let field = Arc::unwrap_or_clone(plain_field(args, setting)?);
     Ok(Arc::new(field.with_metadata([(COMPARISON_KEY, setting)])))
 }
 
 fn key_field(args: &ReturnFieldArgs<'_>, setting: &str) -> Result<FieldRef> {
     match Comparison::decode(setting) {
-        Some(comparison @ (Comparison::Unordered(_) | Comparison::Opaque(_))) => Err(comparison_refused(&comparison)),
+        Some(comparison) if comparison.is_unordered() => Err(comparison_refused(&comparison)),
         _ => plain_field(args, setting),
     }
 }
 
 fn convert(args: &ScalarFunctionArgs, setting: &str, each: Convert) -> Result<ColumnarValue> {
     let comparison = Comparison::decode(setting).expect("the setting is an encoded comparison");
-    convert_array(&args.args[0].to_array(args.number_rows)?, &comparison, each).map(ColumnarValue::Array)
+    let values = args.args[0].to_array(args.number_rows)?;
+    let converted =
+        convert_array(&values, &|text| each(&comparison, text).ok_or_else(|| invalid_value(&comparison, text)));
+    converted.map(ColumnarValue::Array)
 }
 
-fn convert_array(values: &ArrayRef, comparison: &Comparison, each: Convert) -> Result<ArrayRef> {
+pub(super) fn convert_array(values: &ArrayRef, each: &dyn Fn(&str) -> Result<Cow<'_, str>>) -> Result<ArrayRef> {
     if let DataType::List(item) = values.data_type() {
-        return map_elements(values, item, &|elements| {
-            Ok(cast(&convert_array(elements, comparison, each)?, item.data_type())?)
-        });
+        return map_elements(values, item, &|elements| Ok(cast(&convert_array(elements, each)?, item.data_type())?));
     }
 
-    let invalid = |text: &str| {
-        failure(
+    let texts = cast(values, &DataType::Utf8)?;
+    let converted = texts.as_string::<i32>().iter().map(|text| text.map(each).transpose());
+    Ok(Arc::new(converted.collect::<Result<StringArray>>()?))
+}
+
+pub(super) fn invalid_value(comparison: &Comparison, text: &str) -> DataFusionError {
+    match comparison {
+        // The label can be new. A view must then not record the row as failed, because its retraction would succeed. With
+        // this code the view stalls, and it continues when it is planned with the label.
+        Comparison::Enum(kind) if !kind.ranks.is_empty() => failure(
+            sqlstate::CANNOT_CONNECT_NOW,
+            format!("the enum did not have the label \"{text:.80}\" when the query was planned"),
+        ),
+        _ => failure(
             sqlstate::INVALID_TEXT_REPRESENTATION,
             format!("invalid input value for {}: \"{text:.80}\"", comparison.name()),
-        )
-    };
-    let texts = cast(values, &DataType::Utf8)?;
-    let converted = texts
-        .as_string::<i32>()
-        .iter()
-        .map(|text| text.map(|text| each(comparison, text).ok_or_else(|| invalid(text))).transpose());
-    Ok(Arc::new(converted.collect::<Result<StringArray>>()?))
+        ),
+    }
 }

@@ -16,6 +16,7 @@
 //! - JSON and arrays: `json` and `expand_array`.
 //! - Casts: `conversions`, `number_casts` and `input`. `fields` marks the types that Arrow lacks.
 //! - Comparisons: `keys`, `collation`, `compared_text` and `quantified`.
+//! - What enums, ranges, `hstore`, network addresses and vectors allow: `captured_types`.
 //! - Further aggregates: `ordered_sets`, and `user_aggregates` for `CREATE AGGREGATE`.
 //! - Information about the session: `session`.
 //! - Calls that only change the name or the nullability of a value in a plan: `labeled` and `optional`.
@@ -23,6 +24,7 @@
 mod aggregates;
 mod as_of;
 mod builder;
+mod captured_types;
 mod checked;
 mod collation;
 mod compared_text;
@@ -65,6 +67,7 @@ use datafusion::execution::session_state::SessionState;
 pub use aggregates::{NUMERIC_SUM, ORDERED_AGGREGATES, accurate, spread};
 pub use as_of::{ASOF_MARK, SYSTEM_TIME_MARK, latest, unless_unfit};
 pub use builder::Function;
+pub use captured_types::{COMPARED_WITH_CONSTANTS, accepts_every_type, change_of_case, read_as};
 pub use checked::checked_operator;
 pub use collation::{COLLATE, COLLATION_KEY, TEXT_OF_COLLATION_KEY, collation_key, text_of_collation_key};
 pub use compared_text::{ComparedText, comparison_refused};
@@ -85,7 +88,8 @@ pub use numbers::round_to_even;
 pub use numeric::{numeric_call, sum_of_array};
 pub use optional::{UNTYPED, optional, single_outer_row, single_row};
 pub use overloads::{
-    Parameter, Type, adds_time_zone, argument_types, bind, check_texts, function as overloaded, move_to_utc, parameters,
+    Parameter, Type, adds_time_zone, argument_types, bind, check_texts, function as overloaded, move_to_utc,
+    operator_function, parameter_types, parameters,
 };
 pub use quantified::QUANTIFIED;
 pub use row_counts::{WITH_TIES_MARK, last_row, skipped_rows};
@@ -99,6 +103,7 @@ pub use user_aggregates::{FOLD_INPUT, FOLD_RESULT, Fold, FoldPlan};
 /// Adds the functions that a query can call by name. `state` must have DataFusion's functions, some of which are replaced.
 pub fn register(state: &mut SessionState, settings: FunctionSettings<'_>) {
     let all = [
+        captured_types::functions(),
         corrected::FUNCTIONS.clone(),
         as_of::functions(),
         collation::functions(),

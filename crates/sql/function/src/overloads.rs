@@ -19,10 +19,10 @@ use datafusion::logical_expr::{
     Volatility,
 };
 use daybook_text::{SqlError, sqlstate};
-use daybook_value::Zone;
+use daybook_value::{CapturedType, Subtype, Zone};
 
 use crate::work_limit::check_interruption;
-use crate::{external, json, strings, time, to_char, to_char_number, to_timestamp};
+use crate::{captured_types, external, json, strings, time, to_char, to_char_number, to_timestamp};
 use row::Body;
 pub(super) use row::{Answer, Datum, Row, Table};
 pub use types::Type;
@@ -35,8 +35,9 @@ const UNCHECKED_ROWS_MAX: usize = 8;
 static OVERLOADS: LazyLock<BTreeMap<&'static str, Vec<Overload>>> = LazyLock::new(|| {
     let others = [strings::TABLE, to_char::TABLE, to_char_number::TABLE, to_timestamp::TABLE];
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (signatures, body) in time::TABLES.into_iter().chain(json::TABLES).chain(others).flatten() {
-        for signature in signatures.split("; ") {
+    let tables = time::TABLES.into_iter().chain(json::TABLES).chain(others).chain(captured_types::TABLES);
+    for (signatures, body) in tables.flatten() {
+        for signature in signatures.split("; ").flat_map(for_each_range) {
             let (name, overload) = Overload::parse(signature, *body).expect("the signatures are constants");
             all.entry(name).or_default().push(overload);
         }
@@ -54,6 +55,20 @@ pub(super) fn functions(session_zone: &str) -> Vec<Arc<ScalarUDF>> {
 /// The function with this name. Planning a call fails if there is none.
 pub fn function(name: &'static str, session_zone: &str) -> ScalarUDF {
     Overloaded { name, zone: session_zone.to_owned(), given: None }.into()
+}
+
+/// The name of the function for an operator, if a signature declares it.
+pub fn operator_function(symbol: &str) -> Option<&'static str> {
+    OVERLOADS.get_key_value(format!("operator{symbol}").as_str()).map(|(name, _)| *name)
+}
+
+/// The types that the signature of a call has for each argument, and for the result. `None` if it has no signature.
+pub fn parameter_types(call: &ScalarFunction, schema: &DFSchema) -> Result<Option<(Vec<Type>, Type)>> {
+    let Some(own) = call.func.inner().downcast_ref::<Overloaded>() else { return Ok(None) };
+    let given: Vec<_> = call.args.iter().map(|argument| Type::of_expr(argument, schema)).collect();
+    let overload = choose(own.name, &given)?;
+    let wanted = overload.each_parameter().take(given.len()).map(|parameter| parameter.kind.clone());
+    Ok(Some((wanted.collect(), overload.result.clone())))
 }
 
 /// The labels and defaults of a function that has only one signature.
@@ -157,10 +172,30 @@ impl Overload {
         self.parameters.iter().chain(self.parameters.last().into_iter().cycle())
     }
 
+    /// The type of the elements of its ranges, if it has any.
+    fn subtype(&self) -> Option<Subtype> {
+        self.parameters.iter().map(|parameter| &parameter.kind).chain([&self.result]).find_map(|kind| match kind {
+            Type::Captured(CapturedType::Range(subtype)) => Some(*subtype),
+            _ => None,
+        })
+    }
+
     fn cost(&self, given: &[Type]) -> Option<u32> {
         let fits = given.len() == self.parameters.len() || self.is_variadic && given.len() + 1 >= self.parameters.len();
         fits.then(|| given.iter().zip(self.each_parameter()).map(|(given, wanted)| given.cost(&wanted.kind)).sum())?
     }
+}
+
+/// One signature for each range type if `signature` has `anyrange`, and otherwise only itself.
+fn for_each_range(signature: &'static str) -> Vec<&'static str> {
+    if !signature.contains("anyrange") {
+        return vec![signature];
+    }
+    // The signatures are computed once, and are needed until the process ends.
+    let specific = |subtype: Subtype| -> &'static str {
+        signature.replace("anyrange", subtype.range_name()).replace("anyelement", subtype.name()).leak()
+    };
+    Subtype::ALL.map(specific).to_vec()
 }
 
 fn choose(name: &str, given: &[Type]) -> Result<&'static Overload> {
@@ -174,6 +209,9 @@ fn choose(name: &str, given: &[Type]) -> Result<&'static Overload> {
     let types: Vec<_> = given.iter().map(Type::to_string).collect();
     let message = match name.strip_prefix("operator") {
         Some(operator) => format!("operator {problem}: {}", types.join(&format!(" {operator} "))),
+        None if matches!(given, [Type::Captured(_)]) && name.ends_with("_in") => {
+            format!("cannot cast type {} to {}", types.concat(), name.trim_end_matches("_in"))
+        }
         None => format!("function {name}({}) {problem}", types.join(", ")),
     };
     Err(external(SqlError::new(sqlstate, message).with_hint("you might need to add explicit type casts")))
@@ -193,11 +231,12 @@ fn evaluate(name: &str, given: &[Type], arguments: &[ArrayRef], rows: usize, zon
     let mut results = Vec::with_capacity(rows);
     let mut bytes = 0;
     let session = Zone::named(zone);
+    let subtype = overload.subtype();
     for index in 0..rows {
         if index % UNCHECKED_ROWS_MAX == 0 {
             check_interruption().map_err(external)?;
         }
-        let row = Row { name, columns: &columns, index, zone: session };
+        let row = Row { name, columns: &columns, index, zone: session, subtype };
         let is_null = strict.iter().any(|(at, _)| row.is_null(*at));
         let result = if is_null { Datum::Null } else { (overload.body)(&row).map_err(external)? };
         bytes += result.bytes();

@@ -160,7 +160,7 @@ impl Derivation<'_> {
             Type::Int | Type::BigInt => JsonShape::Integer,
             Type::Real | Type::Float | Type::Numeric | Type::Decimal(_) => JsonShape::Number,
             Type::Date | Type::Timestamp | Type::Timestamptz => JsonShape::Time,
-            Type::Text | Type::Time | Type::Interval => JsonShape::Text,
+            Type::Text | Type::Time | Type::Interval | Type::Captured(_) => JsonShape::Text,
             // The type of a uuid in a signature is that of a row.
             _ if matches!(value.get_type(input.schema), Ok(DataType::FixedSizeBinary(_))) => JsonShape::Text,
             _ => JsonShape::Unknown,

@@ -26,6 +26,7 @@
 //! - What a name refers to: `rewrite/scopes`; in a stored query, `scope` and `bound_columns`.
 //! - Operators and casts: `bind/operators` and `rewrite`. Enums, `citext`, `char(n)` and `money`:
 //!   `typing/compared_text`. The order of text by a language: `typing/collation`.
+//! - Ranges, `hstore`, network addresses and vectors: `typing/captured_types`. The order of enums in views: `enum_orders`.
 //! - Which rows `FOR UPDATE` and `FOR SHARE` lock: `row_locks`.
 //! - `FETCH FIRST … WITH TIES`: `bind/with_ties`. `GROUP BY` a primary key: `rewrite/scopes/grouping_keys`.
 //! - The limits of nested views: `bind/expansion`.
@@ -45,6 +46,7 @@ pub mod build;
 mod context;
 mod correlated_subqueries;
 mod direct_inputs;
+mod enum_orders;
 mod error;
 mod file_calls;
 mod forward_scan;

@@ -8,6 +8,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{Expr, Function};
 use daybook_text::PresentColumn;
+use daybook_value::{EnumName, EnumOrder, EnumType};
 
 use crate::{CreateFunction, FileCall, Finality, RowFilter, SqlError, StoredQuery, WatermarkKey};
 
@@ -42,6 +43,16 @@ pub trait Names: Debug + Send + Sync {
     /// The function or aggregate `name`, if a user has defined it.
     fn function(&self, _schema: Option<&str>, _name: &str) -> Result<Option<Arc<CreateFunction>>, SqlError> {
         Ok(None)
+    }
+
+    /// The captured enums with this name, as the types of casts.
+    fn enums_named(&self, _name: &str) -> Vec<EnumType> {
+        Vec::new()
+    }
+
+    /// The present order of a captured enum, for a plan that sorts by it.
+    fn enum_order(&self, _name: &EnumName) -> Option<EnumOrder> {
+        None
     }
 
     /// The rows that a table omits because they are late. `None` if it has no watermark.

@@ -8,6 +8,7 @@ mod aggregates;
 mod alternatives;
 mod between_in_case;
 mod calls;
+mod captured_types;
 mod collation;
 mod compared_text;
 mod constants;
@@ -52,16 +53,17 @@ use projection::{named, project};
 pub(crate) use stand_in::{for_planner, original, source};
 
 /// Must run once, on a plan into which all views have been expanded.
-pub(crate) fn assign(plan: LogicalPlan, destination: Destination) -> Result<LogicalPlan> {
+pub(crate) fn assign(plan: LogicalPlan, destination: Destination, time_zone: &str) -> Result<LogicalPlan> {
     let is_catalog =
         |node: &LogicalPlan| matches!(node, LogicalPlan::TableScan(scan) if scan.table_name.table().starts_with("pg_"));
     let is_strict = matches!(destination, Destination::Client) && !has_node(&plan, is_catalog);
-    collation::apply(Typing { is_strict, ..Typing::default() }.plan(plan)?, destination)
+    let mut typing = Typing { is_strict, time_zone: time_zone.to_owned(), ..Typing::default() };
+    collation::apply(typing.plan(plan)?, destination)
 }
 
 /// The names of the columns to which `USING` or `NATURAL` gives a wider type than that of the side that has their value.
 pub(crate) fn widened_by_using(plan: &LogicalPlan) -> Vec<String> {
-    let mut typing = Typing::default();
+    let mut typing = Typing { time_zone: "UTC".to_owned(), ..Typing::default() };
     if has_node(plan, |node| matches!(node, LogicalPlan::Join(join) if join.join_constraint == JoinConstraint::Using)) {
         // `assign` reports the errors. The order of subqueries decides whether a window frame is one.
         let _ =
@@ -75,6 +77,8 @@ struct Typing {
     /// Whether [`refusals`] apply. A materialized view is checked as a query when it is created, so that a new refusal does
     /// not stop an existing one. The catalog is exempt, because it represents types such as `regproc` as text.
     is_strict: bool,
+    /// That of the session or the view.
+    time_zone: String,
     widened: Vec<String>,
     /// The columns of the enclosing queries, innermost last.
     outer: Vec<DFSchemaRef>,
@@ -202,7 +206,9 @@ impl Typing {
             {
                 self.widened.push(left.qualified_name().1);
             }
-            comparable(&mut [(left, join.left.schema()), (right, join.right.schema())])?;
+            let mut both = [(left, &**join.left.schema()), (right, &**join.right.schema())];
+            self.read_alike(&mut both)?;
+            comparable(&mut both)?;
         }
         // DataFusion requires the keys of USING to be columns.
         if join.on.iter().any(|(left, right)| left.try_as_col().and(right.try_as_col()).is_none()) {
@@ -251,9 +257,12 @@ impl Typing {
     }
 
     /// The operands and subqueries of `part` already have their final types.
-    fn part(&self, part: Expr, schema: &DFSchemaRef) -> Result<Expr> {
+    fn part(&self, mut part: Expr, schema: &DFSchemaRef) -> Result<Expr> {
         if collation::is_clause(&part) {
             return Ok(part);
+        }
+        if let Some(result) = self.captured_operation(&mut part, schema)? {
+            return Ok(result);
         }
         if self.is_strict {
             refusals::expression(&part, schema)?;

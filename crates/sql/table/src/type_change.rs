@@ -29,6 +29,11 @@ impl TypeChange {
     /// For the change of the column of `table` at the index `at` to `new`. Fails if it needs new records.
     pub fn of(table: &TableDefinition, at: usize, new: &Column) -> Result<Self, SqlError> {
         let old = &table.columns[at];
+        if (old.is_padded() || new.is_padded()) && (old.is_padded(), old.modifier) != (new.is_padded(), new.modifier) {
+            let message =
+                format!("cannot change the type of column \"{}\", because its padding would change", old.name);
+            return Err(SqlError::unsupported(message).with_hint(REPLACE_COLUMN));
+        }
         if old.has_type_of(new) {
             let is_wider = new.modifier.is_none_or(|new| old.modifier.is_some_and(|old| old <= new));
             return Ok(if is_wider { Self::Widening } else { Self::DependsOnRows });

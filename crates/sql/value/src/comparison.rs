@@ -4,12 +4,14 @@ use std::borrow::Cow;
 
 use arrow::datatypes::Field;
 
-use crate::Collation;
+use crate::{CapturedType, Collation, EnumType};
 
 /// The field metadata key that holds a [`Comparison`]. On an array it describes the elements.
 pub const COMPARISON_KEY: &str = "compared_as";
 /// No SQL text contains it.
 const SEPARATOR: &str = "\0";
+/// Values of these types can be equal although their texts differ. For example, two boxes are equal if their areas are.
+const WITH_OTHER_EQUALITY: [&str; 5] = ["box", "circle", "line", "nummultirange", "path"];
 
 /// How the texts of a column are compared, as its clause `COMPARED AS` declares.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,8 +22,10 @@ pub enum Comparison {
     Citext,
     /// By the amount of a text such as `-$1,234.50`.
     Money,
-    /// Ordered by the position among these labels.
-    Enum(Vec<String>),
+    /// In the order of the labels.
+    Enum(EnumType),
+    /// As the value that the text stands for.
+    Typed(CapturedType),
     /// The named type has an unknown order. Its values are equal if their texts are.
     Unordered(String),
     /// The named type cannot be compared.
@@ -39,8 +43,8 @@ impl Comparison {
 
     pub fn encode(&self) -> String {
         match self {
-            Self::Char | Self::Citext | Self::Money => self.name().to_owned(),
-            Self::Enum(labels) => ["enum", &labels.join(SEPARATOR)].join(SEPARATOR),
+            Self::Char | Self::Citext | Self::Money | Self::Typed(_) => self.name().to_owned(),
+            Self::Enum(kind) => ["enum", &kind.encode()].join(SEPARATOR),
             Self::Unordered(name) => ["unordered", name].join(SEPARATOR),
             Self::Opaque(name) => ["opaque", name].join(SEPARATOR),
             Self::Collated(collation) => ["collated", collation.name()].join(SEPARATOR),
@@ -53,7 +57,7 @@ impl Comparison {
 
     pub fn decode(text: &str) -> Option<Self> {
         match text.split_once(SEPARATOR) {
-            Some(("enum", labels)) => Some(Self::Enum(labels.split(SEPARATOR).map(str::to_owned).collect())),
+            Some(("enum", rest)) => EnumType::decode(rest).map(Self::Enum),
             Some(("unordered", name)) => Some(Self::Unordered(name.to_owned())),
             Some(("opaque", name)) => Some(Self::Opaque(name.to_owned())),
             Some(("collated", name)) => Collation::named(name).map(Self::Collated),
@@ -61,7 +65,10 @@ impl Comparison {
                 let mut parts = rest.split(SEPARATOR);
                 Some(Self::CollatedEnum(Collation::named(parts.next()?)?, parts.map(str::to_owned).collect()))
             }
-            _ => [Self::Char, Self::Citext, Self::Money].into_iter().find(|plain| plain.name() == text),
+            _ => {
+                let plain = [Self::Char, Self::Citext, Self::Money].into_iter().find(|plain| plain.name() == text);
+                plain.or_else(|| CapturedType::named(text).map(Self::Typed))
+            }
         }
     }
 
@@ -72,6 +79,7 @@ impl Comparison {
             Self::Citext => "citext",
             Self::Money => "money",
             Self::Enum(_) => "enum",
+            Self::Typed(kind) => kind.name(),
             Self::Unordered(name) | Self::Opaque(name) => name,
             Self::Collated(collation) | Self::CollatedEnum(collation, _) => collation.name(),
         }
@@ -94,7 +102,7 @@ impl Comparison {
                 if !labels.contains(&String::new()) {
                     labels.insert(0, String::new());
                 }
-                Self::Enum(labels)
+                Self::Enum(EnumType::unnamed(labels))
             }
             other => other,
         }
@@ -102,7 +110,38 @@ impl Comparison {
 
     /// Whether values are equal exactly if their texts are.
     pub fn is_equal_as_text(&self) -> bool {
-        matches!(self, Self::Enum(_) | Self::Unordered(_))
+        match self {
+            Self::Enum(_) => true,
+            Self::Unordered(name) => !WITH_OTHER_EQUALITY.contains(&name.as_str()),
+            Self::Typed(kind) => kind.is_equal_as_text(),
+            _ => false,
+        }
+    }
+
+    /// Whether its database converts a value to `text` without a cast, so that the functions of text accept it.
+    pub fn is_text(&self) -> bool {
+        !matches!(self, Self::Money | Self::Enum(_) | Self::Typed(_) | Self::Unordered(_))
+    }
+
+    /// Whether the type can have an operator `||` that does not join texts.
+    pub fn may_have_concatenation(&self) -> bool {
+        match self {
+            Self::Unordered(name) => name != "enum",
+            other => matches!(other, Self::Typed(CapturedType::Hstore | CapturedType::Vector)),
+        }
+    }
+
+    /// Whether both describe one type. One of them can lack the labels of an enum.
+    pub fn is_like(&self, other: &Self) -> bool {
+        self == other || matches!((self, other), (Self::Enum(own), Self::Enum(other)) if own.is_like(other))
+    }
+
+    /// Whether it has no [`Self::key`].
+    pub fn is_unordered(&self) -> bool {
+        match self {
+            Self::Enum(kind) => kind.name.is_none() && kind.labels.is_empty(),
+            other => matches!(other, Self::Unordered(_) | Self::Opaque(_) | Self::Typed(CapturedType::Hstore)),
+        }
     }
 
     /// A text that compares as `value` does. `None` if the type has no such value, or no order.
@@ -112,7 +151,8 @@ impl Comparison {
             // Each character becomes one character, whatever its neighbors are.
             Self::Citext => value.chars().filter_map(|char| char.to_lowercase().next()).collect(),
             Self::Money => format!("{:020}", cents(value)?.abs_diff(i64::MIN)).into(),
-            Self::Enum(labels) => format!("{:010}", labels.iter().position(|label| label == value)?).into(),
+            Self::Enum(kind) => format!("{:010}", kind.rank(value)?).into(),
+            Self::Typed(kind) => kind.key(value)?.into(),
             Self::Collated(collation) | Self::CollatedEnum(collation, _) => collation.key(value).into(),
             Self::Unordered(_) | Self::Opaque(_) => return None,
         })

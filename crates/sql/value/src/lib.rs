@@ -11,17 +11,20 @@
 //! - Input: `time_input`, `interval_input`, `time_tokens` and `array_input`.
 //! - Computing with values: `numeric`, `jsonb`, `calendar` and `time_zone`.
 //! - Comparing texts: `comparison` for enums, `citext`, `char(n)` and `money`; `collation` for the collations of MySQL and PostgreSQL.
+//! - Ranges, `hstore`, network addresses and vectors: `captured_type`. The labels of an enum: `enum_type`.
 //! - Parquet, CSV and JSON files: `files` has their types.
 
 mod array;
 mod array_input;
 mod binary;
 pub mod calendar;
+mod captured_type;
 mod cells;
 mod collation;
 mod comparison;
 mod copy_lines;
 mod datetime;
+mod enum_type;
 mod error;
 pub mod files;
 mod interval;
@@ -39,11 +42,13 @@ mod time_zone;
 
 pub use array_input::array_elements;
 pub use binary::{put_counted, put_sized, write_binary};
+pub use captured_type::{Address, Bound, CapturedType, Element, Hstore, Range, Subtype, Vector};
 pub use cells::Cells;
 pub use collation::{Collation, LOCALE_KEY, Locale};
 pub use comparison::{COMPARISON_KEY, Comparison, money_digits};
 pub use copy_lines::{CopyLines, CsvQuoting};
 pub use datetime::{days_of_pg, micros_of_pg};
+pub use enum_type::{EnumName, EnumOrder, EnumType};
 pub use error::{EncodeError, TimeError};
 pub use interval_input::{Unit, interval_of_text};
 pub use json_shape::JsonShape;

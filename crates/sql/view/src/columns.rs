@@ -54,10 +54,10 @@ pub(crate) fn planned_type(data_type: &DataType) -> (u128, Option<u8>) {
     (type_digest(data_type), digits)
 }
 
-/// A view does not see the labels of a captured enum, because it would have to be rebuilt for each new one.
+/// The columns of a view lack the labels of a captured enum, so that a new label does not change their type.
 pub(crate) fn without_labels(comparison: Comparison) -> Comparison {
     match comparison {
-        Comparison::Enum(_) => Comparison::Unordered("enum".to_owned()),
+        Comparison::Enum(kind) => Comparison::Enum(kind.without_labels()),
         Comparison::CollatedEnum(collation, _) => Comparison::CollatedEnum(collation, Vec::new()),
         other => other,
     }

@@ -23,7 +23,7 @@ use daybook_table::{ColumnOrigin, Relation, TableDefinition};
 use daybook_text::sqlstate;
 use daybook_types::ColumnId;
 
-use crate::names::{DefinedNames, Input, InputColumns, NoNames};
+use crate::names::{DefinedNames, EnumOrders, Input, InputColumns, NoNames};
 use crate::read_columns::ReadTable;
 use crate::row_codec::RowCodec;
 use crate::view_input::{ViewInput, scanned_columns};
@@ -47,6 +47,7 @@ pub(crate) struct Compiled {
     pub tables: Arc<[ReadTable]>,
     /// The columns that it reads from stored rows with another type than they have now.
     pub converted: InputColumns,
+    pub enum_orders: EnumOrders,
     /// The definitions that the query uses, directly or through plain views.
     pub uses: Vec<String>,
     /// A hash of the query, of the plain views and functions that it uses, and of the columns that it reads.
@@ -155,7 +156,11 @@ impl Compiled {
         converted
             .retain(|(name, column)| views.iter().any(|view| view.name == *name && view.read.index_of(column).is_ok()));
 
+        // A new label leaves the stored keys of an enum valid, but a new order does not.
+        let enum_orders = names.enum_orders();
         let mut texts = names.used_texts();
+        texts
+            .extend(enum_orders.iter().map(|(name, order)| format!("{}.{} {}", name.schema, name.name, order.version)));
         texts.extend(tables.iter().map(ReadTable::layout));
         texts.extend(views.iter().map(ViewInput::layout).chain([select.text().to_owned()]));
         texts.extend((time_zone != "UTC").then(|| time_zone.to_owned()));
@@ -169,6 +174,7 @@ impl Compiled {
             all_inputs,
             tables,
             converted,
+            enum_orders,
             uses: names.used(),
             definition_hash,
             reads_stored_tables,
@@ -197,6 +203,7 @@ impl Compiled {
             all_inputs: vec![Arc::clone(relation)],
             tables: Arc::default(),
             converted: InputColumns::new(),
+            enum_orders: EnumOrders::new(),
             uses: Vec::new(),
             definition_hash: 0,
             reads_stored_tables: true,

@@ -18,6 +18,7 @@ use daybook_query::{CreateFunction, Finality, Named, Names, SqlError, Versions};
 use daybook_sql_catalog::{Binding, BoundInput, CatalogItem, Content, SqlCatalog};
 use daybook_table::{Relation, RelationId, TableDefinition};
 use daybook_text::{PresentColumn, SYSTEM_SCHEMAS, sqlstate, stored_name};
+use daybook_value::{EnumName, EnumOrder, EnumType};
 use parking_lot::Mutex;
 
 use self::bound_columns::{bound_type, captured_table, is_retyped, with_bound_type};
@@ -27,6 +28,9 @@ use crate::planner::Planner;
 
 /// Columns of inputs, each as the names that the query has for the input and for the column.
 pub(crate) type InputColumns = BTreeSet<(String, String)>;
+
+/// The enums by which a plan sorts. A view is planned again when one of them changes.
+pub(crate) type EnumOrders = BTreeMap<EnumName, EnumOrder>;
 
 /// Resolves names against a snapshot of the definitions and records which ones were used.
 #[derive(Debug)]
@@ -55,6 +59,7 @@ struct Asked {
     results: BTreeMap<String, StoredResult>,
     /// The columns that were planned with another type than they have now.
     retyped: InputColumns,
+    enum_orders: EnumOrders,
 }
 
 /// The result of a materialized view as a table that can be planned with.
@@ -134,6 +139,11 @@ impl DefinedNames {
     /// The columns of the inputs so far that were planned with another type than they have now.
     pub fn retyped(&self) -> InputColumns {
         self.asked.lock().retyped.clone()
+    }
+
+    /// The enums whose order was asked for so far.
+    pub fn enum_orders(&self) -> EnumOrders {
+        self.asked.lock().enum_orders.clone()
     }
 
     /// The present definition of the table that the query calls `name`. `None` if the bound one can be newer.
@@ -276,6 +286,19 @@ impl Names for DefinedNames {
 
     fn table_columns(&self, name: &str) -> Option<Vec<PresentColumn>> {
         self.definitions.table_columns(name)
+    }
+
+    /// The bound tables come first, because a type can have been renamed since.
+    fn enums_named(&self, name: &str) -> Vec<EnumType> {
+        let bound = self.definitions.enums_named(name);
+        let orders = if bound.is_empty() { self.planner.definitions.enums_named(name) } else { bound };
+        orders.iter().map(|order| order.kind.without_labels()).collect()
+    }
+
+    fn enum_order(&self, name: &EnumName) -> Option<EnumOrder> {
+        let order = self.planner.definitions.enum_order(name).or_else(|| self.definitions.enum_order(name))?;
+        self.asked.lock().enum_orders.insert(name.clone(), order.clone());
+        Some(order)
     }
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {

@@ -494,6 +494,7 @@ impl Assembly {
         let Some(row) = after.or(before) else { return Ok(()) };
         if let Some(destination) = self.destination(table, row)? {
             self.measure(table, row);
+            self.notice_labels(table, row);
             self.note_partition(table.oid);
             let position = self.next_position(table.oid, lsn);
             if let Some(layout) = self.layout(table)? {

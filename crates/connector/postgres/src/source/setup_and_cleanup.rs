@@ -185,7 +185,9 @@ pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Resu
             } else {
                 types.sql(column.type_oid, column.type_modifier, extent)
             };
-            let comparison = types.comparison(column).filter(|_| sql_type.starts_with("TEXT") && !captured.is_masked);
+            let comparison = types
+                .comparison(source.first_name(), column)
+                .filter(|_| sql_type.starts_with("TEXT") && !captured.is_masked);
             let sql_type =
                 comparison.map(|comparison| format!("{sql_type} COMPARED AS {comparison}")).unwrap_or(sql_type);
             SourceColumn {
@@ -197,6 +199,7 @@ pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Resu
                 // A child need not have the constraint of its parent.
                 is_required: column.is_required && !captured.is_masked && table.children.is_empty(),
                 upstream_type: (!captured.is_masked).then(|| column.type_name.clone()),
+                label_ranks: if captured.is_masked { Default::default() } else { types.label_ranks(column) },
                 label_ids: if captured.is_masked { Default::default() } else { types.label_ids(column) },
             }
         });

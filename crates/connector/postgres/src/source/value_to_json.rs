@@ -2,11 +2,12 @@
 //!
 //! The conversion is lossless: a value without a JSON equivalent keeps its PostgreSQL text form.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use daybook_database::{Shape, json_string, json_text};
+use daybook_text::quote_identifier;
 use serde::de::IgnoredAny;
 
 use crate::source::CaptureError;
@@ -17,15 +18,23 @@ use crate::source::numeric_and_array_types::{Extent, numeric};
 
 /// PostgreSQL's limit for arrays.
 pub(crate) const DIMENSIONS_MAX: usize = 6;
+/// The first oid of an object that is not built into PostgreSQL.
+const FIRST_USER_OID: u32 = 16_384;
+/// The types that `COMPARED AS` accepts by their names.
+const COMPARED_BY_NAME: &str =
+    "cidr citext daterange hstore inet int4range int8range macaddr money numrange tsrange tstzrange vector";
 
 /// The database's types by their oid.
 #[derive(Debug, Default)]
 pub(crate) struct Types {
     known: HashMap<u32, Type>,
+    /// The labels that rows have had although `known` lacks them, each with the oid of its enum.
+    new_labels: BTreeSet<(u32, Vec<u8>)>,
 }
 
 #[derive(Debug)]
 struct Type {
+    schema: String,
     name: String,
     kind: Kind,
     delimiter: u8,
@@ -38,8 +47,8 @@ enum Kind {
     /// A domain over the type with this oid and modifier.
     Domain(u32, i32),
     Array(u32),
-    /// The labels in their order, each with its oid.
-    Enum(Vec<(String, u32)>),
+    /// The labels in their order, each with its oid and its `enumsortorder`.
+    Enum(Vec<(String, u32, f32)>),
 }
 
 impl Types {
@@ -55,9 +64,9 @@ impl Types {
         let rows = connection.rows(
             "SELECT oid, typname, typdelim, typbasetype, CASE WHEN typinput::text = 'array_in' THEN typelem ELSE 0 END,
                     typtypmod,
-                    (SELECT json_agg(json_build_array(enumlabel, e.oid::int8) ORDER BY enumsortorder)
+                    (SELECT json_agg(json_build_array(enumlabel, e.oid::int8, enumsortorder::float8) ORDER BY enumsortorder)
                      FROM pg_catalog.pg_enum e WHERE enumtypid = t.oid),
-                    typlen
+                    typlen, (SELECT nspname FROM pg_catalog.pg_namespace n WHERE n.oid = typnamespace)
              FROM pg_catalog.pg_type t",
         )?;
         for row in rows {
@@ -69,7 +78,8 @@ impl Types {
                 (base, _) => Kind::Domain(base, text(5).parse().unwrap_or(-1)),
             };
             let delimiter = text(2).bytes().next().unwrap_or(b',');
-            self.known.insert(number(0), Type { name: text(1), kind, delimiter, length: text(7).parse().ok() });
+            let length = text(7).parse().ok();
+            self.known.insert(number(0), Type { schema: text(8), name: text(1), kind, delimiter, length });
         }
         Ok(())
     }
@@ -128,28 +138,49 @@ impl Types {
         }
     }
 
-    /// What follows `COMPARED AS` for a column that is stored as text. `None` if it compares as text.
-    pub fn comparison(&self, column: &CatalogColumn) -> Option<String> {
+    /// What follows `COMPARED AS` for a column that is stored as text. `None` if it compares as text. `source` is the first
+    /// name of the source.
+    pub fn comparison(&self, source: &str, column: &CatalogColumn) -> Option<String> {
         let quoted = |text: &String| format!("'{}'", text.replace('\'', "''"));
         let found = self.innermost(column)?;
 
         Some(match (&found.kind, found.name.as_str()) {
             _ if column.is_nondeterministic => "OPAQUE 'nondeterministically collated'".to_owned(),
             (Kind::Enum(labels), _) => {
-                format!("ENUM ({})", Vec::from_iter(labels.iter().map(|(label, _)| quoted(label))).join(", "))
+                let name = [source, found.schema.as_str(), found.name.as_str()].map(quote_identifier).join(".");
+                format!("ENUM {name} ({})", Vec::from_iter(labels.iter().map(|(label, ..)| quoted(label))).join(", "))
             }
             (_, "text" | "varchar" | "name" | "char") => return None,
             (_, "bpchar") => "CHAR".to_owned(),
-            (_, "citext" | "money") => found.name.to_uppercase(),
+            (_, name) if COMPARED_BY_NAME.split(' ').any(|known| known == name) => name.to_uppercase(),
             _ => format!("UNORDERED {}", quoted(&found.name)),
         })
     }
 
     /// The oid of each label. Empty unless the column has an enum.
     pub fn label_ids(&self, column: &CatalogColumn) -> BTreeMap<String, u32> {
+        self.labels(column).iter().map(|(label, id, _)| (label.clone(), *id)).collect()
+    }
+
+    /// The same with a number that sorts like `enumsortorder`.
+    pub fn label_ranks(&self, column: &CatalogColumn) -> BTreeMap<String, u32> {
+        let rank = |order: f32| if order < 0.0 { !order.to_bits() } else { order.to_bits() | (1 << 31) };
+        self.labels(column).iter().map(|(label, _, order)| (label.clone(), rank(*order))).collect()
+    }
+
+    /// Whether `value` belongs to an enum, and is a label that was added since the types were read. Each is reported once.
+    pub fn notice_label(&mut self, oid: u32, value: &[u8]) -> bool {
+        if oid < FIRST_USER_OID {
+            return false;
+        }
+        let Some(Type { kind: Kind::Enum(labels), .. }) = self.known.get(&oid) else { return false };
+        labels.iter().all(|(label, ..)| label.as_bytes() != value) && self.new_labels.insert((oid, value.to_vec()))
+    }
+
+    fn labels(&self, column: &CatalogColumn) -> &[(String, u32, f32)] {
         match self.innermost(column).map(|found| &found.kind) {
-            Some(Kind::Enum(labels)) => labels.iter().cloned().collect(),
-            _ => BTreeMap::new(),
+            Some(Kind::Enum(labels)) => labels,
+            _ => &[],
         }
     }
 

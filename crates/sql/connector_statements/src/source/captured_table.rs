@@ -3,6 +3,7 @@
 //! It is stored as an ordinary `CREATE TABLE … FROM TOPIC`. A comment on the last line holds the [`CapturedTable`] from
 //! which that statement was generated, so only the code that changes the table needs to know about sources.
 
+mod label_ranks;
 mod lost_labels;
 mod successors;
 
@@ -77,6 +78,9 @@ pub struct CapturedColumn {
     missing_value: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     lost_labels: Vec<LostLabel>,
+    /// See [`CapturedTable::label_ranks`].
+    #[serde(default)]
+    order_version: u32,
     /// See [`CapturedTable::values_from`].
     values_from: Option<Lsn>,
 }
@@ -289,6 +293,7 @@ impl CapturedColumn {
         let has_same_type = without_labels(&self.upstream.sql_type) == without_labels(&old.upstream.sql_type);
         self.values_from = old.values_from.filter(|_| has_same_type && self.missing_value == old.missing_value);
         self.find_lost_labels(old);
+        self.keep_ranks(old);
     }
 
     fn name_and_type(&self) -> String {

@@ -13,7 +13,7 @@ use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Field, IntervalMonthDayNano};
 use datafusion::common::{Result, exec_datafusion_err};
 use daybook_text::SqlError;
-use daybook_value::{Cells, Zone};
+use daybook_value::{Cells, Subtype, Zone};
 
 pub(crate) type Answer<T = Datum> = std::result::Result<T, SqlError>;
 pub(crate) type Body = fn(&Row<'_>) -> Answer;
@@ -43,6 +43,8 @@ pub(crate) struct Row<'a> {
     pub name: &'a str,
     /// The zone of the session.
     pub zone: Zone,
+    /// The type of the elements of the ranges in the signature.
+    pub subtype: Option<Subtype>,
     pub(super) columns: &'a [Column],
     pub(super) index: usize,
 }
@@ -69,6 +71,7 @@ impl<'a> Row<'a> {
     pub fn int(&self, at: usize) -> i64 {
         match self.cell(at) {
             (Cells::Int4(values), row) => values.value(row).into(),
+            (Cells::Int8(values), row) => values.value(row),
             (Cells::Time(values), row) => values.value(row),
             (Cells::Timestamp(values) | Cells::TimestampTz(values), row) => values.value(row),
             (Cells::Date(values), row) => match values.value(row) {

@@ -9,7 +9,7 @@ use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, IntervalUnit, TimeUnit};
 use datafusion::common::{DFSchema, Result, exec_datafusion_err};
 use datafusion::logical_expr::{Expr, ExprSchemable};
-use daybook_value::{PG_TYPE_KEY, Zone, write_json};
+use daybook_value::{COMPARISON_KEY, CapturedType, PG_TYPE_KEY, Subtype, Zone, write_json};
 
 use super::evaluate;
 use super::row::cells;
@@ -47,6 +47,8 @@ pub enum Type {
     /// Any value, which the body reads as JSON.
     AnyAsJson,
     Array(Box<Type>),
+    /// The body reads it as text.
+    Captured(CapturedType),
 }
 
 const NAMES: [(&str, Type); 22] = [
@@ -80,13 +82,23 @@ impl Type {
     pub(super) fn named(name: &str) -> Option<Self> {
         match name.strip_suffix("[]") {
             Some(item) => Some(Self::Array(Self::named(item)?.into())),
-            None => NAMES.into_iter().find(|(known, _)| *known == name).map(|(_, kind)| kind),
+            None => {
+                let plain = NAMES.into_iter().find(|(known, _)| *known == name).map(|(_, kind)| kind);
+                plain.or_else(|| CapturedType::named(name).map(Self::Captured))
+            }
         }
     }
 
     /// The name of the type in SQL. For a date or time type, this is also the name of the function that casts to it.
     pub fn name(&self) -> &'static str {
-        NAMES.iter().find(|(_, kind)| kind == self).map_or("array", |(name, _)| name)
+        match self {
+            Self::Captured(kind) => kind.name(),
+            _ => NAMES.iter().find(|(_, kind)| kind == self).map_or("array", |(name, _)| name),
+        }
+    }
+
+    pub(crate) fn of_subtype(subtype: Subtype) -> Self {
+        Self::named(subtype.name()).expect("the elements of each range have a type")
     }
 
     pub fn of_expr(expr: &Expr, schema: &DFSchema) -> Self {
@@ -97,7 +109,20 @@ impl Type {
         match (Self::of(field.data_type()), field.metadata().get(PG_TYPE_KEY).map(String::as_str)) {
             (Self::Text, Some("json")) => Self::Json,
             (Self::Text, Some("jsonb")) => Self::Jsonb,
+            (kind @ (Self::Text | Self::Array(_)), _) => match CapturedType::of_field(field) {
+                Some(captured) => kind.with_captured_texts(captured),
+                None => kind,
+            },
             (kind, _) => kind,
+        }
+    }
+
+    /// The annotation of an array describes its elements.
+    fn with_captured_texts(self, captured: CapturedType) -> Self {
+        match self {
+            Self::Text => Self::Captured(captured),
+            Self::Array(item) => Self::Array(Box::new(item.with_captured_texts(captured))),
+            other => other,
         }
     }
 
@@ -150,7 +175,11 @@ impl Type {
 
     pub(super) fn field(&self, name: &str, zone: &str) -> FieldRef {
         let data_type = self.data_type(zone);
-        Arc::new(if self.is_json() { marked(name, data_type, self.name()) } else { Field::new(name, data_type, true) })
+        Arc::new(match self {
+            Self::Json | Self::Jsonb => marked(name, data_type, self.name()),
+            Self::Captured(kind) => Field::new(name, data_type, true).with_metadata([(COMPARISON_KEY, kind.name())]),
+            _ => Field::new(name, data_type, true),
+        })
     }
 
     /// The rank of the implicit conversion to `wanted`, if there is one. Text converts like a string constant.
@@ -161,7 +190,10 @@ impl Type {
                 return None;
             }
             (Self::Array(given), Self::Array(wanted)) => return given.cost(wanted),
-            (Self::Null | Self::Text, _) | (Self::Int, Self::Numeric) | (_, Self::Any | Self::AnyAsJson) => 1,
+            (Self::Null | Self::Text, _)
+            | (Self::Int, Self::Numeric | Self::BigInt)
+            | (_, Self::Any | Self::AnyAsJson) => 1,
+            (Self::Captured(CapturedType::Cidr), Self::Captured(CapturedType::Inet)) => 1,
             (Self::Int | Self::Real | Self::Numeric, Self::Float)
             | (Self::Date | Self::Timestamp, Self::Timestamptz)
             | (Self::Time, Self::Interval) => 2,

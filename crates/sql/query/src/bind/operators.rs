@@ -10,7 +10,8 @@ use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExp
 use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, cast, lit};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::BinaryOperator::{self, Divide, Minus, Multiply, Plus, StringConcat};
-use daybook_function::{STAND_IN, Type, bytea_of_text, overloaded};
+use daybook_function::{STAND_IN, Type, bytea_of_text, failure, operator_function, overloaded};
+use daybook_text::sqlstate;
 
 use crate::typing::{element, with_element};
 
@@ -23,6 +24,9 @@ impl ExprPlanner for Operators {
     fn plan_binary_op(&self, expr: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
         let RawBinaryExpr { op, mut left, mut right } = expr;
         let kinds = [&left, &right].map(|side| side.get_type(schema).unwrap_or(DataType::Null));
+        if let Some(name) = of_captured_type(&op, [&left, &right], &kinds, schema)? {
+            return Ok(PlannerResult::Planned(overloaded(name, &self.session_zone).call(vec![left, right])));
+        }
         if let Some(name) = function(&op, &left, &kinds) {
             let silent = name.starts_with("jsonb_path").then(|| [lit("{}"), lit(true)]);
             let arguments = [left, right].into_iter().chain(silent.into_iter().flatten()).collect();
@@ -52,8 +56,50 @@ impl ExprPlanner for Operators {
             (GetFieldAccess::ListIndex { key }, Ok(DataType::Utf8)) => (**key).clone(),
             _ => return Ok(PlannerResult::Original(access)),
         };
-        Ok(PlannerResult::Planned(overloaded("jsonb_subscript", &self.session_zone).call(vec![access.expr, key])))
+        let name = if is_captured(&access.expr, schema) { "operator->" } else { "jsonb_subscript" };
+        Ok(PlannerResult::Planned(overloaded(name, &self.session_zone).call(vec![access.expr, key])))
     }
+}
+
+/// The function for an operator of ranges, `hstore`, network addresses or vectors. The annotation of such a type is often
+/// missing here. If the other operand does not show the type either, the typing pass corrects the choice.
+fn of_captured_type(
+    op: &BinaryOperator,
+    sides: [&Expr; 2],
+    kinds: &[DataType; 2],
+    schema: &DFSchema,
+) -> Result<Option<&'static str>> {
+    use BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
+    if matches!(op, And | Or | Eq | NotEq | Lt | LtEq | Gt | GtEq | StringConcat) {
+        return Ok(None);
+    }
+
+    let symbol = match op {
+        BinaryOperator::PGCustomBinaryOperator(parts) => parts.last().cloned().unwrap_or_default(),
+        other => other.to_string(),
+    };
+    let has_text_column =
+        (0..2).any(|at| kinds[at].is_string() && !matches!(sides[at], Expr::Literal(..) | Expr::Placeholder(_)));
+    let is_own = match symbol.as_str() {
+        "<->" | "<=>" | "<#>" | "<+>" | "<<=" | ">>=" | "-|-" | "&<" | "&>" => true,
+        _ if !kinds.iter().any(DataType::is_string) => false,
+        "@>" | "<@" if kinds.iter().any(|kind| kind.is_temporal() || kind.is_numeric()) => true,
+        "&&" | "<<" | ">>" if has_text_column && kinds.iter().all(|kind| kind.is_string() || kind.is_null()) => true,
+        _ => sides.iter().any(|side| is_captured(side, schema)),
+    };
+
+    match operator_function(&symbol) {
+        _ if !is_own => Ok(None),
+        Some(name) => Ok(Some(name)),
+        None => {
+            let [left, right] = sides.map(|side| Type::of_expr(side, schema));
+            Err(failure(sqlstate::UNDEFINED_FUNCTION, format!("operator does not exist: {left} {symbol} {right}")))
+        }
+    }
+}
+
+fn is_captured(value: &Expr, schema: &DFSchema) -> bool {
+    matches!(Type::of_expr(value, schema), Type::Captured(_))
 }
 
 /// The function for an operator on times or JSON. Only the typing pass can tell `jsonb` from `json` and text.

@@ -23,6 +23,7 @@ use daybook_function::external;
 use daybook_text::{sqlstate, stored_name};
 
 use super::expansion::Lookups;
+use super::types::ComparedTypes;
 use crate::bound_columns::InputColumns;
 use crate::error::{nearest, to_sql_error};
 use crate::internal_schemas::{FILES_SCHEMA, UNFILTERED_SCHEMA};
@@ -347,7 +348,8 @@ impl ContextProvider for Provider<'_> {
     }
 
     fn get_type_planner(&self) -> Option<Arc<dyn TypePlanner>> {
-        Some(Arc::clone(&self.context.types))
+        let others = Arc::clone(&self.context.types);
+        Some(Arc::new(ComparedTypes { others, names: Arc::clone(self.context.names()) }))
     }
 
     fn get_function_meta(&self, name: &str) -> Option<Arc<ScalarUDF>> {

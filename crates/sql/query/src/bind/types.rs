@@ -7,6 +7,10 @@ use datafusion::common::{Result, plan_err};
 use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, ExactNumberInfo, TimezoneInfo};
 use daybook_function::STAND_IN;
+use daybook_value::{COMPARISON_KEY, CapturedType, Comparison, EnumType};
+
+use crate::Names;
+use crate::rewrite::folded;
 
 /// Types that DataFusion's planner lacks or interprets differently from PostgreSQL.
 #[derive(Debug)]
@@ -46,7 +50,7 @@ impl PostgresTypes {
             SqlType::Custom(name, arguments) if arguments.is_empty() => {
                 let Some(last) = name.0.last().and_then(|part| part.as_ident()) else { return Ok(None) };
                 match last.value.to_ascii_lowercase().as_str() {
-                    "name" | "bpchar" | "text" | "regclass" | "regtype" => DataType::Utf8,
+                    "name" | "text" | "regclass" | "regtype" => DataType::Utf8,
                     "int2" => DataType::Int16,
                     "int4" => DataType::Int32,
                     "int8" | "oid" | "xid" => DataType::Int64,
@@ -81,5 +85,43 @@ impl TypePlanner for PostgresTypes {
             return Ok(Some(field));
         }
         Ok(self.plain(sql_type)?.map(|data_type| Arc::new(Field::new("", data_type, true))))
+    }
+}
+
+/// Adds the types that are stored as text with a [`Comparison`]. The typing pass implements the casts to them.
+#[derive(Debug)]
+pub(crate) struct ComparedTypes {
+    /// Consulted first.
+    pub others: Arc<dyn TypePlanner>,
+    pub names: Arc<dyn Names>,
+}
+
+impl ComparedTypes {
+    fn comparison(&self, schema: Option<&str>, name: &str) -> Option<Comparison> {
+        let mut enums = match name {
+            "bpchar" => return Some(Comparison::Char),
+            "citext" => return Some(Comparison::Citext),
+            _ => self.names.enums_named(name),
+        };
+        enums.retain(|kind| schema.is_none_or(|schema| kind.name.as_ref().is_some_and(|own| own.schema == schema)));
+        match enums.pop() {
+            None => CapturedType::named(name).map(Comparison::Typed),
+            Some(only) if enums.is_empty() => Some(Comparison::Enum(only)),
+            // Several sources or schemas have such an enum. Tests for equality do not depend on which one is meant.
+            Some(_) => Some(Comparison::Enum(EnumType::default())),
+        }
+    }
+}
+
+impl TypePlanner for ComparedTypes {
+    fn plan_type_field(&self, sql_type: &SqlType) -> Result<Option<FieldRef>> {
+        if let Some(field) = self.others.plan_type_field(sql_type)? {
+            return Ok(Some(field));
+        }
+        let SqlType::Custom(name, _) = sql_type else { return Ok(None) };
+        let mut parts = name.0.iter().rev().filter_map(|part| part.as_ident()).map(folded);
+        let comparison = parts.next().and_then(|name| self.comparison(parts.next().as_deref(), &name));
+        let Some(encoded) = comparison.map(|comparison| comparison.encode()) else { return Ok(None) };
+        Ok(Some(Arc::new(Field::new("", DataType::Utf8, true).with_metadata([(COMPARISON_KEY, encoded.as_str())]))))
     }
 }

@@ -2,11 +2,12 @@
 
 use std::any::TypeId;
 
-use datafusion::sql::sqlparser::ast::{CastKind, Expr, UnaryOperator};
+use datafusion::sql::sqlparser::ast::{BinaryOperator, CastKind, Expr, UnaryOperator};
 use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
+use daybook_value::CapturedType;
 
 use crate::build::call;
 
@@ -55,6 +56,12 @@ impl Dialect for Postgres {
         if is_at_isnull(parser) {
             parser.advance_token();
             return Some(Ok(Expr::IsNull(Box::new(expr.clone()))));
+        }
+        if is_at_l1_distance(parser) {
+            (0..3).for_each(|_| parser.advance_token());
+            let op = BinaryOperator::Custom("<+>".to_owned());
+            let right = parser.parse_subexpr(precedence).map(Box::new);
+            return Some(right.map(|right| Expr::BinaryOp { left: Box::new(expr.clone()), op, right }));
         }
         let negated = parser.parse_keywords(&[NOT, BETWEEN, SYMMETRIC]);
         if negated || parser.parse_keywords(&[BETWEEN, SYMMETRIC]) {
@@ -112,7 +119,9 @@ impl Dialect for Postgres {
             | Token::DoubleTilde
             | Token::DoubleTildeAsterisk
             | Token::ExclamationMarkDoubleTilde
-            | Token::ExclamationMarkDoubleTildeAsterisk => Precedence::PgOther,
+            | Token::ExclamationMarkDoubleTildeAsterisk
+            | Token::Spaceship => Precedence::PgOther,
+            _ if is_at_l1_distance(parser) => Precedence::PgOther,
             _ if is_at_isnull(parser) => Precedence::Is,
             _ => return self.0.get_next_precedence(parser),
         };
@@ -142,7 +151,15 @@ fn is_at_isnull(parser: &Parser<'_>) -> bool {
     matches!(&parser.peek_token_ref().token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull"))
 }
 
-/// Reads `VARIADIC x`, `TRIM(BOTH FROM x)`, `INTERVAL(2) '…'`, `name '…'` and `jsonpath '…'`.
+/// The tokenizer splits pgvector's operator `<+>`.
+fn is_at_l1_distance(parser: &Parser<'_>) -> bool {
+    [Token::Lt, Token::Plus, Token::Gt]
+        .iter()
+        .enumerate()
+        .all(|(at, token)| parser.peek_nth_token_ref(at).token == *token)
+}
+
+/// Reads `VARIADIC x`, `TRIM(BOTH FROM x)`, `INTERVAL(2) '…'`, and constants such as `name '…'` and `inet '…'`.
 fn missing_prefix(parser: &mut Parser<'_>) -> Result<Option<Expr>, ParserError> {
     let token = |at: usize| &parser.peek_nth_token_ref(at).token;
     let word = |at: usize| match token(at) {
@@ -151,7 +168,7 @@ fn missing_prefix(parser: &mut Parser<'_>) -> Result<Option<Expr>, ParserError> 
     };
     let is_string = |at: usize| matches!(token(at), Token::SingleQuotedString(_));
     let first = word(0);
-    if matches!(&*first, "name" | "jsonpath") && is_string(1)
+    if is_string(1) && (matches!(&*first, "name" | "jsonpath") || CapturedType::named(&first).is_some())
         || first == "interval" && *token(3) == Token::RParen && is_string(4)
     {
         let data_type = parser.parse_data_type()?;

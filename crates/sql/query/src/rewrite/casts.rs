@@ -239,7 +239,7 @@ fn is_text(data_type: &DataType) -> bool {
     match data_type {
         DataType::Text | DataType::Varchar(None) | DataType::CharacterVarying(None) | DataType::String(None) => true,
         DataType::Custom(name, arguments) if arguments.is_empty() => {
-            matches!(super::result_names::last(name).as_deref(), Some("name" | "bpchar" | "text"))
+            matches!(super::result_names::last(name).as_deref(), Some("name" | "text"))
         }
         _ => false,
     }

@@ -181,6 +181,8 @@ fn function(call: &mut ScalarFunction, found: Comparison, schema: &DFSchema) -> 
         // The query is planned again when this call has given the parameter its type.
         "array_has" if matches!(values.first(), Some((Expr::Placeholder(array), _)) if array.field.is_none()) => {}
         "array_has" | "array_has_all" | "array_has_any" | "array_position" | "array_positions" => equatable(values)?,
+        // The text of an array has the printed form of each element, which can differ from its cast to text.
+        "daybook_text" if values.iter().any(|(value, schema)| type_of(value, schema).is_nested()) => {}
         "array_length" | "array_lower" | "array_ndims" | "array_to_string" | "array_upper" | "named_struct" => {}
         "greatest" | "least" | "mode_of" | "nullif" | "struct" => return Err(comparison_refused(&found)),
         _ if is_special_search => return Err(comparison_refused(&found)),
@@ -224,7 +226,7 @@ fn by_keys(values: &mut [Operand<'_>]) -> Result<()> {
 fn combined(values: &[Operand<'_>]) -> Result<Option<Comparison>> {
     let all = Vec::from_iter(values.iter().filter_map(|(value, schema)| of(value, schema)));
     match (common(values), all.first()) {
-        // Such as an enum of a table and of a view.
+        // Such as the enums of two sources.
         (None, Some(first)) if all.iter().all(Comparison::is_equal_as_text) => {
             Ok(Some(Comparison::Unordered(first.name().to_owned())))
         }
@@ -234,7 +236,7 @@ fn combined(values: &[Operand<'_>]) -> Result<Option<Comparison>> {
 }
 
 /// The comparison that all values have, apart from those that take their type from the others.
-fn common(values: &[Operand<'_>]) -> Option<Comparison> {
+pub(super) fn common(values: &[Operand<'_>]) -> Option<Comparison> {
     if let Some(collated) = collated(values) {
         return Some(collated);
     }
@@ -242,7 +244,7 @@ fn common(values: &[Operand<'_>]) -> Option<Comparison> {
     let typed = values.iter().filter(|(value, schema)| !is_constant(value) && !type_of(value, schema).is_null());
     let mut all = typed.map(|(value, schema)| of(value, schema));
     let first = all.next()??;
-    all.all(|other| other.as_ref() == Some(&first)).then_some(first)
+    all.all(|other| other.is_some_and(|other| other.is_like(&first))).then_some(first)
 }
 
 /// The collation that applies to all values, if some have one and the others are plain.
@@ -252,7 +254,7 @@ fn collated(values: &[Operand<'_>]) -> Option<Comparison> {
     all.try_fold(first, |common, other| common.with(other?)).map(Comparison::Collated)
 }
 
-fn is_constant(value: &Expr) -> bool {
+pub(super) fn is_constant(value: &Expr) -> bool {
     match value {
         Expr::Cast(cast) if cast.field.data_type().is_nested() => is_open(&cast.expr),
         Expr::ScalarFunction(call) if call.name() == "make_array" => call.args.iter().all(is_constant),
@@ -261,7 +263,7 @@ fn is_constant(value: &Expr) -> bool {
     }
 }
 
-fn plain(value: &mut Expr, schema: &DFSchema) {
+pub(super) fn plain(value: &mut Expr, schema: &DFSchema) {
     if let Some(comparison) = of(value, schema) {
         *value = Plain.call(&comparison, take(value));
     }

@@ -47,6 +47,7 @@ impl Typing {
                 }
                 column.push((&mut row[at], &**input.schema()));
             }
+            self.read_alike(&mut column)?;
             if self.is_strict {
                 refusals::alike(column.iter().map(|(value, schema)| refusals::kind(value, schema)))?;
                 uuids::check_alike(&column)?;

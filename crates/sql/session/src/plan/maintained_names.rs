@@ -8,6 +8,7 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{Expr, Function};
 use daybook_query::{CreateFunction, Finality, Named, Names, SqlError, Versions};
 use daybook_text::{PresentColumn, stored_name};
+use daybook_value::{EnumName, EnumOrder, EnumType};
 
 use crate::authorize::row_security::RowAccess;
 use crate::plan::names::SessionNames;
@@ -47,6 +48,14 @@ impl Names for MaintainedNames {
 
     fn table_columns(&self, name: &str) -> Option<Vec<PresentColumn>> {
         self.view.table_columns(name)
+    }
+
+    fn enums_named(&self, name: &str) -> Vec<EnumType> {
+        self.view.enums_named(name)
+    }
+
+    fn enum_order(&self, name: &EnumName) -> Option<EnumOrder> {
+        self.view.enum_order(name)
     }
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {

@@ -15,6 +15,7 @@ use daybook_query::{
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED, has_row_security};
 use daybook_table::{Relation, watermark_id};
 use daybook_text::{PresentColumn, SYSTEM_SCHEMAS, quoted, sqlstate};
+use daybook_value::{EnumName, EnumOrder, EnumType};
 use daybook_view::{TableHandle, ViewHandle};
 use parking_lot::Mutex;
 
@@ -350,6 +351,14 @@ impl Names for SessionNames {
 
     fn table_columns(&self, name: &str) -> Option<Vec<PresentColumn>> {
         self.definitions.table_columns(name)
+    }
+
+    fn enums_named(&self, name: &str) -> Vec<EnumType> {
+        self.definitions.enums_named(name).into_iter().map(|order| order.kind.without_ranks()).collect()
+    }
+
+    fn enum_order(&self, name: &EnumName) -> Option<EnumOrder> {
+        self.definitions.enum_order(name)
     }
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {

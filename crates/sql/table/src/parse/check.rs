@@ -28,9 +28,14 @@ pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, 
         check_removable(&definition)?;
     }
     // A write with SQL would have to convert such values and keys.
-    if definition.envelope != Envelope::Debezium && definition.columns.iter().any(|column| column.comparison.is_some())
-    {
+    let has_clause = |column: &Column| column.comparison.is_some() && !column.is_padded();
+    if definition.envelope != Envelope::Debezium && definition.columns.iter().any(has_clause) {
         return Err(SqlError::unsupported("COMPARED AS needs a table with ENVELOPE DEBEZIUM"));
+    }
+    if definition.own_topic.is_none() && definition.columns.iter().any(Column::is_padded) {
+        let error =
+            SqlError::unsupported("a table over a topic cannot have a CHAR column, because producers do not pad it");
+        return Err(error.with_hint("Use TEXT or VARCHAR."));
     }
     if let Some(watermark) = definition.watermark {
         let column = &definition.columns[watermark.column];

@@ -7,7 +7,7 @@ use datafusion::sql::sqlparser::ast::{
     ArrayElemTypeDef, CharacterLength, DataType as SqlType, ExactNumberInfo, TimezoneInfo,
 };
 use daybook_text::{SqlError, Token, TokenCursor, sqlstate};
-use daybook_value::{Collation, Comparison, Locale};
+use daybook_value::{CapturedType, Collation, Comparison, EnumName, EnumType, Locale};
 
 use crate::definition::{Column, PG_TYPE_KEY};
 
@@ -17,13 +17,21 @@ impl Column {
         modifier(sql).is_none()
             && column_type(sql).is_ok_and(|(data_type, pg_type)| data_type == self.data_type && pg_type == self.pg_type)
     }
+
+    /// Whether it is declared as `char(n)`, so that a write pads its values with spaces.
+    pub fn is_padded(&self) -> bool {
+        self.comparison == Some(Comparison::Char) && self.modifier.is_some()
+    }
 }
+
+/// PostgreSQL's limit for `char(n)`.
+const PADDED_CHARACTERS_MAX: u32 = 10_485_760;
 
 /// Reads `COMPARED AS …` after the type `sql`.
 pub(super) fn read_comparison(cursor: &mut TokenCursor<'_>, sql: &SqlType) -> Result<Option<Comparison>, SqlError> {
     let at = cursor.position();
     if !cursor.accept(&["COMPARED", "AS"]) {
-        return Ok(None);
+        return Ok(matches!(sql, SqlType::Char(_) | SqlType::Character(_)).then_some(Comparison::Char));
     }
     if sql.to_string().trim_end_matches("[]") != "TEXT" {
         return Err(SqlError::syntax("COMPARED AS needs the type TEXT or an array of it").at(at));
@@ -35,7 +43,7 @@ pub(super) fn read_comparison(cursor: &mut TokenCursor<'_>, sql: &SqlType) -> Re
         "money" => Comparison::Money,
         "unordered" => Comparison::Unordered(cursor.string()?),
         "opaque" => Comparison::Opaque(cursor.string()?),
-        "enum" => Comparison::Enum(read_labels(cursor)?),
+        "enum" => Comparison::Enum(read_enum(cursor)?),
         "collation" => {
             let name = cursor.string()?;
             let collation = Collation::named(&name).ok_or_else(|| {
@@ -50,11 +58,26 @@ pub(super) fn read_comparison(cursor: &mut TokenCursor<'_>, sql: &SqlType) -> Re
                 Comparison::Collated(collation)
             }
         }
-        _ => {
-            let message = "COMPARED AS accepts CHAR, CITEXT, COLLATION, MONEY, ENUM, UNORDERED and OPAQUE";
-            return Err(SqlError::syntax(message).at(at));
-        }
+        name => Comparison::Typed(CapturedType::named(name).ok_or_else(|| {
+            let message = "COMPARED AS accepts CHAR, CIDR, CITEXT, COLLATION, ENUM, HSTORE, INET, MACADDR, MONEY, OPAQUE, \
+                UNORDERED, VECTOR and the built-in range types";
+            SqlError::syntax(message).at(at)
+        })?),
     }))
+}
+
+/// Reads `[source.schema.name] ('label', …)`.
+fn read_enum(cursor: &mut TokenCursor<'_>) -> Result<EnumType, SqlError> {
+    if cursor.peek().is_some_and(|next| next.token == Token::LParen) {
+        return read_labels(cursor).map(EnumType::unnamed);
+    }
+
+    let source = cursor.identifier()?;
+    cursor.expect_token(&Token::Period)?;
+    let schema = cursor.identifier()?;
+    cursor.expect_token(&Token::Period)?;
+    let name = Some(EnumName { source, schema, name: cursor.identifier()? });
+    Ok(EnumType { name, labels: read_labels(cursor)?, ranks: Vec::new() })
 }
 
 fn read_labels(cursor: &mut TokenCursor<'_>) -> Result<Vec<String>, SqlError> {
@@ -114,6 +137,11 @@ pub(super) fn modifier(sql: &SqlType) -> Option<u32> {
             Some(CharacterLength::IntegerLength { length, .. }) => u32::try_from(*length).ok(),
             _ => None,
         },
+        SqlType::Char(length) | SqlType::Character(length) => match length {
+            Some(CharacterLength::IntegerLength { length, .. }) => u32::try_from(*length).ok(),
+            Some(CharacterLength::Max) => None,
+            None => Some(1),
+        },
         SqlType::Time(decimal_places, _) | SqlType::Timestamp(decimal_places, _) => {
             u32::try_from((*decimal_places)?).ok()
         }
@@ -142,6 +170,9 @@ pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static st
         SqlType::Text | SqlType::Varchar(_) | SqlType::CharacterVarying(_) | SqlType::CharVarying(_) => {
             plain(DataType::Utf8)
         }
+        SqlType::Char(_) | SqlType::Character(_) if matches!(modifier(sql), Some(1..=PADDED_CHARACTERS_MAX)) => {
+            plain(DataType::Utf8)
+        }
         SqlType::Boolean | SqlType::Bool => plain(DataType::Boolean),
         SqlType::Date => plain(DataType::Date32),
         SqlType::Time(_, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => {
@@ -154,7 +185,9 @@ pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static st
         SqlType::JSONB => marked("jsonb"),
         SqlType::JSON => marked("json"),
         SqlType::Bytea => plain(DataType::Binary),
-        SqlType::Array(ArrayElemTypeDef::SquareBracket(element, _)) => {
+        SqlType::Array(ArrayElemTypeDef::SquareBracket(element, _))
+            if !matches!(**element, SqlType::Char(_) | SqlType::Character(_)) =>
+        {
             let (data_type, pg_type) = column_type(element)?;
             let metadata = pg_type.map(|pg_type| (PG_TYPE_KEY.to_owned(), pg_type.to_owned()));
             let field = Field::new("item", data_type, true).with_metadata(Metadata::from_iter(metadata));
@@ -192,6 +225,6 @@ fn decimal(info: &ExactNumberInfo) -> Result<DataType, SqlError> {
 fn unknown(sql: &SqlType) -> SqlError {
     SqlError::syntax(format!("a column can't have the type {sql}")).with_hint(
         "Types are SMALLINT, INT, BIGINT, REAL, DOUBLE PRECISION, NUMERIC, TEXT, VARCHAR, BOOLEAN, DATE, TIME, TIMESTAMP, \
-         TIMESTAMPTZ, INTERVAL, UUID, JSON, JSONB, BYTEA, and arrays of these.",
+         TIMESTAMPTZ, INTERVAL, UUID, JSON, JSONB, BYTEA, arrays of these, and CHAR.",
     )
 }

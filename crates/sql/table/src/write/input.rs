@@ -20,8 +20,8 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_types::{is_space, uuid_of_text};
 use daybook_value::calendar::{DATES, TIMESTAMPS};
 use daybook_value::{
-    Json, Numeric, PG_TYPE_KEY, TimeError, Zone, array_elements, date_of_text, interval_of_text, time_of_text,
-    timestamp_of_text,
+    Comparison, Json, Numeric, PG_TYPE_KEY, TimeError, Zone, array_elements, date_of_text, interval_of_text,
+    time_of_text, timestamp_of_text,
 };
 
 use crate::write::assignment_casts::type_name;
@@ -93,14 +93,26 @@ impl<'a> Input<'a> {
             Some("json") => self.collect::<StringArray, _>(|text| Json::parse(text).map(|_| text).ok_or(SYNTAX)),
             Some("jsonb") => self.collect::<StringArray, _>(|text| Ok(Json::parse(text).ok_or(SYNTAX)?.to_string())),
             _ if self.modifier.is_none() && !self.texts.value_data().contains(&0) => Ok(Arc::new(self.texts.clone())),
-            _ => self.collect::<StringArray, _>(|text| {
-                let excess = self.modifier.and_then(|max| text.char_indices().nth(max as usize));
-                match text.split_at(excess.map_or(text.len(), |(at, _)| at)) {
-                    _ if text.contains('\0') => Err(ZERO_BYTE),
-                    (kept, rest) if rest.bytes().all(|byte| byte == b' ') => Ok(kept),
-                    _ => Err(TOO_LONG),
-                }
+            _ if self.is_padded() => self.collect::<StringArray, _>(|text| {
+                let kept = self.within_length(text)?;
+                let missing = (self.modifier.unwrap_or_default() as usize).saturating_sub(kept.chars().count());
+                Ok(kept.to_owned() + &" ".repeat(missing))
             }),
+            _ => self.collect::<StringArray, _>(|text| self.within_length(text)),
+        }
+    }
+
+    fn is_padded(self) -> bool {
+        Comparison::of_field(self.field) == Some(Comparison::Char)
+    }
+
+    /// Cuts `text` to the declared length, if only spaces follow it.
+    fn within_length(self, text: &'a str) -> Result<&'a str, Fault> {
+        let excess = self.modifier.and_then(|max| text.char_indices().nth(max as usize));
+        match text.split_at(excess.map_or(text.len(), |(at, _)| at)) {
+            _ if text.contains('\0') => Err(ZERO_BYTE),
+            (kept, rest) if rest.bytes().all(|byte| byte == b' ') => Ok(kept),
+            _ => Err(TOO_LONG),
         }
     }
 
@@ -159,7 +171,10 @@ impl<'a> Input<'a> {
         let name = type_name(self.field);
         let text = text[..text.floor_char_boundary(SHOWN_BYTES_MAX)].replace('\0', "");
         let message = match fault {
-            TOO_LONG => format!("value too long for type character varying({})", self.modifier.unwrap_or_default()),
+            TOO_LONG => {
+                let name = if self.is_padded() { "character" } else { "character varying" };
+                format!("value too long for type {name}({})", self.modifier.unwrap_or_default())
+            }
             ZERO_BYTE => "invalid byte sequence for encoding \"UTF8\": 0x00".to_owned(),
             RANGE | sqlstate::DATETIME_FIELD_OVERFLOW => format!("value \"{text}\" is out of range for type {name}"),
             _ => format!("invalid input syntax for type {name}: \"{text}\""),

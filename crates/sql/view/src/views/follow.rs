@@ -21,6 +21,7 @@ use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
 use crate::index::IndexKey;
 use crate::links::{Links, REPLACED_KEPT, Role, UpstreamLink};
+use crate::names::EnumOrders;
 use crate::placement::Placement;
 use crate::planner::Planner;
 use crate::read_columns::{PresentColumns, ReadTable};
@@ -43,6 +44,7 @@ pub(super) struct Planned {
     /// The names in the query of those tables and of the views that it reads.
     results: Vec<String>,
     tables: Arc<[ReadTable]>,
+    enum_orders: EnumOrders,
 }
 
 /// A new plan, or the reason why the view is stalled.
@@ -185,7 +187,8 @@ impl Inner {
     fn plan_changed(&self, definitions: &Arc<SqlCatalog>) -> BTreeMap<String, NewPlan> {
         let basis_of = |running: &Running| {
             let (state, shape) = running.shape()?;
-            Some((state, (running.planned.as_ref()?.basis.clone(), shape)))
+            let planned = running.planned.as_ref().filter(|planned| planned.has_enums_of(definitions))?;
+            Some((state, (planned.basis.clone(), shape)))
         };
         let mut by_state: BTreeMap<_, _> = self.running.lock().views.values().filter_map(basis_of).collect();
 
@@ -274,6 +277,7 @@ impl Inner {
                 renamed == new.view
                     && old.inputs == new.inputs
                     && has_same_topics
+                    && old.enum_orders == new.enum_orders
                     && old.shape.has_same_state(&new.shape)
             }
             (None, Err(_)) => known.shared.name() == definition.name,
@@ -384,7 +388,9 @@ impl Inner {
         let inputs = compiled.inputs.clone();
         let results = compiled.views.iter().map(|input| input.name.clone()).collect();
         let tables = Arc::clone(&compiled.tables);
-        Ok((Planned { basis, view, shape, inputs, stored_tables: compiled.stored_tables(), results, tables }, compiled))
+        let stored_tables = compiled.stored_tables();
+        let enum_orders = compiled.enum_orders.clone();
+        Ok((Planned { basis, view, shape, inputs, stored_tables, results, tables, enum_orders }, compiled))
     }
 }
 
@@ -467,6 +473,13 @@ fn stored_relations(definitions: &SqlCatalog) -> Vec<(Arc<CatalogItem>, Binding)
 }
 
 impl Planned {
+    /// Whether it has the present labels of the enums by which it sorts.
+    fn has_enums_of(&self, definitions: &SqlCatalog) -> bool {
+        self.enum_orders
+            .iter()
+            .all(|(name, order)| definitions.enum_order(name).is_none_or(|present| present == *order))
+    }
+
     /// `None` for a view.
     pub(super) fn table(&self) -> Option<&TableDefinition> {
         match self.inputs.first().filter(|_| self.view.is_table).map(|input| &**input)? {

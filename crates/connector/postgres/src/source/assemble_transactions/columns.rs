@@ -82,6 +82,15 @@ impl Assembly {
         }
     }
 
+    /// PostgreSQL does not announce a new label of an enum. Views need its order before they get the first row that has it.
+    pub(super) fn notice_labels(&mut self, table: &Table, row: &[Value<'_>]) {
+        for (column, value) in table.columns.iter().zip(row) {
+            if let Value::Text(text) = value {
+                self.has_column_change |= self.types.notice_label(column.type_oid, text);
+            }
+        }
+    }
+
     /// The column description of a copied table, unless it was already emitted.
     pub fn describe_copied(&mut self, table: &Table, lsn: u64) -> Option<Record> {
         let fingerprint = table.fingerprint();

@@ -50,6 +50,7 @@ impl CapturedTable {
                 Some(at) => {
                     if let Some(predecessor) = &dropped.enum_column {
                         self.columns[at].find_lost_labels(predecessor);
+                        self.columns[at].keep_ranks(predecessor);
                     }
                     self.columns[at].predecessors.extend(dropped.ids);
                     self.columns[at].values_from = None;

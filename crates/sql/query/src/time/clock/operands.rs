@@ -58,8 +58,20 @@ impl Operands<'_> {
                 let items = Vec::from_iter(own.list.iter().map(|item| (Operator::Eq, item)));
                 Some(negate(disjunction(self.pairs(&own.expr, &items)?)?, own.negated))
             }
+            Expr::ScalarFunction(call) => match (call.name(), &call.args[..]) {
+                ("operator@>", [range, time]) | ("operator<@", [time, range]) => self.containment(range, time),
+                _ => None,
+            },
             _ => None,
         }
+    }
+
+    /// Treats `period @> now()` as `now() BETWEEN first AND last`, with the first and the last time of the range.
+    fn containment(&self, range: &Expr, time: &Expr) -> Option<Expr> {
+        self.time_type(time)?;
+        let end = |name: &'static str| overloaded(name, self.zone).call(vec![range.clone()]);
+        let has_begun = self.comparison(time, Operator::GtEq, &end("daybook_first_time"))?;
+        Some(has_begun.and(self.comparison(time, Operator::LtEq, &end("daybook_last_time"))?))
     }
 
     /// Compares `value` with each of `others`. `None` if no comparison is with the clock.
@@ -208,7 +220,7 @@ impl Operands<'_> {
 
         let plan = LogicalPlanBuilder::empty(true).project([cast(value.clone(), data_type)]).ok()?.build().ok()?;
         volatility::refuse(&plan).ok()?;
-        let plan = self.state.optimize(&typing::assign(plan, Destination::MaterializedView).ok()?).ok()?;
+        let plan = self.state.optimize(&typing::assign(plan, Destination::MaterializedView, self.zone).ok()?).ok()?;
         plan.expressions().pop()?.unalias_nested().data.as_literal().cloned()
     }
 }

@@ -199,7 +199,7 @@ fn column_row(relation: &RelationInfo, at: usize, field: &Field) -> Row {
         _ => (None, None, None),
     };
     let (characters, bytes) = match (udt, modifier_of(field)) {
-        ("varchar", Some(length)) => (Some(length), Some(length.saturating_mul(4))),
+        ("varchar" | "bpchar", Some(length)) => (Some(length), Some(length.saturating_mul(4))),
         ("text", _) => (None, Some(TEXT_BYTES_MAX)),
         _ => (None, None),
     };
@@ -252,6 +252,7 @@ fn type_names(field: &Field) -> (&'static str, &'static str) {
         Some("jsonb") => return ("jsonb", "jsonb"),
         Some("json") => return ("json", "json"),
         Some("uuid") => return ("uuid", "uuid"),
+        Some("bpchar") => return ("character", "bpchar"),
         _ => {}
     }
     match field.data_type() {

@@ -238,6 +238,9 @@ fn with_declaration(field: &Field, column: &Column, (schema, table): (&str, &str
     if let Some(default) = column.default.as_ref().filter(|default| !default.eq_ignore_ascii_case("null")) {
         metadata.insert(DEFAULT_KEY.to_owned(), default.clone());
     }
+    if column.is_padded() {
+        metadata.insert(daybook_query::PG_TYPE_KEY.to_owned(), "bpchar".to_owned());
+    }
     // A `UNIT` also sets the modifier, but does not change the type.
     if let Some(modifier) = column.modifier.filter(|_| column.unit.is_none()) {
         metadata.insert(MODIFIER_KEY.to_owned(), modifier.to_string());

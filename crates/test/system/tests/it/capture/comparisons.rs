@@ -34,19 +34,15 @@ const OTHERS: &[&str] = &[
     "SELECT sum(price::numeric), string_agg(code, ',' ORDER BY id) FROM t",
     "SELECT levels[1] > 'low', 'low' = ANY (levels), level = ANY (levels), cardinality(levels), host = '9.0.0.1' FROM t ORDER BY id",
     "SELECT x FROM t, unnest(levels) x ORDER BY x",
+    "SELECT id, host < '9.9.9.9', greatest(level, 'low') FROM t ORDER BY host, id",
     "SELECT DISTINCT level FROM t ORDER BY level",
     "SELECT row_to_json(t)::jsonb FROM t ORDER BY id",
 ];
 const REFUSED: &[&str] = &[
-    "SELECT id FROM t ORDER BY host",
-    "SELECT max(host) FROM t",
-    "SELECT host < '9.9.9.9' FROM t",
-    "SELECT greatest(level, 'low') FROM t",
     "SELECT login ~ 'A' FROM t",
     "SELECT position('A' IN login) FROM t",
     "SELECT level > ANY (levels) FROM t",
     "SELECT array_agg(DISTINCT level ORDER BY level) FROM t",
-    "CREATE MATERIALIZED VIEW v AS SELECT id FROM t WHERE level > 'low'",
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,6 +86,6 @@ async fn queries_and_views_compare_as_postgres_does() {
     pair.agree("SELECT n, price FROM logins WHERE login = 'zoe'").await;
     pair.agree("SELECT n FROM logins WHERE price < '10'").await;
     pair.agree("SELECT * FROM levels").await;
-    try_rows(&pair.here, "SELECT * FROM levels ORDER BY level").await.unwrap_err();
+    pair.agree("SELECT min(level) FROM levels").await;
     assert_eq!(pair.view_directories(), directories, "a new label rebuilds no view");
 }

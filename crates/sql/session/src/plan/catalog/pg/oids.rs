@@ -93,6 +93,7 @@ pub(crate) fn pg_type(field: &Field) -> (i32, i16, i32) {
         Some("uuid") => (2950, 16, -1),
         Some("oid") => (26, 4, -1),
         Some("name") => (19, 64, -1),
+        Some("bpchar") => (1042, -1, modifier_of(field).map_or(-1, |characters| characters.saturating_add(4))),
         _ => plain(field.data_type()),
     };
 

@@ -57,7 +57,7 @@ pub(crate) fn type_name(oid: i32, modifier: i32) -> String {
                 let modifier = modifier - 4;
                 format!("numeric({},{})", modifier >> 16, modifier & 0xffff)
             }
-            (1043, 4..) => format!("{name}({})", modifier - 4),
+            (1042 | 1043, 4..) => format!("{name}({})", modifier - 4),
             (1083 | 1114 | 1184, 0..) => name.replacen(' ', &format!("({modifier}) "), 1),
             _ => (*name).to_owned(),
         };

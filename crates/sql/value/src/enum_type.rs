@@ -1,0 +1,76 @@
+//! An enum of another database: its name, and the order of its labels (decision 297).
+
+/// No SQL text contains it.
+const SEPARATOR: &str = "\0";
+
+/// The name of a captured enum.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EnumName {
+    /// The first name of the source, because two databases can have different enums with one name.
+    pub source: String,
+    pub schema: String,
+    pub name: String,
+}
+
+/// An enum, as far as a plan knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EnumType {
+    /// `None` unless a PostgreSQL source has captured it.
+    pub name: Option<EnumName>,
+    /// In their order. Empty in the columns of a materialized view, which has only the name.
+    pub labels: Vec<String>,
+    /// For each label, a number that sorts like it, and that does not change when labels are added. Only keys that a view
+    /// stores need that. Otherwise this is empty, and the key of a label is its position.
+    pub ranks: Vec<u32>,
+}
+
+/// The present order of a captured enum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EnumOrder {
+    /// With labels and ranks.
+    pub kind: EnumType,
+    /// It changes when a label gets another rank. Keys that were stored for another version are invalid.
+    pub version: u32,
+}
+
+impl EnumType {
+    pub fn unnamed(labels: Vec<String>) -> Self {
+        Self { labels, ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn without_labels(&self) -> Self {
+        Self { name: self.name.clone(), ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn without_ranks(self) -> Self {
+        Self { ranks: Vec::new(), ..self }
+    }
+
+    /// Whether the values of both have one order.
+    pub fn is_like(&self, other: &Self) -> bool {
+        (self.name.is_some() && self.name == other.name) || (!self.labels.is_empty() && self.labels == other.labels)
+    }
+
+    /// `None` if it does not have the label.
+    pub fn rank(&self, label: &str) -> Option<u32> {
+        let position = self.labels.iter().position(|own| own == label)?;
+        Some(self.ranks.get(position).copied().unwrap_or(position as u32))
+    }
+
+    pub(crate) fn encode(&self) -> String {
+        let name = self.name.as_ref().map_or([""; 3], |name| [&*name.source, &*name.schema, &*name.name]);
+        let ranks = Vec::from_iter(self.ranks.iter().map(u32::to_string)).join(",");
+        let parts = name.into_iter().chain([ranks.as_str()]).chain(self.labels.iter().map(String::as_str));
+        Vec::from_iter(parts).join(SEPARATOR)
+    }
+
+    pub(crate) fn decode(text: &str) -> Option<Self> {
+        let mut parts = text.split(SEPARATOR).map(str::to_owned);
+        let name = EnumName { source: parts.next()?, schema: parts.next()?, name: parts.next()? };
+        let ranks = parts.next()?;
+        let ranks = ranks.split_terminator(',').map(|rank| rank.parse::<u32>().ok()).collect::<Option<Vec<_>>>()?;
+        Some(Self { name: Some(name).filter(|name| !name.name.is_empty()), labels: parts.collect(), ranks })
+    }
+}
