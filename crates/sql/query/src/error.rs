@@ -1,5 +1,7 @@
 //! Maps the errors of DataFusion and Arrow to SQLSTATE codes and messages.
 
+mod type_names;
+
 use std::io::{self, ErrorKind};
 
 use datafusion::arrow::error::ArrowError;
@@ -8,6 +10,7 @@ use daybook_text::sqlstate;
 
 use crate::SqlError;
 use crate::rewrite::without_marks;
+use type_names::with_sql_types;
 
 /// Occurs in the names of the columns and relations that the planner adds. A message must not show them.
 const INTERNAL_PREFIX: &str = "daybook_";
@@ -176,11 +179,7 @@ fn from_plan(message: &str) -> SqlError {
         return SqlError::new(sqlstate::GROUPING_ERROR, message);
     }
     if let Some(name) = message.strip_prefix("Invalid function '").and_then(|rest| rest.split('\'').next()) {
-        let error = SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("function \"{name}\" does not exist"));
-        return match message.split("Did you mean '").nth(1).and_then(|rest| rest.split('\'').next()) {
-            Some(near) => error.with_hint(format!("perhaps you meant \"{near}\"")),
-            None => error,
-        };
+        return unknown_function(name, message);
     }
     if let Some(call) = message.split("given name and argument types '").nth(1).and_then(|rest| rest.split('\'').next())
     {
@@ -228,24 +227,35 @@ fn ungrouped_column(message: &str) -> Option<&str> {
     })
 }
 
-/// Replaces the names of the most common Arrow types.
-fn with_sql_types(call: &str) -> String {
-    const NAMES: [(&str, &str); 8] = [
-        ("Utf8", "text"),
-        ("Boolean", "boolean"),
-        ("Int16", "smallint"),
-        ("Int32", "integer"),
-        ("Int64", "bigint"),
-        ("Float32", "real"),
-        ("Float64", "double precision"),
-        ("Date32", "date"),
-    ];
+/// `name` does not exist, or not in a materialized view.
+fn unknown_function(name: &str, message: &str) -> SqlError {
+    if let Some(to) =
+        name.strip_prefix(INTERNAL_PREFIX).filter(|to| matches!(*to, "regclass" | "regnamespace" | "regtype"))
+    {
+        return SqlError::unsupported(format!("a cast to {to} reads the catalog, which is not possible here"));
+    }
 
-    let words = call.split_inclusive(|c: char| !c.is_alphanumeric()).map(|word| {
-        let known = NAMES.iter().find(|(arrow, _)| word.trim_end_matches([',', ')']) == *arrow);
-        known.map_or_else(|| word.to_owned(), |(arrow, sql)| word.replace(arrow, sql))
-    });
-    words.collect()
+    let error = SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("function \"{name}\" does not exist"));
+    let near = message.split("Did you mean '").nth(1).and_then(|rest| rest.split('\'').next());
+    match near.filter(|near| !near.starts_with(INTERNAL_PREFIX)) {
+        Some(near) => error.with_hint(format!("perhaps you meant \"{near}\"")),
+        None => error,
+    }
+}
+
+/// Removes the end of a message that prints a rewritten expression or a syntax tree.
+fn without_internal_form(message: &str) -> &str {
+    if let Some((start, _)) = message.split_once(": '")
+        && (start.starts_with("Window function calls") || start.starts_with("Aggregate function calls"))
+    {
+        return start;
+    }
+
+    // A tree starts with the name of its root: `Substring { expr: … span: Span(…) }`.
+    let before_fields = message.split_once(" {").filter(|(_, fields)| fields.contains("span: Span("));
+    before_fields
+        .and_then(|(start, _)| start.rsplit_once(' '))
+        .map_or(message, |(start, _)| start.trim_end_matches(':'))
 }
 
 fn from_execution(message: &str) -> SqlError {
@@ -271,7 +281,7 @@ fn from_execution(message: &str) -> SqlError {
     SqlError::new(sqlstate::DATA_EXCEPTION, message)
 }
 
-/// Removes DataFusion's error kind prefixes and any backtrace.
+/// Removes DataFusion's error kind prefixes, any backtrace, and the names that mean nothing to a user.
 fn strip(message: &str) -> String {
     const PREFIXES: [&str; 9] = [
         "Error during planning: ",
@@ -288,5 +298,5 @@ fn strip(message: &str) -> String {
     while let Some(next) = PREFIXES.iter().take(8).find_map(|prefix| rest.strip_prefix(prefix)) {
         rest = next;
     }
-    rest.to_owned()
+    with_sql_types(without_internal_form(rest))
 }
