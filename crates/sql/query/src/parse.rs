@@ -7,6 +7,7 @@ pub(crate) mod create_function;
 pub(crate) mod create_policy;
 pub(crate) mod create_view;
 mod dialect;
+mod fetch_counts;
 mod locking_clauses;
 pub(crate) mod operator_chains;
 pub(crate) mod print;
@@ -76,8 +77,15 @@ fn parse_whole<T: VisitMut>(text: &str, read: fn(&mut Parser<'_>) -> Result<T, P
     let has_windows = time_windows::replace_words(&mut tokens);
 
     let dialect = Postgres(PostgreSqlDialect {}, HasSystemTime(as_of_join::has_system_time(&tokens)));
-    let mut parser = Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
+    let parser_of = |tokens| Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
+    let counts = fetch_counts::take(&mut tokens).into_iter().map(|count| parser_of(count).parse_expr());
+    let counts = counts.collect::<Result<Vec<_>, _>>().map_err(|error| syntax(text, &error))?;
+
+    let mut parser = parser_of(tokens);
     let mut tree = read(&mut parser).map_err(|error| syntax(text, &error))?;
+    if !counts.is_empty() {
+        fetch_counts::put_back(&mut tree, &counts);
+    }
     if has_windows {
         time_windows::expand(&mut tree)?;
     }
