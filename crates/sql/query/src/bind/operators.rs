@@ -128,12 +128,14 @@ fn function(op: &BinaryOperator, left: &Expr, kinds: &[DataType; 2]) -> Option<&
     })
 }
 
-/// A string constant takes the type of the other operand. So does a parameter or NULL that is appended to an array.
+/// A string constant takes the type of the other operand. So does a parameter beside an array, and a NULL that is
+/// appended to one.
 fn read_constant(value: &mut Expr, op: &BinaryOperator, other: &DataType) {
     // The elements of an array keep their own scales.
     let array = if element(other).is_decimal() { with_element(other, &STAND_IN) } else { other.clone() };
     if let Expr::Placeholder(Placeholder { field: open @ None, .. }) = value
-        && matches!((op, other), (StringConcat, DataType::List(_)))
+        && matches!(op, StringConcat | BinaryOperator::AtArrow | BinaryOperator::ArrowAt | BinaryOperator::PGOverlap)
+        && matches!(other, DataType::List(_))
     {
         *open = Some(Arc::new(Field::new("", array.clone(), true)));
     }

@@ -15,8 +15,8 @@ use daybook_value::NUMERIC;
 use super::alternatives::unify;
 use super::keys::{comparable, key};
 use super::numbers::{
-    Class, class, common, convert, convert_all, decimal, digits, for_operator, needs_own_cast, number_types, operands,
-    type_of,
+    Class, Operand, class, common, convert, convert_all, decimal, digits, for_operator, needs_own_cast, number_types,
+    operands, type_of,
 };
 use super::repeated::check_repeatable;
 use super::{calls, element, parameters, with_element};
@@ -127,12 +127,28 @@ pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
                     .filter(|(value, _)| type_of(value, schema).is_floating())
                     .for_each(|(value, _)| key(value, schema));
             }
-            unify(&mut operands(results.into_iter().chain(own.else_expr.as_deref_mut()), schema))?;
+            let mut results = operands(results.into_iter().chain(own.else_expr.as_deref_mut()), schema);
+            read_arrays(&mut results)?;
+            unify(&mut results)?;
         }
         Expr::ScalarFunction(call) => return Ok(calls::typed(call, schema)?.unwrap_or(expr)),
         _ => {}
     }
     Ok(expr)
+}
+
+/// Reads the string constants among `alternatives` as arrays, if another one is an array.
+fn read_arrays(alternatives: &mut [Operand<'_>]) -> Result<()> {
+    let mut kinds = alternatives.iter().map(|(value, schema)| type_of(value, schema));
+    let Some(array) = kinds.find(|kind| matches!(kind, DataType::List(_))) else { return Ok(()) };
+    let array = if element(&array).is_decimal() { with_element(&array, &NUMERIC) } else { array };
+
+    for (value, schema) in alternatives {
+        if matches!(**value, Expr::Literal(ScalarValue::Utf8(_), None)) {
+            **value = typed(cast(take(*value), array.clone()), schema)?;
+        }
+    }
+    Ok(())
 }
 
 fn with_subquery(value: &mut Expr, subquery: &mut Subquery, schema: &DFSchema) -> Result<()> {
