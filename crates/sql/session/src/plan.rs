@@ -10,6 +10,7 @@ pub(crate) mod applied_policies;
 pub(crate) mod captured_columns;
 pub(crate) mod catalog;
 pub(crate) mod checked;
+pub(crate) mod frame_offsets;
 pub(crate) mod functions;
 pub(crate) mod inputs;
 pub(crate) mod maintained_names;
@@ -27,7 +28,8 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::Query;
 use daybook_handle::DefinitionKind;
 use daybook_query::{
-    QueryContext, SqlError, cast_parameters, result_columns, to_sql_error, transform_plan, visit_plan_expressions,
+    QueryContext, SqlError, cast_parameters, result_columns, to_sql_error, transform_plan,
+    visit_plan_expressions,
 };
 use daybook_sql_catalog::SqlCatalog;
 use daybook_statement::query::{PARAMETERS_MAX, give_position};
@@ -71,6 +73,8 @@ pub(crate) struct Planned {
     pub reads_clock: bool,
     /// Whether the plan calls `set_config`.
     pub sets_config: bool,
+    /// Whether parameters are the offsets of window frames. Such a plan only describes its query; see [`frame_offsets`].
+    pub lacks_frame_offsets: bool,
     /// Whether it computes materialized views from their inputs.
     pub is_rebuilt: bool,
     /// Set if the query has `FOR UPDATE` or `FOR SHARE`. These queries then run instead of `operators`.
@@ -170,7 +174,14 @@ pub(crate) fn plan(
     fill(&mut parsed);
     replace_table_oids(&mut parsed);
     complete_name_casts(&mut parsed);
-    let known = known(&context, &query.query, &given);
+
+    let mut known = known(&context, &query.query, &given);
+    let frame_parameters = frame_offsets::replace_by_zero(&mut parsed);
+    for index in &frame_parameters {
+        known.resize(known.len().max(index + 1), None);
+        known[*index].get_or_insert_with(|| Arc::new(Field::new("", DataType::Int64, true)));
+    }
+
     // If planning fails for a query over always-empty relations, return an empty result.
     let without_rows = |error: SqlError| match nothing(&query.query) {
         Some(select) => context.plan(&select),
@@ -225,6 +236,7 @@ pub(crate) fn plan(
         keep,
         reads_clock,
         sets_config,
+        lacks_frame_offsets: !frame_parameters.is_empty(),
         is_rebuilt: names.from_log,
         locking: None,
     })
@@ -327,6 +339,10 @@ fn arguments(plan: &LogicalPlan) -> Result<Vec<(usize, FieldRef)>, SqlError> {
 
 /// Converts the values of the parameters to the types that the plan expects. Fails if one is missing.
 pub(crate) fn typed_values(planned: &Planned, parameters: &[ScalarValue]) -> Result<Vec<ScalarValue>, SqlError> {
+    if planned.lacks_frame_offsets {
+        let error = SqlError::unsupported("only in a SELECT statement can a parameter be the offset of a window frame");
+        return Err(error.with_hint("write the offset as a constant"));
+    }
     if parameters.len() < planned.parameters.len() {
         let wanted = planned.parameters.len();
         let got = parameters.len();

@@ -35,6 +35,7 @@ use crate::execute::session_state::SessionState;
 use crate::execute::source::wait::{has_sources_token, wait_for_inputs};
 use crate::execute::transaction::lifecycle::{begin_implicit, discard_work};
 use crate::execute::write::lock_rows::locked_rows;
+use crate::plan::frame_offsets::with_frame_offsets;
 use crate::plan::row_locks::plan_with_locks;
 use crate::plan::{Planned, plan};
 use crate::read::choose_read_lsn::{SOURCES_TOKEN, nearest, token_lsn};
@@ -53,7 +54,13 @@ pub(crate) async fn select(
     query: &QueryStatement,
     parameters: &[ScalarValue],
 ) -> Result<Answer, SqlError> {
-    let planned = planned_for_client(session, kind, query, parameters).await?;
+    let mut planned = planned_for_client(session, kind, query, parameters).await?;
+    let copy = planned.lacks_frame_offsets.then(|| with_frame_offsets(query, parameters)).transpose()?;
+    let (kind, query) = copy.as_ref().map_or((kind, query), |(kind, query)| (kind, query));
+    if copy.is_some() {
+        planned = planned_for_client(session, kind, query, parameters).await?;
+    }
+
     if !planned.sets_config {
         let (_, (schema, rows)) = rows_of_plan(session, planned, kind, query, parameters, Purpose::Read).await?;
         return Ok(Answer::Rows { schema, rows, tag: RowsTag::Select });
@@ -195,7 +202,12 @@ pub(crate) async fn planned_rows(
 ) -> Result<(Arc<Planned>, Rows), SqlError> {
     let given = types_of(parameters);
     wait_for_query(session, kind, query, &given).await?;
-    let planned = plan_query(session, kind, query, &given)?;
+    let mut planned = plan_query(session, kind, query, &given)?;
+    let copy = planned.lacks_frame_offsets.then(|| with_frame_offsets(query, parameters)).transpose()?;
+    let (kind, query) = copy.as_ref().map_or((kind, query), |(kind, query)| (kind, query));
+    if copy.is_some() {
+        planned = plan_query(session, kind, query, &given)?;
+    }
     rows_of_plan(session, planned, kind, query, parameters, Purpose::Write).await
 }
 
