@@ -104,7 +104,7 @@ pub use parse::operator_chains::STACK_BYTES;
 pub use parse::role_name::RoleName;
 pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_list, parse_statement, parse_with};
 pub use query_memory::QueryMemory;
-pub use rewrite::{cast_parameters, column_names, output_name, without_marks};
+pub use rewrite::{cast_parameters, column_names, output_name, print_catalog_vectors, without_marks};
 pub use row_filter::{RowFilter, with_lookup};
 pub use row_locks::{KeyedQuery, LOCKED_PREFIX, LockableTable, LockedTable, RowLocks, misplaced_lock, take_row_locks};
 pub use scope::{SchemaSearch, apply_scope, function_names, relation_names, scope_in_path};

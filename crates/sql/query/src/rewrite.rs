@@ -3,6 +3,7 @@
 mod arguments;
 mod arrays;
 mod casts;
+mod catalog_vectors;
 mod invalid;
 mod labels;
 mod literals;
@@ -40,6 +41,7 @@ use crate::subquery_order::Destination;
 use crate::walk::ast::{EachRelation, Pass, visit_expressions, visit_own_expressions, walk};
 use arguments::unnested;
 pub(crate) use arrays::arrays_as_calls;
+pub use catalog_vectors::print_catalog_vectors;
 pub(crate) use invalid::reads;
 pub(crate) use labels::add_labels;
 pub(crate) use parameters::cast_numeric_arrays;
@@ -61,6 +63,7 @@ pub(crate) fn rewrite(query: &mut Query, may_repeat: bool, destination: Destinat
         qualified_subscript(expr);
         subqueries::quantified_row(expr);
     });
+    catalog_vectors::shift_positions(query);
     let is_maintained = matches!(destination, Destination::MaterializedView);
     match walk(query, &mut Rewriter { may_repeat, is_maintained, elements: HashSet::new(), typed: 0 }) {
         ControlFlow::Continue(()) => Ok(()),

@@ -28,7 +28,7 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::Query;
 use daybook_handle::DefinitionKind;
 use daybook_query::{
-    QueryContext, SqlError, cast_parameters, result_columns, to_sql_error, transform_plan,
+    QueryContext, SqlError, cast_parameters, print_catalog_vectors, result_columns, to_sql_error, transform_plan,
     visit_plan_expressions,
 };
 use daybook_sql_catalog::SqlCatalog;
@@ -174,6 +174,7 @@ pub(crate) fn plan(
     fill(&mut parsed);
     replace_table_oids(&mut parsed);
     complete_name_casts(&mut parsed);
+    print_catalog_vectors(&mut parsed);
 
     let mut known = known(&context, &query.query, &given);
     let frame_parameters = frame_offsets::replace_by_zero(&mut parsed);

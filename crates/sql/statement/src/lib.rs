@@ -270,11 +270,33 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
         "EXECUTE" => execute(words),
         "DEALLOCATE" => deallocate(words),
         "DISCARD" => discard(words),
+        "LOCK" => lock(words),
         "UNLISTEN" => Ok(Kind::Nothing { tag: "UNLISTEN" }),
         "ANALYZE" => Ok(Kind::Nothing { tag: "ANALYZE" }),
         "VACUUM" => Ok(Kind::Nothing { tag: "VACUUM" }),
         other => Err(refused(other, &words)),
     }
+}
+
+/// `pg_dump` takes the weakest lock, which lets all reads and writes continue. Daybook accepts that one, and locks nothing.
+fn lock(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
+    words.expect("LOCK")?;
+    words.accept(&["TABLE"]);
+    loop {
+        words.accept(&["ONLY"]);
+        words.name()?;
+        if !words.accept_token(&Token::Comma) {
+            break;
+        }
+    }
+
+    if !words.accept(&["IN", "ACCESS", "SHARE", "MODE"]) {
+        let error = SqlError::unsupported("a table can be locked only IN ACCESS SHARE MODE");
+        return Err(error.with_hint("lock its rows with SELECT … FOR UPDATE").at_byte(words.text, 0));
+    }
+    words.accept(&["NOWAIT"]);
+    words.expect_end()?;
+    Ok(Kind::Nothing { tag: "LOCK TABLE" })
 }
 
 fn refused(verb: &str, words: &TokenCursor<'_>) -> SqlError {
@@ -283,7 +305,6 @@ fn refused(verb: &str, words: &TokenCursor<'_>) -> SqlError {
         "LISTEN" | "NOTIFY" => {
             unsupported("LISTEN and NOTIFY are not supported", "SUBSCRIBE (SELECT …) streams the changes of a query")
         }
-        "LOCK" => unsupported("locks are not supported", "every statement reads one state of the log"),
         "CALL" | "DO" => unsupported("procedures are not supported", "run the query directly"),
         _ => words.unexpected("a statement: SELECT, SUBSCRIBE, CREATE, DROP, EXPLAIN, SHOW, SET, COPY, BEGIN, …"),
     }

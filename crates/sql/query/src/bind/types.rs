@@ -57,7 +57,7 @@ impl PostgresTypes {
                     "float4" => DataType::Float32,
                     "float8" => DataType::Float64,
                     "bool" => DataType::Boolean,
-                    "json" | "jsonb" | "jsonpath" | "uuid" => DataType::Utf8,
+                    "char" | "json" | "jsonb" | "jsonpath" | "uuid" => DataType::Utf8,
                     "timestamptz" => timestamp(Some(Arc::clone(&self.time_zone))),
                     "timestamp" => timestamp(None),
                     _ => return Ok(None),

@@ -189,7 +189,8 @@ fn registered(data_type: &DataType) -> Option<&'static str> {
     match name.as_str() {
         "regclass" => Some("daybook_regclass"),
         "regtype" => Some("daybook_regtype"),
-        "regproc" | "regprocedure" | "regoper" | "regrole" | "regnamespace" => Some("daybook_text"),
+        "regnamespace" => Some("daybook_regnamespace"),
+        "regproc" | "regprocedure" | "regoper" | "regrole" => Some("daybook_text"),
         _ => None,
     }
 }
@@ -198,6 +199,7 @@ fn registered(data_type: &DataType) -> Option<&'static str> {
 fn length(data_type: &DataType) -> Option<u64> {
     match data_type {
         DataType::Char(None) | DataType::Character(None) => Some(1),
+        DataType::Custom(name, _) if super::result_names::last(name).as_deref() == Some("char") => Some(1),
         DataType::Varchar(Some(length))
         | DataType::CharacterVarying(Some(length))
         | DataType::Char(Some(length))

@@ -10,7 +10,9 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int32Array, StringArray};
+use datafusion::arrow::array::{
+    Array, ArrayRef, AsArray, BooleanArray, Int32Array, ListBuilder, StringArray, StringBuilder,
+};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Int32Type, Int64Type};
 use datafusion::common::{DataFusionError, Result};
@@ -19,13 +21,14 @@ use datafusion::logical_expr::{
 };
 use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
-use daybook_text::{TEMPORARY, sqlstate};
+use daybook_text::{TEMPORARY, parse_name, quoted, sqlstate};
 
 use crate::context::settings::refuse_show_only;
 use crate::plan::catalog::pg::{
-    Oids, Roles, check_definition, description, index_definition, pg_type, schema_oid, type_name, type_oid,
+    Oids, Roles, catalog_oid, check_definition, default_acl, description, index_definition, pg_type, schema_oid,
+    type_name, type_oid,
 };
-use crate::plan::catalog::relations;
+use crate::plan::catalog::{relations, schemas};
 use crate::plan::names::SessionNames;
 
 /// The kind of result that a function returns.
@@ -40,6 +43,8 @@ enum Kind {
     Expression,
     /// Converts between a relation's name and OID.
     Relation(Arc<SessionNames>),
+    /// Converts between a schema's name and OID.
+    Schema(Arc<SessionNames>),
     /// Converts between a type's name and OID.
     Type,
     /// The name of its argument's type.
@@ -58,6 +63,7 @@ enum Kind {
     TemporarySchema(Arc<SessionNames>),
     PrettySize,
     RoleName(Arc<SessionNames>),
+    DefaultAcl(Arc<SessionNames>),
     HasPrivilege(Arc<SessionNames>, has_privilege::Object),
 }
 
@@ -70,6 +76,8 @@ pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<Sca
         function("pg_get_expr", &[2, 3], DataType::Utf8, Kind::Expression),
         function("pg_typeof", &[1], DataType::Utf8, Kind::TypeOf),
         function("daybook_regclass", &[1], DataType::Null, Kind::Relation(Arc::clone(names))),
+        function("daybook_regnamespace", &[1], DataType::Null, Kind::Schema(Arc::clone(names))),
+        function("acldefault", &[2], DataType::new_list(DataType::Utf8, true), Kind::DefaultAcl(Arc::clone(names))),
         function("daybook_regtype", &[1], DataType::Null, Kind::Type),
         function("to_regclass", &[1], DataType::Int32, Kind::Relation(Arc::clone(names))),
         function("to_regtype", &[1], DataType::Int32, Kind::Type),
@@ -245,13 +253,21 @@ impl ScalarUDFImpl for SessionFunction {
                 let path = names.now().search_path();
                 let relations = relations(&names.now());
                 let oids = Oids::of(&relations);
+                let hidden_sequences = sequences::outside_path(&names.now());
                 let visible = |oid: Option<i32>| {
                     let oid = oid?;
+                    if hidden_sequences.contains(&oid) {
+                        return Some(false);
+                    }
                     let found = relations.iter().find(|relation| oids.get(relation) == oid);
                     Some(found.is_none_or(|relation| path.is_visible(&relation.schema_name, &relation.name)))
                 };
                 let numbers = array(0, &DataType::Int32)?;
                 Arc::new(numbers.as_primitive::<Int32Type>().iter().map(visible).collect::<BooleanArray>())
+            }
+            Kind::Schema(names) => schema(&args.args[0].to_array(args.number_rows)?, &names.now())?,
+            Kind::DefaultAcl(names) => {
+                default_acls(&array(0, &DataType::Utf8)?, &array(1, &DataType::Int32)?, &names.now())
             }
             Kind::HasPrivilege(names, object) => Arc::new(has_privilege::call(&names.now(), *object, &args)?),
             Kind::RoleName(names) => {
@@ -301,7 +317,9 @@ impl ScalarUDFImpl for SessionFunction {
                 let relations = relations(&names.now());
                 let oids = Oids::of(&relations);
                 let select = |oid: Option<i32>| {
-                    relations.iter().find(|relation| Some(oids.get(relation)) == oid)?.select.clone()
+                    let view = relations.iter().find(|relation| Some(oids.get(relation)) == oid)?;
+                    // `pg_dump` removes the last character, which it expects to be a semicolon.
+                    Some(format!("{};", view.select.as_ref()?))
                 };
                 let views = array(0, &DataType::Int32)?;
                 Arc::new(views.as_primitive::<Int32Type>().iter().map(select).collect::<StringArray>())
@@ -363,6 +381,40 @@ fn external(error: SqlError) -> DataFusionError {
     DataFusionError::External(Box::new(error))
 }
 
+fn default_acls(kinds: &ArrayRef, owners: &ArrayRef, names: &SessionNames) -> ArrayRef {
+    let roles = Roles::of(names).by_oid();
+    let mut lists = ListBuilder::new(StringBuilder::new());
+    for (kind, owner) in kinds.as_string::<i32>().iter().zip(owners.as_primitive::<Int32Type>()) {
+        let owner = owner.map(|oid| roles.get(&oid).cloned().unwrap_or_else(|| oid.to_string()));
+        lists.append_option(kind.zip(owner).map(|(kind, owner)| default_acl(kind, &owner).into_iter().map(Some)));
+    }
+    Arc::new(lists.finish())
+}
+
+/// The OIDs of the schemas with these names, or the names of those with these OIDs.
+fn schema(array: &ArrayRef, names: &SessionNames) -> Result<ArrayRef> {
+    let visible = schemas(names);
+    if !is_text(array.data_type()) {
+        let numbers = cast(array, &DataType::Int32)?;
+        let name = |oid: i32| {
+            visible.iter().find(|own| schema_oid(own) == oid).map_or_else(|| oid.to_string(), |own| quoted(own))
+        };
+        return Ok(Arc::new(
+            numbers.as_primitive::<Int32Type>().iter().map(|oid| oid.map(name)).collect::<StringArray>(),
+        ));
+    }
+
+    let number = |text: &str| {
+        let name = parse_name(text).ok().filter(|name| name.schema.is_none() && visible.contains(&name.name));
+        name.map(|name| schema_oid(&name.name)).or_else(|| text.parse().ok()).ok_or_else(|| {
+            external(SqlError::new(sqlstate::INVALID_SCHEMA_NAME, format!("schema \"{text}\" does not exist")))
+        })
+    };
+    let texts = cast(array, &DataType::Utf8)?;
+    let numbers = texts.as_string::<i32>().iter().map(|text| text.map(number).transpose());
+    Ok(Arc::new(numbers.collect::<Result<Int32Array>>()?))
+}
+
 fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayRef> {
     let path = names.now().search_path();
     let relations = relations(&names.now());
@@ -375,8 +427,8 @@ fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayR
             Some(found.map_or_else(
                 || sequences::name_of_oid(&names.now(), oid).unwrap_or_else(|| oid.to_string()),
                 |relation| match &relation.schema_name {
-                    schema if path.is_visible(schema, &relation.name) => relation.name.clone(),
-                    schema => format!("{schema}.{}", relation.name),
+                    schema if path.is_visible(schema, &relation.name) => quoted(&relation.name),
+                    schema => format!("{}.{}", quoted(schema), quoted(&relation.name)),
                 },
             ))
         };
@@ -395,8 +447,8 @@ fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayR
         let found = relations.iter().find(|relation| relation.name == name && is_in(&relation.schema_name));
         match found.map(|relation| oids.get(relation)).or_else(|| sequences::oid_of(&names.now(), text)) {
             Some(oid) => Ok(Some(oid)),
-            // Only `pg_description` refers to the OIDs of the catalogs themselves.
-            None if name.starts_with("pg_") || !must => Ok(description::catalog_oid(name).or(must.then_some(0))),
+            // No row refers to the other catalogs.
+            None if name.starts_with("pg_") || !must => Ok(catalog_oid(name).or(must.then_some(0))),
             None => Err(external(SqlError::unknown_relation(text))),
         }
     };

@@ -133,7 +133,7 @@ async fn definitions_follow_postgresql() {
         CREATE UNIQUE INDEX IF NOT EXISTS pair ON t (id) => CREATE INDEX
         ALTER TABLE t RENAME TO r; INSERT INTO r VALUES (3, 'A') => 23505
         SELECT indexdef FROM pg_indexes WHERE indexname = 't_upper_idx' => CREATE UNIQUE INDEX t_upper_idx ON public.r USING btree (upper(email))
-        SELECT indisunique, indisprimary, indkey FROM pg_index WHERE indrelid = 'r'::regclass AND indexprs IS NOT NULL => true|false|[0]
+        SELECT indisunique, indisprimary, indkey FROM pg_index WHERE indrelid = 'r'::regclass AND indexprs IS NOT NULL => true|false|0
         SELECT conname, contype, pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = 'r'::regclass => pair|u|UNIQUE (n, email); r_pkey|p|PRIMARY KEY (id); t_email_key|u|UNIQUE (email)
         SELECT column_name FROM information_schema.key_column_usage WHERE constraint_name = 'pair' => email; n
         CREATE TABLE l (LIKE r INCLUDING INDEXES); SELECT indexname FROM pg_indexes WHERE tablename = 'l' => l_email_key; l_n_email_key; l_pkey; l_upper_idx

@@ -5,12 +5,14 @@ mod attribute;
 mod checks;
 mod class;
 mod cursors;
+mod dependencies;
 pub(crate) mod description;
 mod empty;
 mod empty_queries;
 mod indexes;
 mod name_casts;
 mod oids;
+mod operator_classes;
 mod policies;
 mod roles;
 mod schemas_database_settings;
@@ -28,9 +30,9 @@ pub(crate) use checks::check_definition;
 pub(crate) use empty_queries::{fill, nothing};
 pub(crate) use indexes::index_definition;
 pub(crate) use name_casts::complete_name_casts;
-pub(crate) use oids::{Oids, hashed, pg_type, schema_oid};
-pub(crate) use roles::{OWNER_NAME, Roles};
-pub(crate) use table_oids::replace_table_oids;
+pub(crate) use oids::{Oids, hashed, oid, pg_type, schema_oid};
+pub(crate) use roles::{OWNER_NAME, Roles, default_acl};
+pub(crate) use table_oids::{catalog_oid, replace_table_oids};
 pub(crate) use types::{type_name, type_oid};
 
 /// A relation of `pg_catalog`.
@@ -49,6 +51,11 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "pg_indexes" => Arc::new(indexes::pg_indexes(names)),
         "pg_stat_user_indexes" => Arc::new(indexes::pg_stat_user_indexes(names)),
         "pg_sequences" => Arc::new(super::sequences::pg_sequences(names)),
+        "pg_sequence" => Arc::new(super::sequences::pg_sequence(names)),
+        "pg_opclass" => Arc::new(operator_classes::pg_opclass()),
+        "pg_depend" => Arc::new(dependencies::pg_depend(names)),
+        "pg_rewrite" => Arc::new(dependencies::pg_rewrite(names)),
+        "pg_extension" => Arc::new(dependencies::pg_extension()),
         "pg_constraint" => Arc::new(indexes::pg_constraint(names)),
         "pg_roles" | "pg_authid" => Arc::new(roles::pg_roles(names)),
         "pg_user" => Arc::new(roles::pg_user(names)),

@@ -1,25 +1,49 @@
-//! The counters of identity and serial columns, in `pg_sequences` and `information_schema.sequences`.
+//! The counters of identity and serial columns, in `pg_sequence`, `pg_sequences` and `information_schema.sequences`.
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use daybook_table::{ColumnIdentity, Generation};
 
-use super::pg::Roles;
+use super::pg::{Roles, oid, type_oid};
 use super::system_table::{SystemTable, bigint, boolean, integer, number, text, texts};
 use crate::context::sequences::Sequence;
+use crate::plan::functions::sequences::oid as sequence_oid;
 use crate::plan::names::SessionNames;
 
 /// A sequence as the catalogs show it.
-struct SequenceInfo {
+pub(super) struct SequenceInfo {
+    pub oid: i32,
     schema_name: String,
-    name: String,
+    pub name: String,
+    /// The stored name of its table.
+    pub table: String,
+    /// The position of its column, from 1.
+    pub column_number: i32,
     owner: String,
     /// The name and the bits of the type of its column.
     data_type: (&'static str, i32),
-    identity: ColumnIdentity,
+    pub identity: ColumnIdentity,
 }
 
 /// A counter reserves no values in advance, and never starts again by itself.
+pub(super) fn pg_sequence(names: &SessionNames) -> SystemTable {
+    let mut fields = vec![oid("seqrelid"), oid("seqtypid")];
+    fields.extend(["seqstart", "seqincrement", "seqmax", "seqmin", "seqcache"].map(bigint));
+    fields.push(boolean("seqcycle"));
+
+    let sequences = sequences(names);
+    SystemTable::new(fields, move || {
+        let rows = sequences.iter().map(|sequence| {
+            let ColumnIdentity { start, min, max, increment, .. } = sequence.identity;
+            let mut row = vec![ScalarValue::from(sequence.oid), ScalarValue::Int32(type_oid(sequence.data_type.0))];
+            row.extend([start, increment, max, min, 1].map(number));
+            row.push(ScalarValue::from(false));
+            row
+        });
+        Ok(rows.collect())
+    })
+}
+
 pub(super) fn pg_sequences(names: &SessionNames) -> SystemTable {
     let fields = vec![
         text("schemaname"),
@@ -81,11 +105,13 @@ pub(super) fn standard_sequences(names: &SessionNames, database: &'static str) -
 }
 
 /// Those of the tables that the user can see.
-fn sequences(names: &SessionNames) -> Vec<SequenceInfo> {
+pub(super) fn sequences(names: &SessionNames) -> Vec<SequenceInfo> {
     let roles = Roles::of(names);
     let visible = names.definitions.all().flat_map(Sequence::all_of).filter(|own| names.privileges.sees(&own.table));
     let described = visible.filter_map(|sequence| {
-        let data_type = match sequence.table.table().ok()?.column(&sequence.column)?.data_type {
+        let columns = &sequence.table.table().ok()?.columns;
+        let (column, column_number) = columns.iter().zip(1..).find(|(column, _)| column.id == sequence.column_id)?;
+        let data_type = match column.data_type {
             DataType::Int16 => ("smallint", 16),
             DataType::Int32 => ("integer", 32),
             _ => ("bigint", 64),
@@ -93,6 +119,9 @@ fn sequences(names: &SessionNames) -> Vec<SequenceInfo> {
         let stored = sequence.name();
         let (schema_name, name) = names.definitions.split_name(&stored);
         Some(SequenceInfo {
+            oid: sequence_oid(&sequence),
+            table: sequence.table.name.clone(),
+            column_number,
             schema_name: schema_name.to_owned(),
             name: name.to_owned(),
             owner: roles.owner(Some(&sequence.table)).to_owned(),

@@ -60,8 +60,18 @@ pub(super) fn name_of_oid(names: &SessionNames, oid: i32) -> Option<String> {
     let sequence = find(names, &oid.to_string()).ok()?;
     let stored = sequence.name();
     let (schema, name) = names.definitions.split_name(&stored);
-    let is_visible = names.search_path().is_visible(schema, names.definitions.split_name(&sequence.table.name).1);
-    Some(if is_visible { quoted(name) } else { format!("{}.{}", quoted(schema), quoted(name)) })
+    Some(if is_in_path(names, &sequence) { quoted(name) } else { format!("{}.{}", quoted(schema), quoted(name)) })
+}
+
+/// The OIDs of the sequences that cannot be named without their schema.
+pub(super) fn outside_path(names: &SessionNames) -> Vec<i32> {
+    let all = names.definitions.all().filter(|table| names.privileges.sees(table)).flat_map(Sequence::all_of);
+    all.filter(|sequence| !is_in_path(names, sequence)).map(|sequence| oid(&sequence)).collect()
+}
+
+fn is_in_path(names: &SessionNames, sequence: &Sequence) -> bool {
+    let (schema, table) = names.definitions.split_name(&sequence.table.name);
+    names.search_path().is_visible(schema, table)
 }
 
 pub(super) fn call(names: &SessionNames, function: &str, args: &ScalarFunctionArgs) -> Result<ArrayRef, SqlError> {
@@ -210,7 +220,7 @@ fn name_of(names: &SessionNames, table: &str, column: &str) -> Result<Option<Str
     }))
 }
 
-fn oid(sequence: &Sequence) -> i32 {
+pub(crate) fn oid(sequence: &Sequence) -> i32 {
     hashed("sequence", &sequence.name()).cast_signed()
 }
 

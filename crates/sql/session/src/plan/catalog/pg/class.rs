@@ -3,16 +3,18 @@
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
 use daybook_sql_catalog::{has_forced_row_security, has_row_security};
+use daybook_text::stored_name;
 
 use super::oids::{Oids, int, name, oid, schema_oid};
 use super::roles::Roles;
 use crate::plan::catalog::relations::IndexInfo;
+use crate::plan::catalog::sequences::{SequenceInfo, sequences};
 use crate::plan::catalog::system_table::{Row, SystemTable, boolean, float, integer, list, text, texts};
 use crate::plan::catalog::{RelationInfo, RelationKind, relations};
 use crate::plan::names::SessionNames;
 
 /// The OID of the B-tree access method.
-const BTREE: i32 = 403;
+pub(super) const BTREE: i32 = 403;
 
 pub(super) fn smallint(name: &str) -> Field {
     Field::new(name, DataType::Int16, true)
@@ -67,12 +69,19 @@ pub(super) fn pg_class(names: &SessionNames) -> SystemTable {
         text("relpartbound"),
     ];
     let relations = relations(names);
+    let sequences = sequences(names);
     let roles = Roles::of(names);
     SystemTable::new(fields, move || {
         let oids = Oids::of(&relations);
+        let sequences = sequences.iter().filter_map(|sequence| sequence_class_row(sequence, &relations, &oids, &roles));
         let indexes = oids.indexes(&relations).into_iter();
         let indexes = indexes.map(|(relation, index, oid)| index_class_row(relation, index, oid, &oids, &roles));
-        Ok(relations.iter().map(|relation| class_row(relation, &oids, &roles)).chain(indexes).collect())
+        Ok(relations
+            .iter()
+            .map(|relation| class_row(relation, &oids, &roles))
+            .chain(indexes)
+            .chain(sequences)
+            .collect())
     })
 }
 
@@ -82,6 +91,7 @@ fn index_class_row(relation: &RelationInfo, index: &IndexInfo, oid: i32, oids: &
     let different = [
         (0, int(oid)),
         (1, texts(&index.name)),
+        (3, int(0)),
         (6, int(BTREE)),
         (13, flag(false)),
         (16, texts("i")),
@@ -95,13 +105,35 @@ fn index_class_row(relation: &RelationInfo, index: &IndexInfo, oid: i32, oids: &
     row
 }
 
+/// A sequence has the schema and the owner of its table.
+fn sequence_class_row(sequence: &SequenceInfo, relations: &[RelationInfo], oids: &Oids, roles: &Roles) -> Option<Row> {
+    let table = relations.iter().find(|own| stored_name(Some(&own.schema_name), &own.name) == sequence.table)?;
+    let mut row = class_row(table, oids, roles);
+    let different = [
+        (0, int(sequence.oid)),
+        (1, texts(&sequence.name)),
+        (3, int(0)),
+        (6, int(0)),
+        (13, flag(false)),
+        (16, texts("S")),
+        (17, ScalarValue::Int16(Some(0))),
+        (18, ScalarValue::Int16(Some(0))),
+        (22, flag(false)),
+        (23, flag(false)),
+        (30, roles.acl(None)),
+    ];
+    different.into_iter().for_each(|(column, value)| row[column] = value);
+    Some(row)
+}
+
 fn class_row(relation: &RelationInfo, oids: &Oids, roles: &Roles) -> Row {
     let columns = i16::try_from(relation.columns.fields().len()).unwrap_or(i16::MAX);
     vec![
         int(oids.get(relation)),
         texts(relation.name.clone()),
         int(schema_oid(&relation.schema_name)),
-        int(0),
+        // Prisma reads the columns only of relations that have a row type. `pg_type` does not list these types.
+        int(oids.get(relation)),
         int(0),
         int(roles.oid(roles.owner(roles.definition_of(relation)))),
         int(if matches!(relation.kind, RelationKind::Table | RelationKind::MaterializedView) { 2 } else { 0 }),

@@ -11,24 +11,13 @@ use daybook_sql_catalog::Commented;
 use daybook_text::stored_name;
 
 use super::oids::{Oids, int, oid, schema_oid};
+use super::table_oids::{PG_CLASS, PG_NAMESPACE, catalog_oid};
 use crate::plan::catalog::system_table::{SystemTable, integer, text, texts};
 use crate::plan::catalog::{relations, schemas};
 use crate::plan::names::SessionNames;
 
-const PG_CLASS: i32 = 1259;
-const PG_NAMESPACE: i32 = 2615;
-
 /// The OID of an object, the OID of its catalog, and the number of a column or 0.
 type Described = (i32, i32, i32);
-
-/// The OID of a catalog whose objects have comments.
-pub(crate) fn catalog_oid(name: &str) -> Option<i32> {
-    match name {
-        "pg_class" => Some(PG_CLASS),
-        "pg_namespace" => Some(PG_NAMESPACE),
-        _ => None,
-    }
-}
 
 pub(super) fn pg_description(names: &SessionNames) -> SystemTable {
     let comments = comments(names);

@@ -5,7 +5,7 @@ use datafusion::arrow::datatypes::{DataType, Field};
 use super::oids::oid;
 use crate::plan::catalog::system_table::{SystemTable, boolean, integer, text};
 
-const TABLES: [(&str, &str); 28] = [
+const TABLES: &[(&str, &str)] = &[
     (
         "pg_proc",
         "oid:oid proname oid:pronamespace oid:proowner oid:prolang prokind provolatile bool:proretset int:pronargs oid:prorettype proargtypes proallargtypes proargmodes proargnames prosrc probin bool:prosecdef bool:proleakproof bool:proisstrict proparallel proacl",
@@ -18,7 +18,6 @@ const TABLES: [(&str, &str); 28] = [
         "pg_trigger",
         "oid:oid oid:tgrelid oid:tgparentid tgname oid:tgfoid int:tgtype tgenabled bool:tgisinternal oid:tgconstraint bool:tgdeferrable",
     ),
-    ("pg_rewrite", "oid:oid rulename oid:ev_class ev_type ev_enabled bool:is_instead ev_qual ev_action"),
     (
         "pg_statistic_ext",
         "oid:oid oid:stxrelid stxname oid:stxnamespace oid:stxowner int:stxstattarget list:stxkeys stxkind stxexprs",
@@ -30,7 +29,6 @@ const TABLES: [(&str, &str); 28] = [
     ("pg_publication_rel", "oid:oid oid:prpubid oid:prrelid prqual list:prattrs"),
     ("pg_publication_namespace", "oid:oid oid:pnpubid oid:pnnspid"),
     ("pg_subscription", "oid:oid oid:subdbid subname oid:subowner bool:subenabled"),
-    ("pg_extension", "oid:oid extname oid:extowner oid:extnamespace bool:extrelocatable extversion"),
     ("pg_language", "oid:oid lanname oid:lanowner bool:lanispl bool:lanpltrusted"),
     (
         "pg_collation",
@@ -40,21 +38,27 @@ const TABLES: [(&str, &str); 28] = [
         "pg_operator",
         "oid:oid oprname oid:oprnamespace oid:oprowner oprkind oid:oprleft oid:oprright oid:oprresult oid:oprcode",
     ),
-    ("pg_opclass", "oid:oid oid:opcmethod opcname oid:opcnamespace oid:opcintype bool:opcdefault"),
     ("pg_aggregate", "oid:aggfnoid aggkind int:aggnumdirectargs"),
     ("pg_cast", "oid:oid oid:castsource oid:casttarget oid:castfunc castcontext castmethod"),
     ("pg_conversion", "oid:oid conname oid:connamespace oid:conowner"),
-    ("pg_depend", "oid:classid oid:objid int:objsubid oid:refclassid oid:refobjid int:refobjsubid deptype"),
     ("pg_foreign_table", "oid:ftrelid oid:ftserver ftoptions"),
     ("pg_foreign_server", "oid:oid srvname oid:srvowner oid:srvfdw srvtype srvversion srvoptions"),
     ("pg_foreign_data_wrapper", "oid:oid fdwname oid:fdwowner oid:fdwhandler oid:fdwvalidator"),
     ("pg_partitioned_table", "oid:partrelid partstrat int:partnatts oid:partdefid"),
-    (
-        "pg_sequence",
-        "oid:seqrelid oid:seqtypid int:seqstart int:seqincrement int:seqmax int:seqmin int:seqcache bool:seqcycle",
-    ),
     ("pg_stat_user_tables", "oid:relid schemaname relname int:seq_scan int:n_live_tup int:n_dead_tup"),
     ("pg_prepared_statements", "name statement parameter_types bool:from_sql"),
+    ("pg_opfamily", "oid:oid oid:opfmethod opfname oid:opfnamespace oid:opfowner"),
+    ("pg_amop", "oid:oid oid:amopfamily"),
+    ("pg_amproc", "oid:oid oid:amprocfamily"),
+    ("pg_ts_parser", "oid:oid prsname oid:prsnamespace"),
+    ("pg_ts_template", "oid:oid tmplname oid:tmplnamespace"),
+    ("pg_ts_dict", "oid:oid dictname oid:dictnamespace oid:dictowner"),
+    ("pg_ts_config", "oid:oid cfgname oid:cfgnamespace oid:cfgowner"),
+    ("pg_transform", "oid:oid oid:trftype oid:trflang"),
+    ("pg_event_trigger", "oid:oid evtname evtevent oid:evtowner oid:evtfoid evtenabled"),
+    ("pg_init_privs", "oid:objoid oid:classoid int:objsubid privtype initprivs"),
+    ("pg_seclabels", "oid:objoid oid:classoid int:objsubid provider label"),
+    ("pg_largeobject_metadata", "oid:oid oid:lomowner lomacl"),
 ];
 
 pub(super) fn table(name: &str) -> Option<SystemTable> {

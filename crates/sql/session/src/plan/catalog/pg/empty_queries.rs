@@ -58,7 +58,7 @@ fn walk<'a>(body: &'a SetExpr, first: &mut Option<&'a Select>) -> Option<()> {
             let name = name.0.last().and_then(ObjectNamePart::as_ident)?.value.to_lowercase();
             match args {
                 None => empty::is_empty(&name),
-                Some(args) => name == "unnest" && args.args.iter().all(is_options),
+                Some(args) => name == "pg_options_to_table" || name == "unnest" && args.args.iter().all(is_options),
             }
             .then_some(())?;
             first.get_or_insert(select);

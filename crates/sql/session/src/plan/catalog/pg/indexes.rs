@@ -11,7 +11,8 @@ use daybook_text::quoted;
 
 use super::checks::check_row;
 use super::class::{flag, smallint};
-use super::oids::{Oids, int, name, oid, schema_oid};
+use super::oids::{Oids, int, letter, name, oid, schema_oid};
+use super::operator_classes::class_of;
 use crate::plan::catalog::relations::IndexInfo;
 use crate::plan::catalog::system_table::{Row, SystemTable, bigint, boolean, integer, text, texts};
 use crate::plan::catalog::{RelationInfo, relations};
@@ -112,7 +113,9 @@ fn index_row(relation: &RelationInfo, index: &IndexInfo, oid: i32, of: i32) -> R
     let mut row = vec![int(oid), int(of), count.clone(), count];
     // Unique, NULLs not, primary, exclusion, immediate, clustered, valid, checks xmin, ready, live, replica identity.
     row.extend([is_unique, false, index.is_primary, false, true, false, true, false, true, true, false].map(flag));
-    row.extend([index_columns(relation, index)?, zeros.clone(), zeros.clone(), zeros]);
+    let classes =
+        parts.iter().map(|part| class_of(part.column().and_then(|own| relation.columns.field_with_name(own).ok())));
+    row.extend([index_columns(relation, index)?, zeros.clone(), numbers(classes)?, zeros]);
     row.extend([ScalarValue::Utf8((!expressions.is_empty()).then(|| expressions.join(", "))), ScalarValue::Utf8(None)]);
     Ok(row)
 }
@@ -139,7 +142,7 @@ pub(super) fn pg_constraint(names: &SessionNames) -> SystemTable {
         oid("oid"),
         name("conname"),
         oid("connamespace"),
-        text("contype"),
+        letter("contype"),
         boolean("condeferrable"),
         boolean("condeferred"),
         boolean("convalidated"),
@@ -148,9 +151,9 @@ pub(super) fn pg_constraint(names: &SessionNames) -> SystemTable {
         oid("conindid"),
         oid("conparentid"),
         oid("confrelid"),
-        text("confupdtype"),
-        text("confdeltype"),
-        text("confmatchtype"),
+        letter("confupdtype"),
+        letter("confdeltype"),
+        letter("confmatchtype"),
         boolean("conislocal"),
         integer("coninhcount"),
         boolean("connoinherit"),

@@ -1,4 +1,4 @@
-//! Casts to `regclass` and `regtype`, where the result must be a name or an array.
+//! Casts to `regclass`, `regnamespace` and `regtype`, where the result must be a name or an array.
 //!
 //! In PostgreSQL, such a value is an OID that is printed as a name. In Daybook, the cast of a name gives an OID, and
 //! that of an OID gives a name. So where a query prints the cast of a name, it needs a second cast.
@@ -23,7 +23,7 @@ pub(crate) fn complete_name_casts(query: &mut Query) {
     let SetExpr::Select(select) = &mut *query.body else { return };
     for item in &mut select.projection {
         if let SelectItem::UnnamedExpr(value) | SelectItem::ExprWithAlias { expr: value, .. } = item
-            && regclass_operand(value).is_some_and(is_serial_sequence)
+            && name_cast(value).is_some_and(|(name, to)| *to != DataType::Regclass || is_serial_sequence(name))
         {
             print_as_name(value);
         }
@@ -31,8 +31,8 @@ pub(crate) fn complete_name_casts(query: &mut Query) {
 }
 
 fn print_as_name(value: &mut Expr) {
-    if regclass_operand(value).is_some_and(|name| string(name).is_some() || is_serial_sequence(name)) {
-        *value = build::cast(value.clone(), DataType::Regclass);
+    if let Some((_, to)) = name_cast(value).filter(|(name, _)| string(name).is_some() || is_serial_sequence(name)) {
+        *value = build::cast(value.clone(), to.clone());
     }
 }
 
@@ -49,9 +49,12 @@ fn cast_each_type(array: &mut Expr) {
     *array = Expr::Array(Array { elem, named: true });
 }
 
-fn regclass_operand(value: &Expr) -> Option<&Expr> {
-    let Expr::Cast { expr, data_type: DataType::Regclass, .. } = value else { return None };
-    Some(expr)
+/// The operand and the type of a cast to `regclass` or `regnamespace`.
+fn name_cast(value: &Expr) -> Option<(&Expr, &DataType)> {
+    let Expr::Cast { expr, data_type, .. } = value else { return None };
+    let is_schema =
+        matches!(data_type, DataType::Custom(name, _) if name.to_string().to_lowercase().ends_with("regnamespace"));
+    (is_schema || *data_type == DataType::Regclass).then_some((&**expr, data_type))
 }
 
 fn is_serial_sequence(value: &Expr) -> bool {

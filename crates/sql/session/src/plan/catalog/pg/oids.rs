@@ -81,6 +81,11 @@ pub(crate) fn name(name: &str) -> Field {
     Field::new(name, DataType::Utf8, true).with_metadata([(PG_TYPE_KEY, "name")])
 }
 
+/// A field of type `"char"`.
+pub(crate) fn letter(name: &str) -> Field {
+    Field::new(name, DataType::Utf8, true).with_metadata([(PG_TYPE_KEY, "char")])
+}
+
 pub(crate) fn int(value: i32) -> ScalarValue {
     ScalarValue::Int32(Some(value))
 }

@@ -236,6 +236,21 @@ fn of_roles(names: &SessionNames, fields: Vec<Field>, rows: fn(&Roles) -> Vec<Ro
     SystemTable::new(fields, move || Ok(rows(&Roles::of(&names.now()))))
 }
 
+/// `acldefault`: the privileges on a new object. `kind` is PostgreSQL's letter for the kind of object.
+pub(crate) fn default_acl(kind: &str, owner: &str) -> Vec<String> {
+    let (of_public, of_owner) = match kind {
+        "r" => ("", "arwdDxt"),
+        "s" => ("", "rwU"),
+        "n" => ("", "UC"),
+        "f" => ("X", "X"),
+        "T" | "l" => ("U", "U"),
+        _ => ("", ""),
+    };
+    let owner = in_acl(owner);
+    let items = [("", of_public), (owner.as_str(), of_owner)].into_iter().filter(|(_, letters)| !letters.is_empty());
+    items.map(|(grantee, letters)| format!("{grantee}={letters}/{owner}")).collect()
+}
+
 /// Without a `grantee`, it is for PUBLIC.
 fn acl_item(class: ObjectClass, grantee: Option<&str>, granted: &BTreeSet<Privilege>, grantor: &str) -> ScalarValue {
     let letters: String = class.privileges().iter().filter(|each| granted.contains(*each)).map(letter).collect();
