@@ -8,6 +8,7 @@ pub(crate) mod create_policy;
 pub(crate) mod create_view;
 mod dialect;
 mod fetch_counts;
+mod json_constructors;
 mod locking_clauses;
 pub(crate) mod operator_chains;
 pub(crate) mod print;

@@ -9,6 +9,7 @@ use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 use daybook_value::CapturedType;
 
+use super::json_constructors;
 use crate::build::call;
 
 /// Arguments cannot be named by expressions, as in `f('a' : 1)`. To detect that form the parser reads each argument
@@ -185,6 +186,11 @@ fn missing_prefix(parser: &mut Parser<'_>) -> Result<Option<Expr>, ParserError> 
         (0..4).for_each(|_| parser.advance_token());
         let arguments = parser.parse_comma_separated(Parser::parse_expr)?;
         return parser.expect_token(&Token::RParen).map(|_| Some(call(function, arguments)));
+    }
+    if matches!(&*first, "json_object" | "json_array") && *token(1) == Token::LParen {
+        (0..2).for_each(|_| parser.advance_token());
+        let read = if first == "json_object" { json_constructors::object } else { json_constructors::array };
+        return read(parser).map(Some);
     }
     if first == "variadic" {
         parser.advance_token();
