@@ -107,7 +107,7 @@ pub use query_memory::QueryMemory;
 pub use rewrite::{cast_parameters, column_names, output_name, print_catalog_vectors, without_marks};
 pub use row_filter::{RowFilter, with_lookup};
 pub use row_locks::{KeyedQuery, LOCKED_PREFIX, LockableTable, LockedTable, RowLocks, misplaced_lock, take_row_locks};
-pub use scope::{SchemaSearch, apply_scope, function_names, relation_names, scope_in_path};
+pub use scope::{SchemaSearch, apply_scope, function_names, relation_names, scope_in_path, with_public_schema};
 pub use settings::QuerySettings;
 pub use spill_files::SpillFiles;
 pub use stored_query::StoredQuery;

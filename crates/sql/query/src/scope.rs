@@ -10,6 +10,8 @@ use daybook_text::{PUBLIC, Scope, sqlstate, stored_name};
 
 use crate::SqlError;
 use crate::build::{identifier, table_alias};
+use crate::parse::parse_query;
+use crate::parse::print::printed;
 use crate::rewrite::{column_names, folded};
 use crate::time::split_function_schema;
 use crate::walk::ast::{Pass, walk};
@@ -82,6 +84,19 @@ pub fn relation_names(mut query: Query) -> Vec<String> {
     };
     visit_names(&mut query, &mut add, &mut |_, _| None);
     names
+}
+
+/// The query in `text`, with `public` before each relation that has no schema. `None` if all relations have one.
+pub fn with_public_schema(text: &str) -> Option<String> {
+    let mut query = parse_query(text).ok()?;
+    let mut is_changed = false;
+    let mut qualify = |schema: Option<&str>, name: &str| -> Option<(String, String)> {
+        let is_public = schema.is_none() && !name.starts_with("pg_");
+        is_changed |= is_public;
+        is_public.then(|| (PUBLIC.to_owned(), name.to_owned()))
+    };
+    visit_names(&mut query, &mut qualify, &mut |_, _| None);
+    is_changed.then(|| printed(&query))
 }
 
 /// The written schema and name of each call in `query`.

@@ -20,8 +20,8 @@ use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
 use datafusion::scalar::ScalarValue;
-use daybook_query::SqlError;
-use daybook_text::{TEMPORARY, parse_name, quoted, sqlstate};
+use daybook_query::{SqlError, with_public_schema};
+use daybook_text::{PUBLIC, TEMPORARY, parse_name, quoted, sqlstate};
 
 use crate::context::settings::refuse_show_only;
 use crate::plan::catalog::pg::{
@@ -318,8 +318,7 @@ impl ScalarUDFImpl for SessionFunction {
                 let oids = Oids::of(&relations);
                 let select = |oid: Option<i32>| {
                     let view = relations.iter().find(|relation| Some(oids.get(relation)) == oid)?;
-                    // `pg_dump` removes the last character, which it expects to be a semicolon.
-                    Some(format!("{};", view.select.as_ref()?))
+                    Some(view_definition(view.select.as_ref()?, &names.now()))
                 };
                 let views = array(0, &DataType::Int32)?;
                 Arc::new(views.as_primitive::<Int32Type>().iter().map(select).collect::<StringArray>())
@@ -379,6 +378,13 @@ fn pretty(bytes: i64) -> String {
 
 fn external(error: SqlError) -> DataFusionError {
     DataFusionError::External(Box::new(error))
+}
+
+/// `pg_dump` has an empty search path, and removes the last character, which it expects to be a semicolon.
+fn view_definition(select: &str, names: &SessionNames) -> String {
+    let sees_public = names.search_path().schemas.iter().any(|schema| schema == PUBLIC);
+    let qualified = if sees_public { None } else { with_public_schema(select) };
+    format!("{};", qualified.as_deref().unwrap_or(select))
 }
 
 fn default_acls(kinds: &ArrayRef, owners: &ArrayRef, names: &SessionNames) -> ArrayRef {
