@@ -1,5 +1,7 @@
 """Statements that ORMs, analysts and schema tools write give PostgreSQL's answers, as queries and as materialized views."""
 
+import re
+
 import psycopg
 from deployment import Deployment, expect_rows
 
@@ -64,7 +66,7 @@ AGGREGATES = (
     "SELECT count(amount) FROM orders amount",
     "SELECT customer, percentile_cont(ARRAY[0.75, NULL, 0.1]) WITHIN GROUP (ORDER BY amount) FROM orders GROUP BY 1",
     "SELECT customer, percentile_disc(ARRAY[0, 0.5, 1]) WITHIN GROUP (ORDER BY amount DESC) FROM orders GROUP BY 1",
-    "SELECT percentile_disc('{0.3, 1}'::float8[]) WITHIN GROUP (ORDER BY credit) FROM customers",
+    "SELECT percentile_disc('{0.3, 1}'::float8[]) WITHIN GROUP (ORDER BY credit + id) FROM customers",
     "SELECT customer, (percentile_cont(0.3) WITHIN GROUP (ORDER BY took))::text FROM orders GROUP BY 1",
     "SELECT (percentile_cont(ARRAY[0.5, 0.9]) WITHIN GROUP (ORDER BY took))::text FROM orders",
     "SELECT (percentile_disc(ARRAY[0.5, 0.9]) WITHIN GROUP (ORDER BY took))::text FROM orders",
@@ -85,6 +87,27 @@ CATALOG = (
               'nextval ' || pg_get_serial_sequence('things', attname)::regclass
        FROM pg_attribute WHERE attrelid = 'things'::regclass AND attnum > 0 AND atttypid = ANY ('{int,int2}'::regtype[])""",
     "SELECT n.tableoid, nspname FROM pg_namespace n WHERE nspname = 'public'",
+    "SELECT indkey::text, indkey[0], indkey[1], array_upper(indkey, 1) FROM pg_index WHERE indrelid = 'things'::regclass",
+    "SELECT k, indkey[k] FROM pg_index, generate_subscripts(indkey, 1) k WHERE indrelid = 'things'::regclass",
+    "SELECT relname, relkind, 'public'::regnamespace FROM pg_class WHERE relnamespace = 'public'::regnamespace",
+)
+PARAMETERS = (
+    ("SELECT id FROM orders ORDER BY id OFFSET (%s::integer) ROWS FETCH FIRST (%s::integer + 1) ROWS ONLY", (1, 1)),
+    ("SELECT amount FROM orders ORDER BY amount FETCH FIRST (%s) ROWS WITH TIES", ("1",)),
+    ("SELECT sum(amount) OVER (ORDER BY id ROWS BETWEEN %s::integer PRECEDING AND %s FOLLOWING) FROM orders", (2, "1")),
+    ("SELECT id FROM orders WHERE ARRAY[id, amount] && %s AND ARRAY[customer] <@ %s", ("{5}", "{1,2}")),
+    ("SELECT CASE WHEN id > %s THEN ARRAY[amount] ELSE '{1,2}' END FROM orders", (3,)),
+)
+# Each with a part of its message.
+MISTAKES = (
+    ("SELECT name + 1 FROM customers", "text + bigint"),
+    ("SELECT 'Utf8'::int", "'Utf8' to value of integer"),
+    ("SELECT avg(now())", "avg(timestamptz)"),
+    ("SELECT ARRAY[name]::int FROM customers", "text[] to integer"),
+    ("SELECT substr(name) FROM customers", "is not valid"),
+    ("SELECT sum(max(length(id::text))) FROM customers", "cannot be nested"),
+    ("SELECT regclas(1)", "does not exist"),
+    ("CREATE MATERIALIZED VIEW m AS SELECT id::regclass FROM customers", "a cast to regclass"),
 )
 
 
@@ -125,6 +148,15 @@ def test_queries_and_views_have_the_types_and_rows_of_postgres():
         for query in UNGROUPED + INVALID:
             assert answer(app, query) == answer(app.upstream, query), f"{query} gives {answer(app, query)}"
         app.expect("SELECT DISTINCT pg_typeof(code::text), pg_typeof(code) FROM customers", [("text", "uuid")])
+
+        for query, parameters in PARAMETERS:
+            expect_rows(query, answer(app, query, parameters), answer(app.upstream, query, parameters))
+        app.expect("SELECT JSON_OBJECT('a' VALUE 1, 'b' VALUE JSON_ARRAY(2, NULL NULL ON NULL RETURNING json) RETURNING jsonb)", [({"a": 1, "b": [2, None]},)])
+
+        for statement, part in MISTAKES:
+            shown = app.refusal(statement).diag
+            assert part in shown.message_primary, f"{statement} fails with {shown.message_primary}"
+            assert not re.search(r"daybook_|Int\d|Span", f"{shown.message_primary} {shown.message_hint}"), f"{statement} shows an internal name"
 
 
 def test_a_correlated_subquery_takes_its_limit_and_offset_from_parameters():
