@@ -15,6 +15,7 @@ CLIENTS, PEERS = ((ROOT / "target" / name).resolve() for name in ("clients", "pe
 LARGE_ENVIRONMENTS = {
     "venv-examples": "examples/requirements.txt",
     "venv-kiwi": "tests/migrations/kiwi/requirements.txt",
+    "venv-orms": "tests/orms/requirements.txt",
     "venv-sinks": "tests/sinks/requirements.txt",
     "venv-spark": "tests/sinks/targets/iceberg-spark/requirements.txt",
 }

@@ -46,6 +46,7 @@ pub const TASKS: &[Task] = &[
     ("suite migrations", "tests/migrations/run", "changes of schemas, under views, policies and replicas"),
     ("suite model", "tests/model/run", "random operations on the whole program, compared with PostgreSQL"),
     ("suite monitoring", "tests/monitoring/run", "the alert rules and the dashboard with a real Prometheus"),
+    ("suite orms", "tests/orms/run", "Django, SQLAlchemy, Prisma, Drizzle and pg_dump, compared with PostgreSQL"),
     ("suite placement", "tests/cluster/placement", "places and moves tables, views and sinks among real members"),
     ("suite production", "tests/soak/production", "an hour of kills, a promotion and a restore; needs root"),
     ("suite promises", "tests/promises/run", "holds, hidden data, row locks and queues behave as in the original"),
