@@ -6,6 +6,8 @@
 use daybook_text::Scope;
 use serde::{Deserialize, Serialize};
 
+use crate::ResultTable;
+
 /// Precedes the JSON.
 const MARKER: &str = "-- attributes: ";
 
@@ -15,11 +17,14 @@ const MARKER: &str = "-- attributes: ";
 pub(crate) struct Attributes {
     #[serde(skip_serializing_if = "Scope::is_empty")]
     pub scope: Scope,
+    /// Set for a materialized view that is computed on a schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub result: Option<ResultTable>,
 }
 
 /// The text to store for a new definition.
 pub fn stored_text(statement: &str, scope: &Scope) -> String {
-    Attributes { scope: scope.clone() }.text(statement)
+    Attributes { scope: scope.clone(), result: None }.text(statement)
 }
 
 impl Attributes {

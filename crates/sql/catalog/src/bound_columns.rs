@@ -130,7 +130,7 @@ impl SqlCatalog {
 
     /// Like [`CatalogItem::shown`], for the present columns. Running it creates a definition with the same meaning.
     pub fn shown(&self, item: &CatalogItem, source_kinds: &[SourceKind]) -> String {
-        let shown = match item.kind {
+        let shown = match item.shown_kind() {
             DefinitionKind::Policy => self.effective_policy(item).map(|policy| crate::policies::shown(&policy, item)),
             DefinitionKind::Sink => item.sink().map(|sink| self.spelled_sink(sink).shown()),
             DefinitionKind::View | DefinitionKind::MaterializedView => {

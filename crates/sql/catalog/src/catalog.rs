@@ -176,13 +176,15 @@ impl SqlCatalog {
         ordered
     }
 
-    /// The captured tables that a query of the relation `name` reads, directly or through views.
+    /// The captured tables that a query of the relation `name` reads, directly or through views. A view that is computed on a
+    /// schedule has its own rows, so its inputs do not count.
     pub fn captured_inputs(&self, name: &str) -> Vec<CapturedTable> {
         let mut ahead = vec![name];
         let mut found = BTreeMap::new();
         while let Some(name) = ahead.pop() {
             if let Some(used) = self.get(name)
                 && found.insert(name, used).is_none()
+                && !used.is_scheduled()
             {
                 ahead.extend(used.uses.iter().map(String::as_str));
             }

@@ -20,6 +20,7 @@ use crate::attributes::Attributes;
 use crate::binding::Binding;
 use crate::conversion::conversion_of;
 use crate::indexes::{IndexDefinition, IndexKind, indexes_of};
+use crate::scheduled::ResultTable;
 
 /// A value that is parsed when it is first needed.
 type Parsed<T> = OnceLock<Result<T, SqlError>>;
@@ -144,7 +145,7 @@ impl CatalogItem {
             };
         }
 
-        let spelled = match self.kind {
+        let spelled = match self.shown_kind() {
             DefinitionKind::Sink => return self.sink().map(SinkDefinition::shown).unwrap_or_default(),
             DefinitionKind::Source => {
                 return self.source(source_kinds).map(SourceDefinition::shown).unwrap_or_default();
@@ -169,7 +170,7 @@ impl CatalogItem {
 
     /// The text to store for another statement. It does not have the binding.
     pub fn text_with(&self, statement: &str, scope: &Scope) -> String {
-        Attributes { scope: scope.clone() }.text(statement)
+        Attributes { scope: scope.clone(), result: self.result_table().cloned() }.text(statement)
     }
 
     /// The stored text, without the binding of a materialized view.
@@ -179,10 +180,15 @@ impl CatalogItem {
 
     pub fn create_table(&self) -> Result<&CreateTable, SqlError> {
         let parse = || {
-            let mut table = CreateTable::parse(self.statement())?.with_name(self.split_name())?;
+            let mut table = match self.result_table() {
+                Some(result) => result.create_table(self.split_name())?,
+                None => CreateTable::parse(self.statement())?.with_name(self.split_name())?,
+            };
             table.definition.created = self.created;
             table.definition.converted = conversion_of(self).unwrap_or_default();
-            table.definition.scope = self.scope().clone();
+            if !self.is_scheduled() {
+                table.definition.scope = self.scope().clone();
+            }
             Ok(Box::new(table))
         };
         parsed(&self.table, parse).map(Box::as_ref)
@@ -200,6 +206,22 @@ impl CatalogItem {
     /// Whether it is a table whose rows are stored. That includes one whose statement cannot be read, so that its rows stay.
     pub fn is_stored_table(&self) -> bool {
         self.kind == DefinitionKind::Table && !self.table().is_ok_and(|table| !table.is_keyed())
+    }
+
+    /// Whether it is a materialized view with the option `refresh`. Its `kind` is then that of a table, and both
+    /// [`Self::view`] and [`Self::table`] apply to it.
+    pub fn is_scheduled(&self) -> bool {
+        self.result_table().is_some()
+    }
+
+    /// For such a view, the table that has its rows.
+    pub fn result_table(&self) -> Option<&ResultTable> {
+        (self.kind == DefinitionKind::Table).then(|| self.parts().attributes.result.as_ref())?
+    }
+
+    /// The kind as statements and catalogs name it.
+    pub fn shown_kind(&self) -> DefinitionKind {
+        if self.is_scheduled() { DefinitionKind::MaterializedView } else { self.kind }
     }
 
     /// For a table whose topic is created and deleted with it, that topic.

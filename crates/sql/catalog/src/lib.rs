@@ -10,6 +10,7 @@
 //! Where to look:
 //!
 //! - All definitions and their dependencies: `catalog`. One definition: `item`.
+//! - Materialized views with the option `refresh`: `scheduled`.
 //! - What is stored besides a statement: `attributes`. Single properties are in `comments`, `indexes`, `members_option`,
 //!   `policies`, `table_retain` and `conversion`.
 //! - What a materialized view reads, and so which changes affect it: `binding` and `input_topics`.
@@ -30,6 +31,7 @@ mod input_topics;
 mod item;
 mod members_option;
 mod policies;
+mod scheduled;
 mod sink_options;
 mod sink_tables;
 mod table_retain;
@@ -46,4 +48,5 @@ pub use input_topics::InputTopics;
 pub use item::{CatalogItem, query_of_sink, used_connection};
 pub use members_option::{MEMBERS_OPTION, check_label, label_change, label_of_index};
 pub use policies::{FORCED_ROW_SECURITY_KEY, ROW_SECURITY_KEY, has_forced_row_security, has_row_security};
+pub use scheduled::{REFRESH_OPTION, RefreshStatus, ResultColumn, ResultTable, shown_kind};
 pub use table_retain::{retain_change, retain_of};

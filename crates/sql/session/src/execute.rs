@@ -34,6 +34,7 @@ pub(crate) mod rename;
 mod replace_view;
 mod reserved_names;
 pub(crate) mod role;
+pub(crate) mod scheduled_view;
 pub(crate) mod schema;
 pub(crate) mod session_state;
 pub(crate) mod setting;

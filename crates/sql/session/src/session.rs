@@ -4,6 +4,7 @@ mod dispatch;
 pub(crate) mod engine;
 mod live_query;
 mod producer_constraints;
+mod refresh_schedule;
 pub(crate) mod replica;
 mod request;
 mod serve_forwarded;

@@ -59,7 +59,7 @@ impl Statement {
             | Kind::Show(_)
             | Kind::Cursor(CursorStatement::Fetch { .. } | CursorStatement::Close(_)) => Effect::Reads,
 
-            // REFRESH does nothing, but PostgreSQL refuses it in a read-only transaction.
+            // REFRESH writes only rows that the schedule would write too, so it need not be undone.
             Kind::CreateTable(_)
             | Kind::CreateSchema { .. }
             | Kind::Alter(Alter { action: AlterAction::CreateIndex { .. }, .. })

@@ -9,7 +9,7 @@
 //! - The partitions and the timestamp of a record: `destination`.
 //! - An open transaction: `writes`, its `buffer`, and the topics that it `reads`.
 //! - Finding existing rows: `stored_keys` and `key_map`. Unique values: `unique`.
-//! - `UPDATE` and `DELETE` without a key: `removals`.
+//! - `UPDATE` and `DELETE` without a key: `removals`. The refresh of a materialized view: `replace_rows`.
 //! - Committing, and conflicts between transactions: `commit`. `staging` writes records ahead of the commit.
 //! - `FOR UPDATE` and `FOR SHARE`: `locks`. Priority for a statement that has lost conflicts: `reservation`.
 //! - Rows that are before the watermark of their table: `event_times`.
@@ -27,6 +27,7 @@ mod key_map;
 mod locks;
 mod reads;
 mod removals;
+mod replace_rows;
 mod reservation;
 mod staging;
 mod stored_keys;
@@ -42,6 +43,7 @@ pub use error::{CommitError, RowError};
 pub use key_map::{KeyHash, KeySet};
 pub use reads::Reads;
 pub use removals::OwnChanges;
+pub use replace_rows::RowReplacement;
 pub use reservation::Reservation;
 pub use stored_keys::{StoredKeys, TABLE_IS_BEHIND, keys_of_rows};
 pub use table::{Encoded, Table};

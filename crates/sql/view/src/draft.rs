@@ -6,6 +6,7 @@
 mod alter;
 mod renames;
 mod replacement;
+mod scheduled;
 mod sinks;
 mod temporary;
 mod watermarks;
@@ -113,7 +114,8 @@ impl Draft {
             if !has_same_meaning(&self.definitions, &old, &new) {
                 self.redefined.insert(alter.name.clone());
             }
-            let text = old.text_with(new.statement(), new.scope());
+            // The text of a scheduled view also has its new columns.
+            let text = if new.is_scheduled() { new.text.clone() } else { old.text_with(new.statement(), new.scope()) };
             self.apply(DefinitionChange::Alter(AlterDefinition { text, ..alter }))?;
         }
 
@@ -133,6 +135,7 @@ impl Draft {
         self.refuse_incomplete_replacements()?;
         self.refuse_ended_exclusions()?;
         self.refuse_shared_watermarks()?;
+        self.refuse_scheduled_policy_inputs()?;
         self.refuse_lost_columns()?;
         self.refuse_lost_names()
     }
@@ -151,7 +154,9 @@ impl Draft {
             let mut inputs = user.uses.iter().filter_map(|used| self.definitions.get(used));
             let is_affected = match user.kind {
                 DefinitionKind::Policy => inputs.chain([user]).any(|each| each.altered == UNCOMMITTED),
-                DefinitionKind::View => inputs.any(|input| self.replaced_views.contains(&input.id)),
+                kind if kind == DefinitionKind::View || user.is_scheduled() => {
+                    inputs.any(|input| self.replaced_views.contains(&input.id))
+                }
                 _ => false,
             };
             let Some(cause) = is_affected.then(|| fault_of(&self.definitions, user)).flatten() else { continue };
@@ -354,6 +359,11 @@ impl Draft {
 fn has_same_meaning(definitions: &SqlCatalog, old: &CatalogItem, new: &CatalogItem) -> bool {
     if let (Ok(old), Ok(new)) = (old.function(), new.function()) {
         return old.has_same_meaning(new);
+    }
+
+    // The readers of a scheduled view depend only on its columns.
+    if let (Some(old), Some(new)) = (old.result_table(), new.result_table()) {
+        return new.columns.starts_with(&old.columns);
     }
 
     match (old.view(), new.view()) {

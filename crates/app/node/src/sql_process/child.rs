@@ -156,6 +156,7 @@ async fn serve(
     sql.set_members(node.clone());
     sql.set_erasures(node.clone());
     sql.set_distances(node);
+    let refreshes = tokio::spawn(sql.clone().refresh_on_schedule());
 
     let mut tls_tasks = JoinSet::new();
     let transport = crate::member::client_transport(settings, &mut tls_tasks)?;
@@ -181,6 +182,7 @@ async fn serve(
     spawn_detached("node", move || link.serve("node", answer, closed))?;
 
     drop(stopping.wait_for(|stopping| *stopping).await);
+    refreshes.abort();
     if tokio::time::timeout(GRACE, server).await.is_err() {
         tracing::warn!("shutting down with queries still running");
     }

@@ -20,6 +20,8 @@ pub struct CreateView {
     pub materialized: bool,
     pub or_replace: bool,
     pub if_not_exists: bool,
+    /// False for `WITH NO DATA`. Only a view with the option `refresh` can wait for its rows.
+    pub has_data: bool,
     pub options: BTreeMap<String, String>,
     /// The option `security_invoker`: the rights and policies of the reader apply to the inputs.
     pub has_invoker_rights: bool,
@@ -106,7 +108,7 @@ impl CreateView {
     fn with_parts(&self, parts: &Parts) -> Result<Self, SqlError> {
         let new = Self::parse(&parts.printed()).map_err(|error| SqlError { position: None, ..error })?;
         let select_offset = new.select_offset.and(self.select_offset);
-        Ok(Self { select_offset, ..new.with_scope(self.select.scope().clone()) })
+        Ok(Self { select_offset, has_data: self.has_data, ..new.with_scope(self.select.scope().clone()) })
     }
 
     /// The time zone in which a materialized view is computed: its option `time_zone`, or else UTC.
@@ -134,7 +136,7 @@ impl CreateView {
         words.expect("AS")?;
         let start = words.byte();
         let before = words.text[..start].chars().count();
-        let select = select(&words);
+        let (select, has_data) = select(&words);
         refuse_as_of(select).map_err(|error| error.moved_by(before))?;
         let query = select.to_owned();
         let all_options = options.clone();
@@ -166,6 +168,7 @@ impl CreateView {
             materialized,
             or_replace,
             if_not_exists,
+            has_data,
             options,
             has_invoker_rights,
             select,
@@ -198,8 +201,8 @@ fn take_flag(options: &mut BTreeMap<String, String>, name: &str) -> Result<bool,
     }
 }
 
-/// The remaining text without `WITH [NO] DATA`, which has no effect.
-fn select<'a>(words: &TokenCursor<'a>) -> &'a str {
+/// The remaining text without `WITH [NO] DATA`, and false if it has `NO`.
+fn select<'a>(words: &TokenCursor<'a>) -> (&'a str, bool) {
     let rest = words.remaining();
     let ends_with = |keywords: &[&str]| {
         let tail = &rest[rest.len().saturating_sub(keywords.len())..];
@@ -207,9 +210,10 @@ fn select<'a>(words: &TokenCursor<'a>) -> &'a str {
             && tail.iter().zip(keywords).all(|(word, keyword)| is_keyword(&word.token, keyword));
         same.then(|| tail[0].start)
     };
-    let end = ends_with(&["WITH", "DATA"]).or_else(|| ends_with(&["WITH", "NO", "DATA"]));
+    let no_data = ends_with(&["WITH", "NO", "DATA"]);
+    let end = ends_with(&["WITH", "DATA"]).or(no_data);
     let end = end.or_else(|| rest.last().map(|word| word.end)).unwrap_or(words.text.len());
-    words.text[words.byte()..end.max(words.byte())].trim_end()
+    (words.text[words.byte()..end.max(words.byte())].trim_end(), no_data.is_none())
 }
 
 fn refuse_as_of(select: &str) -> Result<(), SqlError> {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use daybook_auth::{Access, Identity};
 use daybook_handle::{Definition, DefinitionId, DefinitionKind, Definitions};
 use daybook_query::SqlError;
-use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED, shown_kind};
 use daybook_view::{OwnerCheck, OwnerVerdict};
 use parking_lot::Mutex;
 
@@ -201,7 +201,7 @@ impl Privileges {
 
 /// The kind and the name, for a message.
 pub(crate) fn described(definition: &Definition) -> String {
-    format!("{} \"{}\"", definition.kind, definition.shown_name())
+    format!("{} \"{}\"", shown_kind(definition), definition.shown_name())
 }
 
 fn lacking(definition: &Definition, right: &str) -> String {

@@ -2,12 +2,14 @@
 
 use daybook_command::DefinitionKind;
 use daybook_query::SqlError;
+use daybook_sql_catalog::REFRESH_OPTION;
 use daybook_statement::{Alter, AlterAction, TableAction};
 use daybook_text::sqlstate;
 
 use super::index::create_index;
 use super::pending::change_definition;
 use super::reserved_names::refuse_relation_name;
+use super::scheduled_view::{other_maintenance, set_options};
 use super::write::{Work, execute_write};
 use crate::context::define_error::refusal;
 use crate::execute::answer::{Answer, done};
@@ -23,8 +25,8 @@ pub(crate) async fn alter_relation(session: &mut SessionState, alter: &Alter) ->
     };
     let is_relation =
         matches!(found.kind, DefinitionKind::Table | DefinitionKind::View | DefinitionKind::MaterializedView);
-    if !is_relation || alter.kind.is_some_and(|kind| kind != found.kind) {
-        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}", found.kind)));
+    if !is_relation || alter.kind.is_some_and(|kind| kind != found.shown_kind()) {
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}", found.shown_kind())));
     }
 
     refuse_relation_name(name)?;
@@ -32,6 +34,14 @@ pub(crate) async fn alter_relation(session: &mut SessionState, alter: &Alter) ->
     let change = match alter.action.clone() {
         AlterAction::Rename { to } if to == name && alter.new_schema.is_some() => return Ok(done(tag)),
         AlterAction::Rename { to } => refuse_relation_name(&to).map(|()| Change::Rename { name, to })?,
+        AlterAction::SetOptions(options) if found.is_scheduled() => {
+            return Box::pin(set_options(session, &found, &options)).await.map(|()| done(tag));
+        }
+        AlterAction::SetOptions(options)
+            if found.kind == DefinitionKind::MaterializedView && options.contains_key(REFRESH_OPTION) =>
+        {
+            return Err(other_maintenance(&name));
+        }
         AlterAction::SetOptions(options) if found.kind == DefinitionKind::View => {
             let view = found.view()?.with_options(&options)?;
             let kind = found.kind;

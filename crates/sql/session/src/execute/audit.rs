@@ -5,7 +5,7 @@ use std::fmt::Display;
 use daybook_auth::{Identity, Resource};
 use daybook_command::{Command, DefinitionChange, DefinitionKind, Privilege};
 use daybook_handle::Definition;
-use daybook_sql_catalog::CatalogItem;
+use daybook_sql_catalog::{CatalogItem, RefreshStatus};
 use daybook_types::Lsn;
 
 use crate::authorize::privileges::OWN_TOPIC_KEY;
@@ -67,6 +67,7 @@ pub(super) fn audited_changes(session: &SessionState, command: Command) -> Vec<A
             let text = format!("{key} = {}", value.as_deref().unwrap_or("NULL"));
             vec![AuditedChange::with_detail("set_property", name, text)]
         }
+        DefinitionChange::SetSequence { column, .. } if RefreshStatus::has_counter(&column) => vec![],
         DefinitionChange::SetSequence { name, column, .. } => {
             vec![AuditedChange::with_detail("set_sequence", name, column)]
         }
@@ -77,6 +78,7 @@ pub(super) fn audited_changes(session: &SessionState, command: Command) -> Vec<A
 
 fn with_text(shared: &EngineContext, verb: &str, kind: DefinitionKind, name: String, text: String) -> AuditedChange {
     let definition = CatalogItem::new(Definition::new(kind, name, text, Lsn(0)));
+    let kind = definition.shown_kind();
     let text = Some(definition.shown(&shared.options.source_kinds));
     AuditedChange { text, ..AuditedChange::new(&format!("{verb} {kind}"), definition.name.clone()) }
 }

@@ -29,11 +29,11 @@ pub(crate) async fn execute_comment(
     authorize_comment(&session.privileges, &found)?;
 
     let fits = match target {
-        CommentTarget::Definition(kind) => *kind == found.kind,
+        CommentTarget::Definition(kind) => *kind == found.shown_kind(),
         _ => found.kind.is_relation(),
     };
     if !fits {
-        return Err(refusal(&DefinitionRefusal::OtherKind { kind: found.kind, name }));
+        return Err(refusal(&DefinitionRefusal::OtherKind { kind: found.shown_kind(), name }));
     }
 
     let changes = match target {

@@ -11,7 +11,7 @@ use daybook_command::{
     AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DropDefinition, Stage,
 };
 use daybook_query::{CreateView, QueryContext, SqlError, StoredQuery, result_columns};
-use daybook_sql_catalog::{SqlCatalog, stored_text};
+use daybook_sql_catalog::{REFRESH_OPTION, SqlCatalog, stored_text};
 use daybook_statement::{Drop, DropKind, QueryStatement};
 use daybook_table::{CreateTable, Inferred, Relation, TableDefinition, with_schema_ids};
 use daybook_text::{is_temporary, sqlstate};
@@ -22,7 +22,9 @@ use daybook_view::table_option_change;
 use super::pending::{change_definition, change_together, commit_pending};
 use super::proposal::wait_for_view;
 use super::reserved_names::{refuse_relation_name, refuse_system_name};
+use super::scheduled_view::{other_maintenance, suggest_schedule};
 use super::schema::check_dropped_schemas;
+use super::write::{Work, execute_write};
 use crate::authorize::privileges::Privileges;
 use crate::authorize::privileges::readable::Readable;
 use crate::authorize::row_security::refuse_stored_result;
@@ -143,13 +145,34 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
     let notice = notice_of_other_zone(&session.definitions(), view, zoned.time_zone());
     let view = &zoned;
 
+    let is_scheduled = view.options.contains_key(REFRESH_OPTION);
+    let existing = session.definitions().get(&view.name).cloned();
+    match existing.filter(|found| view.materialized && found.shown_kind() == DefinitionKind::MaterializedView) {
+        Some(found) if view.or_replace && found.is_scheduled() != is_scheduled => {
+            return Err(other_maintenance(&view.name));
+        }
+        Some(found) if view.if_not_exists && !view.or_replace && (is_scheduled || found.is_scheduled()) => {
+            return Ok(skipped(tag, &view.name));
+        }
+        Some(found) if !view.or_replace && found.is_scheduled() => {
+            return Err(refusal(&DefinitionRefusal::Exists { kind: found.shown_kind(), name: view.name.clone() }));
+        }
+        _ => {}
+    }
+    if is_scheduled {
+        Box::pin(execute_write(session, Work::CreateView(view))).await?;
+        return Ok(Answer::Done { tag: tag.to_owned(), notice });
+    }
+
     let names = Arc::new(session.names().inspecting());
     let (checked, uses) = if view.materialized {
-        let checked = session.shared.views.check_with(view, Arc::clone(&names.definitions)).map_err(moved)?;
+        let checked = session.shared.views.check_with(view, Arc::clone(&names.definitions));
+        let checked = checked.map_err(|error| moved(suggest_schedule(session, view, error)))?;
         // Operand types are checked only in queries, because existing views must continue to run.
         let context = QueryContext::in_time_zone(Arc::clone(&names) as _, view.time_zone());
         let query = context.plan_stored(&view.select).map_err(moved)?;
-        check_types(&checked.schema, &query, &context).map_err(moved)?;
+        check_types(&checked.schema, &query, &context)
+            .map_err(|error| moved(suggest_schedule(session, view, error)))?;
         refuse_stored_result(&names.uses().restricted)?;
         // An existing view can keep its state. If it does not, the commit makes this check.
         if !session.settings.partial_history() && names.definitions.get(&view.name).is_none() {
@@ -279,14 +302,6 @@ pub(super) async fn alter_definition(
     Ok(done(tag))
 }
 
-/// A materialized view is always up to date, so only its name is checked.
-pub(crate) fn refresh(session: &SessionState, name: &str) -> Result<Answer, SqlError> {
-    match session.named_definition(name).ok_or_else(|| SqlError::unknown_relation(name))?.kind {
-        DefinitionKind::MaterializedView => Ok(done("REFRESH MATERIALIZED VIEW")),
-        kind => Err(refusal(&DefinitionRefusal::OtherKind { kind, name: name.to_owned() })),
-    }
-}
-
 /// A statement with several names drops all or none of them.
 pub(crate) async fn drop_definitions(session: &mut SessionState, drop: &Drop) -> Result<Answer, SqlError> {
     if drop.names.len() == 1 || session.transaction.state != TransactionState::Idle {
@@ -314,6 +329,13 @@ async fn drop_each(session: &mut SessionState, drop: &Drop) -> Result<Answer, Sq
     };
     let mut notices = Vec::new();
     for name in &drop.names {
+        let kind = match session.definitions().get(name).filter(|found| found.is_scheduled()) {
+            Some(view) if kind == view.shown_kind() => view.kind,
+            Some(view) => {
+                return Err(refusal(&DefinitionRefusal::OtherKind { kind: view.shown_kind(), name: name.clone() }));
+            }
+            None => kind,
+        };
         let command = DropDefinition { kind, name: name.clone(), cascade: drop.cascade };
         match change_definition(session, Change::Drop(command)).await? {
             Ok(gone) => {

@@ -47,7 +47,7 @@ fn authorize_altered_inputs(session: &mut SessionState, Alter { name, action, ..
             }
             authorize_inputs(&session.privileges, &mut session.transaction, vec![Readable::Topic(table.topic.clone())])
         }
-        AlterAction::SetOptions(options) if found.kind == DefinitionKind::MaterializedView => {
+        AlterAction::SetOptions(options) if found.shown_kind() == DefinitionKind::MaterializedView => {
             let mut view = found.view()?.clone();
             view.options.extend(options.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))));
             authorize_inputs_and_changelog(session, &view)

@@ -140,7 +140,7 @@ fn ordered(definitions: &SqlCatalog) -> Vec<(Rank, Arc<CatalogItem>)> {
     let mut sort_keys: BTreeMap<String, (Rank, usize)> = BTreeMap::new();
     for item in definitions.inputs_first() {
         let inputs = Vec::from_iter(item.uses.iter().filter_map(|used| sort_keys.get(used).copied()));
-        let rank = match item.kind {
+        let rank = match item.shown_kind() {
             DefinitionKind::Schema => Rank::Schema,
             DefinitionKind::Connection => Rank::Connection,
             DefinitionKind::Function if inputs.iter().all(|(rank, _)| *rank <= Rank::PlainFunction) => {

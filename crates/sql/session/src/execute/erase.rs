@@ -82,10 +82,10 @@ fn target(session: &SessionState, erase: &Erase) -> Result<Arc<CatalogItem>, Sql
 
     let (kind, hint) = if is_temporary(&name) {
         ("temporary table or view".to_owned(), "drop it")
-    } else if item.kind == DefinitionKind::Table {
+    } else if item.shown_kind() == DefinitionKind::Table {
         return Ok(item);
     } else {
-        (item.kind.to_string(), "erase from the table that has the rows; that also cleans its views and sinks")
+        (item.shown_kind().to_string(), "erase from the table that has the rows; that also cleans its views and sinks")
     };
     Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("cannot erase from {kind} \"{name}\"")).with_hint(hint))
 }

@@ -34,11 +34,14 @@ pub(crate) async fn explain(
     match statement {
         Kind::Query(query) => explain_query(session, analyze, verbose, query, parameters).await,
         Kind::Subscribe(subscribe) => explain_query(session, false, verbose, &subscribe.query, parameters).await,
-        Kind::CreateView(view) if view.materialized => {
+        Kind::CreateView(view)
+            if view.materialized && !view.options.contains_key(daybook_sql_catalog::REFRESH_OPTION) =>
+        {
             let checked =
                 session.shared.views.check_with(&in_time_zone(&session.settings, view)?, session.definitions());
             let moved = |error: SqlError| error.moved_by(view.select_offset.unwrap_or_default());
-            let checked = checked.map_err(moved)?;
+            let checked =
+                checked.map_err(|error| moved(super::scheduled_view::suggest_schedule(session, view, error)))?;
 
             // Only the session's resolver refuses internal relations.
             let context = session.context();
@@ -107,6 +110,10 @@ async fn explain_query(
 
 pub(crate) async fn explain_view(session: &mut SessionState, text: &str, name: &str) -> Result<Answer, SqlError> {
     let found = session.shared.definitions().get(name).filter(|found| !is_internal(found)).cloned();
+    if found.as_ref().is_some_and(|found| found.is_scheduled()) {
+        let message = format!("\"{name}\" is computed on a schedule, so it has no dataflow");
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).with_hint("use EXPLAIN with its query"));
+    }
     let Some(view) = found.as_ref().and_then(|_| session.shared.views.view(name)) else {
         let error = match found {
             Some(found) => SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}", found.kind))

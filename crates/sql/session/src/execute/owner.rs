@@ -102,7 +102,7 @@ pub(super) fn check_new_text(
 /// could also drop the definition and create it again becomes its owner by the returned change.
 fn claim(privileges: &Privileges, old: &CatalogItem) -> Result<Option<DefinitionChange>, SqlError> {
     let identity = &privileges.identity;
-    let uses_rights = !privileges.shared.has_own_topic(old)
+    let uses_rights = (old.is_scheduled() || !privileges.shared.has_own_topic(old))
         && old.kind != DefinitionKind::Policy
         && !daybook_text::is_temporary(&old.name);
     let Some(claimed) = identity.ownership_of(&old.name).filter(|_| uses_rights && !identity.owns(old)) else {

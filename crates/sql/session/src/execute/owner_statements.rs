@@ -50,8 +50,8 @@ async fn alter_owner(session: &mut SessionState, alter: &AlterOwner) -> Result<A
         }
         found => found?,
     };
-    if found.kind != alter.kind && !(alter.kind == DefinitionKind::Table && found.kind.is_relation()) {
-        let message = format!("\"{}\" is a {}, not a {}", found.shown_name(), found.kind, alter.kind);
+    if found.shown_kind() != alter.kind && !(alter.kind == DefinitionKind::Table && found.kind.is_relation()) {
+        let message = format!("\"{}\" is a {}, not a {}", found.shown_name(), found.shown_kind(), alter.kind);
         return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
     }
     if !session.privileges.identity.owns(&found) {

@@ -25,6 +25,7 @@ pub(crate) async fn execute_show(session: &mut SessionState, show: &Show) -> Res
     let rows = match show {
         Show::Tables { schema } => listed(&session.privileges, &session.definitions(), schema.as_deref(), |table| {
             match session.privileges.readable(table) {
+                _ if table.is_scheduled() => None,
                 Readable::Table { name, .. } if is_temporary(&name) => Some(String::new()),
                 Readable::Table { topic, .. } => Some(topic),
                 _ => None,
@@ -33,7 +34,8 @@ pub(crate) async fn execute_show(session: &mut SessionState, show: &Show) -> Res
         Show::Views { schema, only_materialized } => {
             listed(&session.privileges, &session.definitions(), schema.as_deref(), |view| {
                 let is_plain = view.kind == DefinitionKind::View && !only_materialized;
-                (is_plain || view.kind == DefinitionKind::MaterializedView).then(|| view.kind.to_string())
+                let kind = view.shown_kind();
+                (is_plain || kind == DefinitionKind::MaterializedView).then(|| kind.to_string())
             })
         }
         Show::Create { object, schema, name } => show_create(session, *object, schema.as_deref(), name),

@@ -23,6 +23,7 @@ mod plan;
 mod policies;
 mod policy_plan;
 pub(crate) mod reads;
+mod refresh;
 mod rows;
 pub(crate) mod run;
 mod table_change;
@@ -35,7 +36,8 @@ use std::time::{Duration, Instant};
 
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Privilege;
-use daybook_query::SqlError;
+use daybook_command::DefinitionId;
+use daybook_query::{CreateView, SqlError};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_statement::write::{Modification, TableName, Truncate, Write, WriteAction};
 use daybook_statement::{NewTable, TableAction};
@@ -47,10 +49,13 @@ use self::begin::{begin_write, write_snapshot};
 use self::buffer::with_writes;
 use self::change_keyless_rows::{refuse_truncate_of_read_topic, refuse_unseen_truncate};
 use self::commit::commit_implicit;
+use self::commit_rows::own_topic;
 use self::create_table::create_table_and_topic;
 use self::merge::execute_merge;
 use self::policies::refuse_restricted_truncate;
 use self::reads::begin_reads;
+use self::refresh::create::create_scheduled_view;
+use self::refresh::refresh_view;
 use self::rows::write_rows;
 use self::target::{require_on_table, target_table};
 use super::pending::change_definition;
@@ -90,6 +95,12 @@ pub(crate) enum Work<'a> {
     AlterTable(&'a str, &'a [TableAction]),
     /// With the text of the statement.
     CreateTable(&'a str, &'a NewTable),
+    /// A materialized view with the option `refresh`.
+    CreateView(&'a CreateView),
+    Refresh {
+        view: DefinitionId,
+        writes_all_rows: bool,
+    },
 }
 
 /// A statement that is a transaction by itself runs again after a conflict, because the client has seen none of it.
@@ -135,17 +146,27 @@ pub(crate) async fn execute_write(session: &mut SessionState, work: Work<'_>) ->
 
 /// Makes other SQL transactions wait with their changes of the tables of `work`, until this transaction has ended.
 async fn reserve_tables(session: &mut SessionState, work: Work<'_>) -> Result<(), SqlError> {
-    let names = match work {
+    let mut topic_names = Vec::new();
+    let names: &[TableName] = match work {
         Work::Rows(write, _) | Work::Merge([write, ..], _) => std::slice::from_ref(&write.table),
         Work::Truncate(truncate) => &truncate.tables[..],
         Work::Merge([], _) | Work::AlterTable(..) | Work::CreateTable(..) => return Ok(()),
+        Work::CreateView(view) => {
+            topic_names.extend(session.definitions().get(&view.name).and_then(own_topic));
+            &[]
+        }
+        Work::Refresh { view, .. } => {
+            let definitions = session.definitions();
+            topic_names.extend(definitions.by_id(view).and_then(|view| own_topic(definitions.get(&view.name)?)));
+            &[]
+        }
     };
-
-    let mut topics = Vec::new();
     for name in names {
-        let table = target_table(session, name, None)?;
-        topics.extend(session.shared.shard.catalog().topic(&table.definition.topic).map(|topic| topic.id));
+        topic_names.push(target_table(session, name, None)?.definition.topic.clone());
     }
+
+    let catalog = session.shared.shard.catalog();
+    let topics = Vec::from_iter(topic_names.iter().filter_map(|name| Some(catalog.topic(name)?.id)));
     let shard = session.shared.shard.clone();
     let (reservation, lsn) = Reservation::take(&shard, topics).await.map_err(|error| propose(&error))?;
     session.transaction.reservation = Some(reservation);
@@ -171,6 +192,8 @@ async fn write_once(session: &mut SessionState, work: Work<'_>) -> Result<Answer
         }
         Work::AlterTable(name, actions) => Box::pin(alter_table(session, name, actions)).await?,
         Work::CreateTable(text, table) => create_table_and_topic(session, text, table).await?,
+        Work::CreateView(view) => Box::pin(create_scheduled_view(session, view)).await?,
+        Work::Refresh { view, writes_all_rows } => Box::pin(refresh_view(session, view, writes_all_rows)).await?,
     })
 }
 

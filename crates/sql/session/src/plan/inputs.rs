@@ -73,7 +73,9 @@ impl PlanTopics {
         let mut visited = BTreeSet::new();
         while let Some(name) = ahead.pop() {
             let Some(item) = definitions.get(name).filter(|_| visited.insert(name)) else { continue };
-            ahead.extend(&item.uses);
+            if !item.is_scheduled() {
+                ahead.extend(&item.uses);
+            }
             match item.kind {
                 DefinitionKind::Table => topics.add_table(item, definitions),
                 DefinitionKind::MaterializedView => topics.add_view(item),

@@ -12,7 +12,7 @@ use daybook_query::{
     CreateFunction, Extras, FileCall, Finality, Named, Names, QueryContext, SqlError, StoredQuery, Versions,
     WRITTEN_SCHEMA, WatermarkKey,
 };
-use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED, has_row_security};
+use daybook_sql_catalog::{CatalogItem, RefreshStatus, SqlCatalog, UNCOMMITTED, has_row_security};
 use daybook_table::{Relation, watermark_id};
 use daybook_text::{PresentColumn, SYSTEM_SCHEMAS, quoted, sqlstate};
 use daybook_value::{EnumName, EnumOrder, EnumType};
@@ -232,6 +232,7 @@ impl SessionNames {
             DefinitionKind::Table => {
                 uses.topics = true;
                 drop(uses);
+                self.refuse_unpopulated(definition)?;
                 let relation = Arc::clone(definition.relation()?);
                 let stored = self.shared.views.table(definition);
                 self.uses.lock().tables.extend(stored.clone());
@@ -269,6 +270,19 @@ impl SessionNames {
                 Ok(Named::Table(Arc::new(scan)))
             }
         }
+    }
+
+    /// Fails for a scheduled view that was created `WITH NO DATA`, until its first refresh.
+    fn refuse_unpopulated(&self, view: &CatalogItem) -> Result<(), SqlError> {
+        let Some(result) = view.result_table().filter(|_| !self.policy_context.is_inspected) else { return Ok(()) };
+        let is_written = self.at.writes.lock().as_ref().and_then(|writes| writes.uncommitted(&result.topic)).is_some();
+        if is_written || RefreshStatus::of(view, &self.shared.shard).refreshed.is_some() {
+            return Ok(());
+        }
+
+        let message = format!("materialized view \"{}\" has not been populated", view.name);
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint("wait for its first refresh, or run REFRESH MATERIALIZED VIEW"))
     }
 
     fn topic_scan(

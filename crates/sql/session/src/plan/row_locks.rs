@@ -78,7 +78,7 @@ fn lockable_table(
     let refused = |cause: &str, hint: &str| {
         SqlError::unsupported(format!("cannot lock rows of \"{stored}\", which {cause}")).with_hint(hint)
     };
-    let Some(item) = names.definitions.get(&stored).filter(|item| item.kind == DefinitionKind::Table) else {
+    let Some(item) = names.definitions.get(&stored).filter(|item| item.shown_kind() == DefinitionKind::Table) else {
         return Err(refused("is not a table", "lock the rows of tables; in a join, name them with OF"));
     };
     if is_temporary(&stored) {

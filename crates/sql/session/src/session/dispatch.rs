@@ -14,7 +14,7 @@ use crate::execute::source::{self, tables};
 use crate::execute::write::{self, Work, copy_in, describe};
 use crate::execute::{
     alter, comment, connection, create_and_drop, erase, explain, function, grant, index, owner_statements, policy,
-    query, rename, role, schema, setting, show, sink, subscribe, temporary, topic, transaction,
+    query, rename, role, scheduled_view, schema, setting, show, sink, subscribe, temporary, topic, transaction,
 };
 use crate::resolve;
 use crate::session::Session;
@@ -132,7 +132,7 @@ impl Session {
             Kind::Comment(comment) => Box::pin(comment::execute_comment(state, comment)).await,
             Kind::DiscardTemporary => Box::pin(temporary::discard_temporary(state)).await,
             Kind::Show(show) => Box::pin(show::execute_show(state, show)).await,
-            Kind::Refresh(name) => create_and_drop::refresh(state, &name.stored()),
+            Kind::Refresh(name) => Box::pin(scheduled_view::refresh(state, &name.stored())).await,
             Kind::Policy(policy) => Box::pin(policy::execute_policy(state, policy)).await,
             Kind::Grant(grant) => Box::pin(grant::execute_grant(state, grant)).await,
             Kind::Acl(acl) => Box::pin(grant::change_acl(state, acl)).await,

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use daybook_format::{Format, RegistryFormat};
 use daybook_text::{Scope, SqlError, TokenCursor, quote_identifier, stored_name, written_name};
+use daybook_value::Comparison;
 
 use super::format::printed_format;
 use crate::definition::TableDefinition;
@@ -111,6 +112,22 @@ impl CreateTable {
     pub fn of_result(head: &str, columns: &[(String, String)], clauses: &str) -> Result<Self, SqlError> {
         let columns = columns.iter().map(|(name, sql_type)| format!("{} {sql_type}", quote_identifier(name)));
         Self::of_elements(head, &Vec::from_iter(columns), clauses)
+    }
+
+    /// The table that has the rows of a materialized view with the option `refresh`. `comparisons` has the encoded one
+    /// of each column. A statement cannot declare them for such a table, so the text lacks them.
+    pub fn of_scheduled_view<'a>(
+        name: (&str, &str),
+        topic: &str,
+        columns: &[(String, String)],
+        comparisons: impl Iterator<Item = Option<&'a str>>,
+    ) -> Result<Self, SqlError> {
+        let head = format!("CREATE TABLE {}", written_name(name));
+        let mut table = Self::of_result(&head, columns, &format!("WITH (topic = '{topic}') ENVELOPE UPSERT"))?;
+        for (column, comparison) in table.definition.columns.iter_mut().zip(comparisons) {
+            column.comparison = comparison.and_then(Comparison::decode);
+        }
+        Ok(table)
     }
 
     /// Like [`Self::of_result`], but `elements` has the whole definition of each column and each constraint.

@@ -58,6 +58,12 @@ impl Writes {
         Ok(())
     }
 
+    /// Locks a key of `topic` exclusively. It need not have a record.
+    pub(crate) fn lock_key(&mut self, topic: Arc<Topic>, table: &Arc<Table>, key: Bytes) {
+        let total_rows = self.locks.last().map_or(0, |last| last.total_rows) + 1;
+        self.locks.push(Lock { topic, table: Arc::clone(table), keys: vec![key], is_exclusive: true, total_rows });
+    }
+
     /// Releases the locks if the transaction has written nothing.
     pub fn release_locks_if_unwritten(&mut self) {
         if self.topics.is_empty() {

@@ -31,6 +31,12 @@ impl Reads {
         self.copies.entry(target.to_owned()).or_default().add_all(&from);
     }
 
+    /// Records that the topic `target` has the rows of a view of the topics `from`. The view depends on its inputs, so
+    /// unlike a copy it cannot outlive one that the transaction has created.
+    pub fn add_view(&mut self, target: &str, from: &DerivedFrom) {
+        self.copies.entry(target.to_owned()).or_default().add_all(from);
+    }
+
     /// Adds the topics that an earlier transaction has read, each with the earlier of the two positions.
     pub fn add_topics_of(&mut self, other: &Self) {
         for (id, (topic, read_at)) in &other.topics {

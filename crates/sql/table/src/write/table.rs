@@ -431,6 +431,15 @@ impl Table {
 }
 
 impl Encoded {
+    /// The same records with the texts of `keys`. They get no hashes, so a transaction cannot look them up.
+    pub(crate) fn with_keys(self, keys: &[impl ToString]) -> Result<Self, RowError> {
+        let keys = Pieces::build(keys.len(), |out, row| {
+            out.extend_from_slice(keys[row].to_string().as_bytes());
+            Ok(())
+        })?;
+        Ok(Self { keys, hashes: Vec::new(), ..self })
+    }
+
     /// The keys of the records.
     pub fn keys(&self) -> Vec<Bytes> {
         self.keys.ranges.iter().map(|range| self.keys.bytes.slice(range.clone())).collect()

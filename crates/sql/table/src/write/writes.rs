@@ -160,10 +160,7 @@ impl Writes {
         let buffer = Arc::clone(&self.buffer);
         let mut buffer = buffer.lock();
         let writes = self.open(table)?;
-        if buffer.end() > TRANSACTION_BYTES_MAX {
-            let message = format!("a transaction can write at most {TRANSACTION_BYTES_MAX} bytes");
-            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often").into());
-        }
+        check_size(&buffer)?;
 
         let count = writes.topic.partitions;
         for (row, destination) in rows.iter().zip(destinations) {
@@ -202,6 +199,29 @@ impl Writes {
             while !rest.is_empty() {
                 rest = &rest[writes.push_batch(&mut buffer, partition, records, rest)?..];
             }
+        }
+        Ok(())
+    }
+
+    /// Appends the given `rows` of `records`, whose keys are not columns of `table`. The transaction must have created
+    /// the topic or must require it unchanged, because these keys are not compared with those of other writers.
+    pub(crate) fn push_with_keys(
+        &mut self,
+        table: &Table,
+        records: &Encoded,
+        rows: &[usize],
+        time: TimestampMs,
+    ) -> Result<(), RowError> {
+        let mut buffer = self.buffer.lock();
+        check_size(&buffer)?;
+        let writes = self.topics.iter_mut().rfind(|writes| writes.topic.name.as_str() == table.definition.topic);
+        let writes = writes.filter(|writes| writes.is_validated || writes.start == Start::Created);
+        let writes = writes.expect("no other transaction can write to the topic");
+
+        let rows = Vec::from_iter(rows.iter().map(|row| (*row, time)));
+        let mut rest = &rows[..];
+        while !rest.is_empty() {
+            rest = &rest[writes.push_batch(&mut buffer, PartitionIndex(0), records, rest)?..];
         }
         Ok(())
     }
@@ -448,6 +468,14 @@ pub(crate) fn keys_of(
         keys.extend(records.filter_map(|(record, number)| Some((KeyHash::of(&record.key?), (batch, number)))));
     }
     Ok(keys)
+}
+
+fn check_size(buffer: &Buffer) -> Result<(), SqlError> {
+    if buffer.end() > TRANSACTION_BYTES_MAX {
+        let message = format!("a transaction can write at most {TRANSACTION_BYTES_MAX} bytes");
+        return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often"));
+    }
+    Ok(())
 }
 
 pub(crate) fn check_writable(topic: &Topic, table: &Table) -> Result<(), SqlError> {

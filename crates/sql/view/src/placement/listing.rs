@@ -108,7 +108,7 @@ impl Placement {
             name: item.name.clone(),
             definition: item.name.clone(),
             topic: item.table().ok().map(|table| table.topic.clone()),
-            kind: item.kind.to_string(),
+            kind: item.shown_kind().to_string(),
             label: item.label().map(str::to_owned),
             node,
             reason: self.assignment(item.id).and_then(|placed| placed.members.get(&node)).map(ToString::to_string),

@@ -361,7 +361,7 @@ impl Inner {
         let planner = Planner::new(Arc::clone(definitions), basis.shapes.clone());
         let (view, compiled) = if view.is_stored_table() {
             let name = view.name.clone();
-            let select = view.statement().to_owned();
+            let select = if view.is_scheduled() { view.create_table()?.text() } else { view.statement() }.to_owned();
             let default = self.options.table_retain;
             let retain = retain_of(view).and_then(|text| default.parse(text).ok());
             let table = ViewDefinition {

@@ -84,7 +84,7 @@ pub(super) fn of_stored_result(owner: &Privileges, definition: &CatalogItem, all
 }
 
 pub(super) fn has_stored_result(definition: &CatalogItem) -> bool {
-    matches!(definition.kind, DefinitionKind::MaterializedView | DefinitionKind::Sink)
+    matches!(definition.shown_kind(), DefinitionKind::MaterializedView | DefinitionKind::Sink)
 }
 
 pub(super) fn functions_in(all: &Arc<SqlCatalog>) -> FindFunction {

@@ -58,7 +58,7 @@ fn of_kind(owner: &Privileges, definition: &CatalogItem, all: &Arc<SqlCatalog>) 
     let functions = functions_in(all);
     let inputs = |named: DirectInputs| first_missing(of_named(owner, definition, &named, all));
 
-    Ok(match definition.kind {
+    Ok(match definition.shown_kind() {
         DefinitionKind::Table if owner.shared.has_own_topic(definition) => None,
         DefinitionKind::Table => for_table(owner, definition.table()?),
         DefinitionKind::Function => inputs(DirectInputs::of_function(definition.function()?, &functions)?),

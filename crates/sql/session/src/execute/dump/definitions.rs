@@ -21,7 +21,7 @@ impl Dump<'_> {
     /// Returns false if the definition is omitted.
     pub(super) fn create(&mut self, item: &CatalogItem) -> Result<bool, SqlError> {
         let kinds = &self.session.shared.options.source_kinds;
-        let text = match item.kind {
+        let text = match item.shown_kind() {
             DefinitionKind::Connection => {
                 let connection = item.connection()?;
                 let options = self.options(item, &connection.options);
@@ -52,10 +52,12 @@ impl Dump<'_> {
             }
             DefinitionKind::View | DefinitionKind::MaterializedView if self.omits_invalid(item) => return Ok(false),
             DefinitionKind::Policy if self.lacks_relation_of(item) => return Ok(false),
+            // Its inputs are still empty or incomplete. The schedule computes it as soon as it can.
+            _ if item.is_scheduled() => format!("{} WITH NO DATA", self.definitions.shown(item, kinds)),
             _ => self.definitions.shown(item, kinds),
         };
         self.statement(&text);
-        if item.kind == DefinitionKind::Table {
+        if item.shown_kind() == DefinitionKind::Table {
             self.topic_changes(item)?;
         }
         Ok(true)
@@ -185,7 +187,7 @@ impl Dump<'_> {
             });
         }
 
-        if let Some(retain) = retain_of(item) {
+        if let Some(retain) = retain_of(item).filter(|_| !item.is_scheduled()) {
             self.statement(&format!("ALTER TABLE {name} SET (retain = {})", literal(retain)));
         }
 
@@ -234,7 +236,7 @@ impl Dump<'_> {
 
     /// The kind and the name, as `ALTER` and `COMMENT ON` have them.
     pub(super) fn object(&self, item: &CatalogItem) -> String {
-        format!("{} {}", item.kind.to_string().to_uppercase(), self.name_of(item))
+        format!("{} {}", item.shown_kind().to_string().to_uppercase(), self.name_of(item))
     }
 
     pub(super) fn name_of(&self, item: &CatalogItem) -> String {

@@ -119,7 +119,7 @@ pub(super) fn refuse_dropped_defaults(definitions: &SqlCatalog, drop: &DropDefin
     }
 
     let is_member = |name: &str| drop.kind == DefinitionKind::Schema && name.starts_with(&drop.name);
-    let is_table = |name: &str| definitions.get(name).is_some_and(|found| found.kind == DefinitionKind::Table);
+    let is_table = |name: &str| definitions.get(name).is_some_and(|found| found.shown_kind() == DefinitionKind::Table);
     if definitions.dependents(&drop.name).iter().all(|name| is_member(name) || !is_table(name)) {
         return Ok(());
     }

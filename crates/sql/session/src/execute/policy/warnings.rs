@@ -51,7 +51,7 @@ pub(super) fn warnings_after(
         warnings.push(warning(message).with_detail(rules).with_hint(hint));
     }
 
-    let is_reader = |other: &&Arc<CatalogItem>| match other.kind {
+    let is_reader = |other: &&Arc<CatalogItem>| match other.shown_kind() {
         _ if other.name == *name || is_internal(other) => false,
         DefinitionKind::Table => topic.is_some() && topic_of(other) == topic && !has_row_security(other),
         DefinitionKind::View => other.uses.contains(name) && other.view().is_ok_and(|view| !view.has_invoker_rights),
@@ -61,7 +61,8 @@ pub(super) fn warnings_after(
         _ => false,
     };
     let readers = definitions.all().filter(is_reader);
-    let readers = readers.map(|other| privileges.sees(other).then(|| format!("{} \"{}\"", other.kind, other.name)));
+    let readers =
+        readers.map(|other| privileges.sees(other).then(|| format!("{} \"{}\"", other.shown_kind(), other.name)));
     if let Some(readers) = listed(readers.collect()) {
         let message =
             format!("other definitions have the rows of \"{name}\", and do not apply its policies to their readers");

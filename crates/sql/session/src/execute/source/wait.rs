@@ -221,6 +221,10 @@ fn source_inputs(
         let mut ahead = vec![relation];
         while let Some(name) = ahead.pop() {
             let Some(item) = definitions.get(name).filter(|_| seen.insert(name)) else { continue };
+            // A token does not wait for the next refresh of a view, so it need not wait for the inputs either.
+            if item.is_scheduled() {
+                continue;
+            }
             ahead.extend(definitions.inputs_of(item).map(|input| &input.name));
 
             if let Some(table) = item.captured() {

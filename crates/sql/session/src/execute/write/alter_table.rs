@@ -95,8 +95,9 @@ pub(super) async fn restart_all(session: &mut SessionState, tables: &[TableName]
 
 fn altered_table(definitions: &SqlCatalog, name: &str) -> Result<Arc<CatalogItem>, SqlError> {
     let item = definitions.get(name).cloned().ok_or_else(|| SqlError::unknown_relation(name))?;
-    if item.kind != DefinitionKind::Table {
-        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}, not a table", item.kind)));
+    let kind = item.shown_kind();
+    if kind != DefinitionKind::Table {
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {kind}, not a table")));
     }
     if item.captured().is_some() {
         return Err(SqlError::unsupported(format!("the columns of table \"{name}\" follow its source"))

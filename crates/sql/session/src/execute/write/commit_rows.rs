@@ -110,7 +110,11 @@ fn unchanged_constraints(shared: &EngineContext, written: &[WrittenTable]) -> Re
 }
 
 pub(crate) fn may_drop_topics(definitions: &SqlCatalog, drop: &DropDefinition) -> bool {
-    drop.kind == DefinitionKind::Schema || definitions.get(&drop.name).and_then(own_topic).is_some()
+    // A cascade can reach a scheduled view, which has a topic too.
+    let has_topic = |name: &String| definitions.get(name).and_then(own_topic).is_some();
+    drop.kind == DefinitionKind::Schema
+        || has_topic(&drop.name)
+        || drop.cascade && definitions.dependents(&drop.name).iter().any(has_topic)
 }
 
 /// Adds the topics of the tables that `draft` creates and drops.

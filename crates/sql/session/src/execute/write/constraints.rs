@@ -31,10 +31,15 @@ pub(super) fn note_written(session: &mut SessionState, plan: &WritePlan) -> Resu
         return Ok(());
     };
     if definitions.is_sql_only(&table.topic) && !item.properties.contains_key(SQL_ONLY_TOPIC_KEY) {
-        let message =
-            format!("cannot change table \"{}\", because another table of its topic has a unique index", table.name);
-        return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_hint("write to the table that was created with the topic"));
+        let is_of_view = definitions.all().any(|view| view.is_scheduled() && view.own_topic() == Some(&table.topic));
+        let (cause, hint) = match is_of_view {
+            true => ("its topic has the rows of a materialized view", "write to the inputs of that view"),
+            false => {
+                ("another table of its topic has a unique index", "write to the table that was created with the topic")
+            }
+        };
+        let message = format!("cannot change table \"{}\", because {cause}", table.name);
+        return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint));
     }
 
     let unique = plan.unique.iter().map(|index| index.definition.parts.clone()).collect();

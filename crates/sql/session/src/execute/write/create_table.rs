@@ -198,7 +198,7 @@ fn choose_topic(
 
 /// The topic of a user who may create only the table. Producers could later expect any name that this user can choose,
 /// and the table would then show their records. So the name has a random part.
-fn unclaimed_topic(privileges: &Privileges, wanted: &str, options: &OwnTopic) -> Result<String, SqlError> {
+pub(super) fn unclaimed_topic(privileges: &Privileges, wanted: &str, options: &OwnTopic) -> Result<String, SqlError> {
     // Such configs can name other topics and subjects, or make the topic a category of streams.
     if let Some(config) = options.configs.keys().find(|config| config.starts_with("daybook.")) {
         let message = format!("permission denied: the option {config} needs CREATE, READ and WRITE on the topic");

@@ -139,7 +139,7 @@ pub(super) fn visible_names(privileges: &Privileges, definitions: &[Arc<CatalogI
     let visible = definitions.iter().filter(|each| privileges.sees(each) && !is_internal(each));
     let described = |each: &Arc<CatalogItem>| match each.as_policy() {
         Some((table, policy)) => format!("policy {policy} on {table}"),
-        None => format!("{} {}", each.kind, each.shown_name()),
+        None => format!("{} {}", each.shown_kind(), each.shown_name()),
     };
     Vec::from_iter(visible.map(described)).join(", ")
 }

@@ -27,8 +27,9 @@ pub(super) fn target_table(
         return Err(SqlError::unknown_relation(&name));
     };
 
-    let Some(definition) = (found.kind == DefinitionKind::Table).then(|| found.table()).transpose()? else {
-        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("cannot change {} \"{name}\"", found.kind))
+    let kind = found.shown_kind();
+    let Some(definition) = (kind == DefinitionKind::Table).then(|| found.table()).transpose()? else {
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("cannot change {kind} \"{name}\""))
             .with_hint("write to a table"));
     };
     session.privileges.refuse_stopped(std::slice::from_ref(&name), &session.definitions())?;

@@ -31,7 +31,7 @@ pub(super) fn definitions(names: &SessionNames) -> SystemTable {
             .map(|definition| {
                 vec![
                     texts(definition.name.clone()),
-                    texts(definition.kind.to_string()),
+                    texts(definition.shown_kind().to_string()),
                     texts(definitions.shown(definition, &names.shared.options.source_kinds)),
                     texts(definition.uses.join(", ")),
                     committed(definition.created),

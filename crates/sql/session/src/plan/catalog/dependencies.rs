@@ -19,7 +19,7 @@ pub(super) fn dependencies(names: &SessionNames) -> SystemTable {
         let mut rows = Vec::new();
         for user in definitions.all().filter(is_listed) {
             for input in user.uses.iter().filter_map(|name| definitions.get(name)).filter(is_listed) {
-                let ends = [user, input].map(|item| [texts(&item.name), texts(item.kind.to_string())]);
+                let ends = [user, input].map(|item| [texts(&item.name), texts(item.shown_kind().to_string())]);
                 rows.push(ends.concat());
             }
         }

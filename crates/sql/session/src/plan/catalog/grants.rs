@@ -26,7 +26,7 @@ pub(super) fn grants(names: &SessionNames) -> SystemTable {
         for each in definitions.all_with_public_schema().filter(|each| is_visible(each)) {
             let is_owner = identity.owns(each);
             let row = |grantee: String, privilege: &str| -> Row {
-                let kind = texts(each.kind.to_string());
+                let kind = texts(daybook_sql_catalog::shown_kind(each).to_string());
                 vec![texts(grantee), texts(privilege), kind, texts(each.shown_name()), None::<&str>.into()]
             };
             rows.extend(each.owner.clone().filter(|_| sees_all || is_owner).map(|owner| row(owner, "OWNER")));

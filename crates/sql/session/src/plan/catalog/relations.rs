@@ -153,13 +153,13 @@ pub(super) fn modifier_of(column: &Field) -> Option<i32> {
 
 /// Returns `None` for a source, which is not a relation.
 fn defined(names: &SessionNames, definition: &CatalogItem) -> Option<RelationInfo> {
-    let kind = match definition.kind {
+    let kind = match definition.shown_kind() {
         DefinitionKind::Table => RelationKind::Table,
         DefinitionKind::View => RelationKind::View,
         DefinitionKind::MaterializedView => RelationKind::MaterializedView,
         _ => return None,
     };
-    let select = match definition.kind {
+    let select = match definition.shown_kind() {
         DefinitionKind::Table => None,
         _ => definition.view().ok().map(|view| names.definitions.spelled(&view.select).text().to_owned()),
     };

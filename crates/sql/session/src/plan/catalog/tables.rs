@@ -78,7 +78,7 @@ pub(super) fn errors(names: &SessionNames) -> SystemTable {
 
 fn visible<'a>(names: &'a SessionNames, definitions: &'a SqlCatalog) -> impl Iterator<Item = &'a Arc<CatalogItem>> {
     let tables = definitions.of_kind(DefinitionKind::Table);
-    tables.filter(|table| !is_temporary(&table.name) && names.privileges.sees(table))
+    tables.filter(|table| !is_temporary(&table.name) && !table.is_scheduled() && names.privileges.sees(table))
 }
 
 fn declaration(names: &SessionNames, definitions: &SqlCatalog, table: &CatalogItem) -> Row {

@@ -9,7 +9,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_distance::ReaderKind;
 use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
-use daybook_sql_catalog::CatalogItem;
+use daybook_sql_catalog::{CatalogItem, REFRESH_OPTION, RefreshStatus};
 use daybook_view::{FailingRow, RejectedRecord, ViewHandle, ViewState, ViewStatus};
 
 use super::distances::{count, rounded, sample};
@@ -45,18 +45,28 @@ pub(super) fn views(names: &SessionNames) -> SystemTable {
         text("topic"),
         boolean("rebuildable"),
         text("owner"),
+        text("refresh"),
+        time("refreshed_at"),
     ];
     let privileges = names.privileges.clone();
     let names = names.unchecked();
     SystemTable::new(fields, move || {
         let definitions = names.listed_definitions();
-        let views = definitions.of_kind(DefinitionKind::MaterializedView).filter(|view| names.privileges.sees(view));
+        let views = definitions.all().filter(|view| view.shown_kind() == DefinitionKind::MaterializedView);
+        let views = views.filter(|view| names.privileges.sees(view));
         let with_owner = |view: &Arc<CatalogItem>| {
-            let mut row = row(&names, &view.name);
+            let refreshes = view.is_scheduled().then(|| RefreshStatus::of(view, &names.shared.shard));
+            let mut row = match &refreshes {
+                Some(refreshes) => scheduled_row(&names, view, refreshes),
+                None => row(&names, &view.name),
+            };
             if let Some(reason) = names.privileges.stop_reason(view, &definitions) {
                 show_stopped(&mut row, reason);
             }
-            row.push(ScalarValue::Utf8(view.owner.clone()));
+
+            let interval = view.view().ok().and_then(|view| view.options.get(REFRESH_OPTION).cloned());
+            let refreshed_ms = refreshes.and_then(|status| status.refreshed).map_or(-1, |(_, time)| time.0);
+            row.extend([ScalarValue::Utf8(view.owner.clone()), ScalarValue::Utf8(interval), moment(refreshed_ms)]);
             row
         };
         Ok(views.map(with_owner).collect())
@@ -126,6 +136,45 @@ fn row(names: &SessionNames, name: &str) -> Row {
         moment(status.checkpoint.map_or(-1, |(_, time)| time.0)),
         ScalarValue::Utf8(status.topic.clone()),
         ScalarValue::Boolean(names.shared.views.is_rebuildable(name)),
+    ]
+}
+
+/// The same columns for a view that is computed on a schedule. Its `lsn` and its lag are those of the last refresh.
+fn scheduled_row(names: &SessionNames, view: &CatalogItem, refreshes: &RefreshStatus) -> Row {
+    let stored = names.shared.views.table_rows(view).filter(|rows| !rows.is_elsewhere()).map(|rows| rows.status());
+    let is_stalled = stored.as_ref().is_some_and(|status| matches!(status.state, ViewState::Stalled { .. }));
+    let (state, reason) = match (&refreshes.failure, refreshes.refreshed) {
+        _ if is_stalled => ("stalled", Some("its stored rows cannot be read; a query of it has the reason".to_owned())),
+        (Some(sqlstate), _) => {
+            let cause = format!("its last refresh has failed with SQLSTATE {sqlstate}");
+            ("stale", Some(format!("{cause}; REFRESH MATERIALIZED VIEW shows the error")))
+        }
+        (None, Some(_)) => ("live", None),
+        (None, None) => ("starting", None),
+    };
+
+    let now_ms = names.shared.shard.record_time().0;
+    let age = refreshes.refreshed.map(|(_, time)| now_ms.saturating_sub(time.0).max(0) as f64 / 1000.0);
+    let sizes = stored.as_ref().filter(|_| !is_restricted(&names.privileges.identity, view));
+    let unknown = || ScalarValue::Int64(None);
+    vec![
+        texts(&view.name),
+        texts(state),
+        ScalarValue::Utf8(reason),
+        refreshes.refreshed.map_or_else(unknown, |(lsn, _)| number(lsn.0)),
+        stored.as_ref().map_or_else(unknown, |status| number(status.oldest.0)),
+        unknown(),
+        rounded(age),
+        sizes.map_or_else(unknown, |status| number(status.rows)),
+        sizes.map_or_else(unknown, |status| number(status.state_bytes)),
+        sizes.map_or_else(unknown, |status| number(status.memory_bytes)),
+        ScalarValue::Float64(None),
+        unknown(),
+        unknown(),
+        unknown(),
+        moment(-1),
+        ScalarValue::Utf8(view.own_topic().map(str::to_owned)),
+        ScalarValue::Boolean(None),
     ]
 }
 

@@ -135,7 +135,7 @@ fn has(names: &SessionNames, user: &Identity, object: Object, name: &str, privil
             (
                 Some(table),
                 Ok(privilege @ (Privilege::Insert | Privilege::Update | Privilege::Delete | Privilege::Truncate)),
-            ) if table.kind == DefinitionKind::Table => privileges.allows_write(privilege, table),
+            ) if table.shown_kind() == DefinitionKind::Table => privileges.allows_write(privilege, table),
             (Some(other), Ok(privilege)) => user.has_privilege(other, privilege),
             _ => false,
         },

@@ -1,8 +1,9 @@
-//! Tells changelogs and sinks which erasures they have to handle, and reports them.
+//! Tells changelogs, sinks and scheduled views which erasures they have to handle, and reports them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use daybook_command::Derivation;
 use daybook_connector_statements::sink::{SinkDefinition, SinkTableName, WrittenLocations};
 use daybook_handle::{DefinitionKind, Erasure, LocationReport};
 use daybook_sql_catalog::{Binding, CatalogItem};
@@ -25,14 +26,14 @@ const KINDS_WITH_HISTORY: [&str; 4] = ["files", "iceberg", "kafka", "webhook"];
 const TABLE_HAS_LEFT: &str =
     "the sink no longer has a table with this name; if its target still has that table, remove the data there";
 
-/// A changelog, a sink, or one table of a sink with several tables.
+/// A changelog, a sink, one table of a sink with several tables, or the topic of a view that is computed on a schedule.
 pub(super) struct Output<'s> {
     pub location: String,
     /// Of the view with the changelog, or of the sink.
     definition: &'s CatalogItem,
     /// That of `topic`, or else of the sink.
     id: Uuid,
-    /// `None` for a sink that reads records.
+    /// `None` for a sink that reads records, and for a scheduled view.
     pub view: Option<&'s SurveyedView>,
     pub inputs: BTreeSet<TopicId>,
     /// The topic that has the last row of each key.
@@ -250,7 +251,8 @@ impl Views {
             })
         });
         let tables = survey.definitions.of_kind(DefinitionKind::Sink).flat_map(|sink| outputs_of_tables(survey, sink));
-        changelogs.chain(sinks).chain(tables).collect()
+        let scheduled = survey.definitions.all().filter_map(|view| output_of_scheduled(survey, view));
+        changelogs.chain(sinks).chain(tables).chain(scheduled).collect()
     }
 }
 
@@ -298,12 +300,12 @@ impl Unhandled {
 
 impl Output<'_> {
     pub fn appends(&self) -> bool {
-        self.view.is_none()
+        self.view.is_none() && !self.definition.is_scheduled()
             || !self.is_changelog() && self.definition.sink().is_ok_and(SinkDefinition::requires_appends)
     }
 
     fn is_changelog(&self) -> bool {
-        self.definition.kind != DefinitionKind::Sink
+        self.definition.kind == DefinitionKind::MaterializedView
     }
 
     /// It cannot have the records of earlier erasures.
@@ -341,6 +343,9 @@ impl Output<'_> {
                 "its table must first remove the rows"
             }
             _ if condition != Condition::Clean => "its view is built again first",
+            _ if self.definition.is_scheduled() => {
+                "it is refreshed; if daybook.views shows a failure, correct that or drop the view"
+            }
             _ if self.is_changelog() => "its rows are written again, unless daybook.views shows a failure",
             Some(_) if self.topic.is_none() => {
                 "it must catch up, and the tables of the erased data must have no parked rows; see daybook.sinks"
@@ -348,6 +353,22 @@ impl Output<'_> {
             _ => "it must catch up; see daybook.sinks",
         }
     }
+}
+
+/// `None` unless `definition` is a scheduled view. Each refresh records with its topic which topics it has read.
+fn output_of_scheduled<'s>(survey: &'s Survey, definition: &'s CatalogItem) -> Option<Output<'s>> {
+    let topic = survey.catalog.topic(&definition.result_table()?.topic)?;
+    let read = topic.derived_from.iter().filter(|(_, derivation, _)| *derivation == Derivation::Rows);
+    Some(Output {
+        location: format!("view {}", definition.name),
+        definition,
+        id: topic.id.0,
+        view: None,
+        inputs: read.filter_map(|(name, ..)| Some(survey.catalog.topic(name)?.id)).collect(),
+        topic: Some((topic.id, topic.name.to_string())),
+        remains: None,
+        table: None,
+    })
 }
 
 /// Empty unless the sink has several tables.

@@ -104,6 +104,7 @@ impl Views {
                 let remains = self.foreign_records(&output).or(output.remains);
                 let cleaned = output.topic.filter(|_| remains.is_none());
                 let effect = match (&cleaned, output.view) {
+                    (Some(_), None) => "is refreshed, and keeps its tombstones for delete.retention.ms",
                     (Some(_), _) => "keeps only the current rows, and its tombstones for delete.retention.ms",
                     (None, Some(_)) if appends => "its parked rows must be delivered or skipped",
                     (None, Some(_)) => "keeps only the current rows",
