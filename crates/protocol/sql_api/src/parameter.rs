@@ -2,6 +2,7 @@
 
 mod array;
 mod binary;
+mod captured;
 mod decimal;
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,7 @@ use postgres_types::{Kind, Type};
 
 use super::array::array_of_binary;
 use super::decimal::parse_decimal;
-use super::{invalid_binary, unsupported, utf8};
+use super::{captured, invalid_binary, unsupported, utf8};
 
 const JSONB_LAYOUT: u8 = 1;
 const NANOS_PER_MICRO: i64 = 1000;
@@ -46,8 +46,10 @@ pub(super) fn decode(pg_type: &Type, bytes: &[u8], time_zone: &str) -> Result<Sc
         Type::TEXT | Type::VARCHAR | Type::BPCHAR | Type::NAME | Type::CHAR | Type::UNKNOWN => {
             ScalarValue::Utf8(Some(utf8(bytes)?.to_owned()))
         }
+        Type::INET | Type::CIDR => ScalarValue::Utf8(Some(captured::address(bytes).ok_or_else(invalid)?)),
         _ => match pg_type.kind() {
             Kind::Array(element) => array_of_binary(pg_type, element, bytes, time_zone)?,
+            Kind::Range(element) => ScalarValue::Utf8(Some(captured::range(pg_type, element, bytes)?)),
             _ => return Err(unsupported(pg_type)),
         },
     })
