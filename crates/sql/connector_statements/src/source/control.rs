@@ -63,10 +63,10 @@ pub struct SourceColumn {
     /// The column's type in Daybook SQL.
     pub sql_type: String,
     /// The name of its collation in Daybook SQL. It is not a part of the type, because a new one changes no value.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub collation: Option<String>,
     /// For an enum or an array of one, a number for each label that sorts like it. Only PostgreSQL has them.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default)]
     pub label_ranks: BTreeMap<String, u32>,
     pub is_key: bool,
     /// Whether its captured values are never NULL.
