@@ -95,6 +95,7 @@ PARAMETERS = (
     ("SELECT id FROM orders ORDER BY id OFFSET (%s::integer) ROWS FETCH FIRST (%s::integer + 1) ROWS ONLY", (1, 1)),
     ("SELECT amount FROM orders ORDER BY amount FETCH FIRST (%s) ROWS WITH TIES", ("1",)),
     ("SELECT sum(amount) OVER (ORDER BY id ROWS BETWEEN %s::integer PRECEDING AND %s FOLLOWING) FROM orders", (2, "1")),
+    ("SELECT lag(amount, %s::integer, %s::integer) OVER (ORDER BY id), ntile(%s::integer) OVER (ORDER BY id) FROM orders", (2, 0, 3)),
     ("SELECT id FROM orders WHERE ARRAY[id, amount] && %s AND ARRAY[customer] <@ %s", ("{5}", "{1,2}")),
     ("SELECT CASE WHEN id > %s THEN ARRAY[amount] ELSE '{1,2}' END FROM orders", (3,)),
 )

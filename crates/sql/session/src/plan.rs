@@ -370,10 +370,27 @@ pub(crate) fn bind(planned: &Planned, plan: &LogicalPlan, parameters: &[ScalarVa
             let limit = Limit { skip: skip.map(number), fetch: fetch.map(number), input };
             Ok(Transformed::yes(LogicalPlan::Limit(limit)))
         }
+        LogicalPlan::Window(mut window) => {
+            window.window_expr.iter_mut().for_each(with_plain_arguments);
+            Ok(Transformed::yes(LogicalPlan::Window(window)))
+        }
         other => Ok(Transformed::no(other)),
     })
     .map_err(to_sql_error)?;
     Ok(plain.data)
+}
+
+/// Window functions such as `lag` and `ntile` accept a constant, but not the cast of one.
+fn with_plain_arguments(call: &mut Expr) {
+    match call {
+        Expr::Alias(alias) => with_plain_arguments(&mut alias.expr),
+        Expr::WindowFunction(function) => {
+            for argument in &mut function.params.args {
+                *argument = *number(Box::new(std::mem::take(argument)));
+            }
+        }
+        _ => {}
+    }
 }
 
 /// LIMIT and OFFSET are plain numbers once their parameters have values, whatever these were cast to.
