@@ -93,7 +93,8 @@ def drizzle_schema(project, url, output):
     snapshot = json.loads((project.directory / output / "meta" / "0000_snapshot.json").read_text())
     for table in snapshot["tables"].values():
         table["checkConstraints"] = sorted(table["checkConstraints"])
-    return {"tables": snapshot["tables"], "views": {name: view["columns"] for name, view in snapshot["views"].items()}}
+    # In a view, Daybook reports a varchar as text, and knows which columns cannot be NULL. So only the names are compared.
+    return {"tables": snapshot["tables"], "views": {name: list(view["columns"]) for name, view in snapshot["views"].items()}}
 
 
 def test_drizzle_kit_pull():

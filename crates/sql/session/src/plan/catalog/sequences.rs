@@ -17,6 +17,7 @@ pub(super) struct SequenceInfo {
     pub name: String,
     /// The stored name of its table.
     pub table: String,
+    pub column: String,
     /// The position of its column, from 1.
     pub column_number: i32,
     owner: String,
@@ -121,6 +122,7 @@ pub(super) fn sequences(names: &SessionNames) -> Vec<SequenceInfo> {
         Some(SequenceInfo {
             oid: sequence_oid(&sequence),
             table: sequence.table.name.clone(),
+            column: sequence.column.clone(),
             column_number,
             schema_name: schema_name.to_owned(),
             name: name.to_owned(),

@@ -62,12 +62,17 @@ pub(super) fn pg_attrdef(names: &SessionNames) -> SystemTable {
             let table = oids.get(relation);
             for (at, field) in relation.columns.fields().iter().enumerate() {
                 let Some(default) = default_of(field) else { continue };
-                let own = hashed(&table.to_string(), field.name()).cast_signed();
+                let own = default_oid(table, field.name());
                 rows.push(vec![int(own), int(table), ScalarValue::Int16(i16::try_from(at + 1).ok()), texts(default)]);
             }
         }
         Ok(rows)
     })
+}
+
+/// The OID of the default of `column` in the table with the OID `table`.
+pub(super) fn default_oid(table: i32, column: &str) -> i32 {
+    hashed(&table.to_string(), column).cast_signed()
 }
 
 fn row(relation: i32, at: usize, field: &Field, identity: Option<ColumnIdentity>) -> Row {

@@ -1,6 +1,7 @@
 //! What depends on what: `pg_depend`, `pg_rewrite` and `pg_extension`. `pg_dump` orders its output by these.
 //!
-//! As in PostgreSQL, a view depends on its inputs through a rule, and the sequence of a column depends on that column.
+//! As in PostgreSQL, a view depends on its inputs through a rule, and the sequence of a column depends on that column. The
+//! default of a serial column depends on its sequence.
 //!
 //! `pg_dump` prints every schema that is not one of PostgreSQL's own, unless it belongs to an extension. So the schema
 //! `daybook` and its tables are listed as the members of a built-in extension.
@@ -12,10 +13,11 @@ use datafusion::scalar::ScalarValue;
 use daybook_table::Generation;
 use daybook_text::stored_name;
 
+use super::attribute::default_oid;
 use super::class::flag;
 use super::oids::{Oids, hashed, int, name, oid, schema_oid};
 use super::roles::OWNER;
-use super::table_oids::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_REWRITE};
+use super::table_oids::{PG_ATTRDEF, PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_REWRITE};
 use crate::plan::catalog::sequences::sequences;
 use crate::plan::catalog::system_table::{Row, SystemTable, boolean, integer, list, text, texts};
 use crate::plan::catalog::{RelationInfo, RelationKind, relations};
@@ -57,8 +59,12 @@ pub(super) fn pg_depend(names: &SessionNames) -> SystemTable {
 
         for sequence in &sequences {
             let Some(table) = by_name.get(&sequence.table) else { continue };
-            let kind = if sequence.identity.generation == Generation::Serial { "a" } else { "i" };
-            rows.push(row((PG_CLASS, sequence.oid), (PG_CLASS, *table), sequence.column_number, kind));
+            let own = (PG_CLASS, sequence.oid);
+            let is_serial = sequence.identity.generation == Generation::Serial;
+            rows.push(row(own, (PG_CLASS, *table), sequence.column_number, if is_serial { "a" } else { "i" }));
+            if is_serial {
+                rows.push(row((PG_ATTRDEF, default_oid(*table, &sequence.column)), own, 0, "n"));
+            }
         }
         Ok(rows)
     })

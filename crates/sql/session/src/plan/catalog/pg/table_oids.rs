@@ -9,6 +9,7 @@ use daybook_query::build;
 
 const COLUMN: &str = "tableoid";
 
+pub(super) const PG_ATTRDEF: i32 = 2604;
 pub(super) const PG_CLASS: i32 = 1259;
 pub(super) const PG_EXTENSION: i32 = 3079;
 pub(super) const PG_NAMESPACE: i32 = 2615;
@@ -17,7 +18,7 @@ pub(super) const PG_REWRITE: i32 = 2618;
 /// The OIDs that the catalogs have in PostgreSQL.
 const CATALOGS: [(&str, i32); 21] = [
     ("pg_am", 2601),
-    ("pg_attrdef", 2604),
+    ("pg_attrdef", PG_ATTRDEF),
     ("pg_attribute", 1249),
     ("pg_auth_members", 1261),
     ("pg_authid", 1260),
