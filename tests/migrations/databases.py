@@ -17,9 +17,10 @@ NUMBERS = itertools.count(1)
 
 class PostgresDatabase:
     kind = "POSTGRES"
+    server_type = Postgres
 
     def __init__(self, name):
-        self.server = shared_server(Postgres, "wal_level=logical", "fsync=off", "timezone=UTC", locale="C")
+        self.server = shared_server(self.server_type, "wal_level=logical", "fsync=off", "timezone=UTC", locale="C")
         self.name = f"{name}_{next(NUMBERS)}"
         self.url = f"postgresql://{self.server.user}@127.0.0.1:{self.server.port}/{self.name}?sslmode=disable"
         self.server.sql(f"CREATE DATABASE {self.name}")
