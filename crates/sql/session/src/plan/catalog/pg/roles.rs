@@ -12,7 +12,7 @@ use daybook_auth::{AccessState, Grantee, Limit, Operation, Privilege, Resource};
 use daybook_handle::{Definition, PUBLIC_SCHEMA};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_statement::{ObjectClass, limit_text};
-use daybook_text::stored_name;
+use daybook_text::{PUBLIC, stored_name};
 
 use super::oids::{hashed, int, name, oid, schema_oid};
 use crate::authorize::privileges::default_grants::default_grants;
@@ -107,6 +107,16 @@ impl Roles {
         let item = |grantee: Option<&str>, granted: &BTreeSet<Privilege>| acl_item(class, grantee, granted, owner);
         let mut items = vec![item(Some(owner), &class.privileges().iter().copied().collect())];
         items.extend(grants.iter().map(|(grantee, granted)| item(grantee.name(), granted)));
+        ScalarValue::List(ScalarValue::new_list_nullable(&items, &DataType::Utf8))
+    }
+
+    /// `nspacl`. Every user may use the schema `public`, so its list is never null.
+    pub fn schema_acl(&self, name: &str, schema: Option<&Definition>) -> ScalarValue {
+        if name != PUBLIC || schema.is_some_and(|found| !found.grants.is_empty()) {
+            return self.acl(schema);
+        }
+        let owner = in_acl(self.owner(schema));
+        let items = [format!("{owner}=UC/{owner}"), format!("=U/{owner}")].map(texts);
         ScalarValue::List(ScalarValue::new_list_nullable(&items, &DataType::Utf8))
     }
 

@@ -20,7 +20,12 @@ pub(super) fn pg_namespace(names: &SessionNames) -> SystemTable {
     SystemTable::new(vec![oid("oid"), name("nspname"), oid("nspowner"), list("nspacl")], move || {
         let row = |name: &String| {
             let schema = definitions.schema(name).map(|found| &**found);
-            vec![int(schema_oid(name)), texts(name), int(roles.oid(roles.owner(schema))), roles.acl(schema)]
+            vec![
+                int(schema_oid(name)),
+                texts(name),
+                int(roles.oid(roles.owner(schema))),
+                roles.schema_acl(name, schema),
+            ]
         };
         Ok(schemas.iter().map(row).collect())
     })
