@@ -1,4 +1,7 @@
-"""PostgreSQL, from Debian's package or from the directory of programs that DAYBOOK_POSTGRES names."""
+"""PostgreSQL, from Debian's package or from the directory of programs that DAYBOOK_POSTGRES names.
+
+With DAYBOOK_POSTGRES_LOCALE=en_US.UTF-8, every server that can be captured has that locale instead of the one that its test chooses.
+"""
 
 import os
 import pathlib
@@ -12,12 +15,28 @@ from harness.process import run
 from harness.server import Server
 
 IS_ROOT = os.geteuid() == 0
+ENGLISH = "en_US.UTF-8"
 
 
 def find_programs():
     """The directory of PostgreSQL's programs, or None."""
     installed = max((path.parent for path in pathlib.Path("/usr/lib/postgresql").glob("*/bin/postgres")), default=None)
     return os.environ.get("DAYBOOK_POSTGRES") or installed
+
+
+def compiled_english():
+    """A directory for LOCPATH with glibc's locale ENGLISH. Few machines have it installed, so it is compiled from its definition."""
+    home, definition = install.PEERS / "locales", pathlib.Path("/usr/share/i18n/locales/iso14651_t1_common")
+    if not definition.exists():
+        install.need_program("locale-gen", "locales")
+    if not definition.exists():
+        raise install.Unavailable(f"no {definition}; install the definitions of glibc's locales")
+
+    def make():
+        home.mkdir(exist_ok=True)
+        install.command("localedef", "--inputfile=en_US", "--charmap=UTF-8", home / ENGLISH)
+    install.once(home, [definition], make)
+    return home
 
 
 class Postgres(Server):
@@ -30,6 +49,8 @@ class Postgres(Server):
         """A parameter has the form NAME=VALUE. `user` is the superuser. Without `locale`, that of the environment is used."""
         super().__init__(directory)
         self.data, self.parameters, self.locale = self.directory / "data", parameters, locale
+        if "wal_level=logical" in parameters:
+            self.locale = os.environ.get("DAYBOOK_POSTGRES_LOCALE", locale)
         self.user = user or self.as_user.get("user") or pwd.getpwuid(os.geteuid()).pw_name
 
     @classmethod
@@ -50,7 +71,7 @@ class Postgres(Server):
         parameters = [f"port={self.port}", "listen_addresses=127.0.0.1", "unix_socket_directories=", "max_connections=300", *self.parameters]
         # SIGQUIT ends it at once, and unlike SIGKILL releases its shared memory.
         self.spawn(self.program("postgres"), "-D", self.data, *(f"--{parameter}" for parameter in parameters),
-                   is_ready=self.accepts_sessions, last_signal=signal.SIGQUIT, **self.as_user)
+                   is_ready=self.accepts_sessions, last_signal=signal.SIGQUIT, env=self.environment(), **self.as_user)
         return self
 
     def initialize(self):
@@ -59,7 +80,16 @@ class Postgres(Server):
         if IS_ROOT:
             shutil.chown(self.directory, "postgres")
         locale = ["--encoding=UTF8", f"--locale={self.locale}"] if self.locale else []
-        run(initdb, "--no-sync", "--auth=trust", f"--username={self.user}", *locale, self.data, cwd="/", **self.as_user)
+        run(initdb, "--no-sync", "--auth=trust", f"--username={self.user}", *locale, self.data, cwd="/", env=self.environment(), **self.as_user)
+
+    def environment(self):
+        """The server gets its own copy of the locale, because its account may not be able to reach this checkout."""
+        if self.locale != ENGLISH:
+            return None
+        copy = self.directory / "locales"
+        if not copy.exists():
+            shutil.copytree(compiled_english(), copy)
+        return os.environ | {"LOCPATH": str(copy)}
 
     def accepts_sessions(self):
         return subprocess.run([self.program("pg_isready"), "--quiet", *self.connection_flags()]).returncode == 0

@@ -19,11 +19,12 @@ class PostgresDatabase:
     kind = "POSTGRES"
     server_type = Postgres
 
-    def __init__(self, name):
-        self.server = shared_server(self.server_type, "wal_level=logical", "fsync=off", "timezone=UTC", locale="C")
+    def __init__(self, name, locale="C", options=""):
+        """`options` are those of CREATE DATABASE."""
+        self.server = shared_server(self.server_type, "wal_level=logical", "fsync=off", "timezone=UTC", locale=locale)
         self.name = f"{name}_{next(NUMBERS)}"
         self.url = f"postgresql://{self.server.user}@127.0.0.1:{self.server.port}/{self.name}?sslmode=disable"
-        self.server.sql(f"CREATE DATABASE {self.name}")
+        self.server.sql(f"CREATE DATABASE {self.name} {options}")
 
     def connect(self):
         return psycopg.connect(self.url, autocommit=True, prepare_threshold=None, options=f"-c lock_timeout={WAIT_SECONDS_MAX}s")
