@@ -55,5 +55,8 @@ class SeaweedFs(Server):
             sizes |= self.object_sizes(path) if entry["Mode"] & IS_DIRECTORY else {path: entry["FileSize"]}
         return sizes
 
+    def delete_directory(self, directory):
+        urllib.request.urlopen(urllib.request.Request(f"{self.filer_url(directory).rstrip('/')}?recursive=true", method="DELETE"))
+
     def filer_url(self, directory):
         return f"http://127.0.0.1:{self.ports['filer.port']}{urllib.parse.quote(directory)}/"

@@ -6,7 +6,6 @@ import shutil
 import socket
 import subprocess
 import tempfile
-import urllib.request
 import uuid
 
 from harness import WAIT_SECONDS_MAX, Cluster, Daybook, SeaweedFs, end_all, long_tier, wait_until
@@ -177,7 +176,10 @@ def test_a_new_member_copies_a_view_with_a_long_history():
 
 def start_bucket(directory):
     """Returns the settings with which a server uses it."""
-    s3 = SeaweedFs(directory / "s3").start()
-    # The S3 server treats each directory below /buckets as a bucket.
-    urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{s3.ports['filer.port']}/buckets/data/", method="POST"))
+    return create_bucket(SeaweedFs(directory / "s3").start())
+
+
+def create_bucket(s3):
+    """Like `start_bucket`, on a server that is running."""
+    s3.create_bucket("data")
     return {"tier.url": URL, "tier.endpoint": f"http://{s3.plain_address}", "tier.access_key_id": ACCESS_KEY, "tier.secret_access_key": SECRET_KEY}
