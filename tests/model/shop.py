@@ -6,6 +6,7 @@ import statements
 from node import PASSWORD
 from operations.access import grant_to_owner, set_policy
 from operations.definitions import create_index
+from operations.scheduled import create_views
 from schema import KEYED, KEYS, MASKED_COLUMN, PARTITIONS, PLAIN_VIEW, RATIOS, VIEW_OF_BOB, VIEWS, Writer
 
 # Each of these views has a sink into a table with its name.
@@ -29,6 +30,7 @@ def create(world):
         world.node.sql(f"CREATE {world.schema.view_definition(view)}")
     world.in_daybook(f"CREATE MATERIALIZED VIEW ratios AS {RATIOS}")
     world.in_daybook(f"CREATE VIEW order_lines AS {PLAIN_VIEW.replace('o.amount', 'amount')}")
+    create_views(world)
     create_index(world, world.tables["orders"], "score")
     create_sinks(world)
     create_user(world)
