@@ -78,7 +78,8 @@ pub enum ReadOnlyTopic {
     )]
     Captured { topic: TopicName, source_name: String },
     #[error(
-        "only SQL can write to topic {topic}, because its table has a unique index; use INSERT or COPY, or drop the index"
+        "only SQL can write to topic {topic}, because it belongs to a table with a unique index or to a materialized view; \
+         for a table, use INSERT or COPY, or drop the index"
     )]
     SqlOnly { topic: TopicName },
 }
