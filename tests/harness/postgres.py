@@ -1,7 +1,4 @@
-"""PostgreSQL, from Debian's package or from the directory of programs that DAYBOOK_POSTGRES names.
-
-With DAYBOOK_POSTGRES_LOCALE=en_US.UTF-8, every server that can be captured has that locale instead of the one that its test chooses.
-"""
+"""PostgreSQL, from Debian's package or from the directory of programs that DAYBOOK_POSTGRES names."""
 
 import os
 import pathlib
@@ -15,7 +12,9 @@ from harness.process import run
 from harness.server import Server
 
 IS_ROOT = os.geteuid() == 0
+# Most real databases have this locale, so the suites that compare Daybook with a captured database use it.
 ENGLISH = "en_US.UTF-8"
+SWEDISH = "sv_SE.UTF-8"
 
 
 def find_programs():
@@ -24,8 +23,8 @@ def find_programs():
     return os.environ.get("DAYBOOK_POSTGRES") or installed
 
 
-def compiled_english():
-    """A directory for LOCPATH with glibc's locale ENGLISH. Few machines have it installed, so it is compiled from its definition."""
+def compiled_locales():
+    """A directory for LOCPATH with glibc's locales ENGLISH and SWEDISH. Few machines have them installed, so they are compiled from their definitions."""
     home, definition = install.PEERS / "locales", pathlib.Path("/usr/share/i18n/locales/iso14651_t1_common")
     if not definition.exists():
         install.need_program("locale-gen", "locales")
@@ -34,7 +33,8 @@ def compiled_english():
 
     def make():
         home.mkdir(exist_ok=True)
-        install.command("localedef", "--inputfile=en_US", "--charmap=UTF-8", home / ENGLISH)
+        for name in (ENGLISH, SWEDISH):
+            install.command("localedef", f"--inputfile={name.removesuffix('.UTF-8')}", "--charmap=UTF-8", home / name)
     install.once(home, [definition], make)
     return home
 
@@ -49,14 +49,13 @@ class Postgres(Server):
         """A parameter has the form NAME=VALUE. `user` is the superuser. Without `locale`, that of the environment is used."""
         super().__init__(directory)
         self.data, self.parameters, self.locale = self.directory / "data", parameters, locale
-        if "wal_level=logical" in parameters:
-            self.locale = os.environ.get("DAYBOOK_POSTGRES_LOCALE", locale)
         self.user = user or self.as_user.get("user") or pwd.getpwuid(os.geteuid()).pw_name
 
     @classmethod
     def install(cls):
         if not find_programs():
             install.need_program("postgres", "postgresql")
+        compiled_locales()
 
     @staticmethod
     def program(name):
@@ -83,12 +82,12 @@ class Postgres(Server):
         run(initdb, "--no-sync", "--auth=trust", f"--username={self.user}", *locale, self.data, cwd="/", env=self.environment(), **self.as_user)
 
     def environment(self):
-        """The server gets its own copy of the locale, because its account may not be able to reach this checkout."""
+        """The server gets its own copy of the locales, because its account may not be able to reach this checkout."""
         if self.locale != ENGLISH:
             return None
         copy = self.directory / "locales"
         if not copy.exists():
-            shutil.copytree(compiled_english(), copy)
+            shutil.copytree(compiled_locales(), copy)
         return os.environ | {"LOCPATH": str(copy)}
 
     def accepts_sessions(self):

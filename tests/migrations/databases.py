@@ -10,6 +10,7 @@ import tempfile
 import psycopg
 import pymysql
 from harness import WAIT_SECONDS_MAX, Postgres, functions, wait_until
+from harness.postgres import ENGLISH
 from sources.mysql_server import PASSWORD, MariaDbServer, MySqlServer, execute
 
 NUMBERS = itertools.count(1)
@@ -19,9 +20,9 @@ class PostgresDatabase:
     kind = "POSTGRES"
     server_type = Postgres
 
-    def __init__(self, name, locale="C", options=""):
+    def __init__(self, name, options=""):
         """`options` are those of CREATE DATABASE."""
-        self.server = shared_server(self.server_type, "wal_level=logical", "fsync=off", "timezone=UTC", locale=locale)
+        self.server = shared_server(self.server_type, "wal_level=logical", "fsync=off", "timezone=UTC", locale=ENGLISH)
         self.name = f"{name}_{next(NUMBERS)}"
         self.url = f"postgresql://{self.server.user}@127.0.0.1:{self.server.port}/{self.name}?sslmode=disable"
         self.server.sql(f"CREATE DATABASE {self.name} {options}")

@@ -8,6 +8,7 @@ import signal
 
 import psycopg
 from harness import WAIT_SECONDS_MAX, Postgres
+from harness.postgres import ENGLISH
 
 
 class Database:
@@ -15,7 +16,7 @@ class Database:
         parameters = ["wal_level=logical", "fsync=off", "jit=off", "timezone=UTC", "search_path=public,model", f"lock_timeout={WAIT_SECONDS_MAX}s"]
         # After a rollback, WAIT FOR SOURCE waits for the WAL writer, which by default pauses for 200 ms.
         parameters.append("wal_writer_delay=10ms")
-        self.server = Postgres(directory, *parameters, locale="C").start()
+        self.server = Postgres(directory, *parameters, locale=ENGLISH).start()
         self.server.sql("CREATE DATABASE shop")
         self.server.sql("CREATE DATABASE target")
         self.connect()

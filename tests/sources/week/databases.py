@@ -11,6 +11,7 @@ import signal
 import psycopg
 import pymysql
 from harness import Postgres, install, run, wait_until
+from harness.postgres import ENGLISH
 from mysql_server import PASSWORD, MariaDbServer, MySqlServer
 from values import text_rows
 
@@ -67,7 +68,7 @@ class PostgresDatabase(Database):
     partitioning = "PARTITION BY LIST (month); CREATE TABLE payments_1 PARTITION OF payments FOR VALUES IN (1)"
 
     def server(self, directory):
-        return Postgres(directory, *self.parameters, user="postgres", locale="C")
+        return Postgres(directory, *self.parameters, user="postgres", locale=ENGLISH)
 
     def url(self):
         return f"postgresql://application@{self.hosts}/postgres"
@@ -157,7 +158,7 @@ class Postgres17Database(PostgresDatabase):
         copy(install.conda("postgresql=17"), directory / "programs")
 
     def server(self, directory):
-        return Postgres17Server(directory, *self.parameters, user="postgres", locale="C")
+        return Postgres17Server(directory, *self.parameters, user="postgres", locale=ENGLISH)
 
     def start_standby(self):
         def is_synchronized():
