@@ -5,7 +5,7 @@ import random
 from databases import PostgresDatabase, run_all
 from deployment import Deployment, expect_rows
 from harness import long_tier
-from harness.postgres import ENGLISH
+from harness.postgres import SWEDISH
 
 SCHEMA = """
     CREATE EXTENSION citext; CREATE TYPE stage AS ENUM ('in_progress', 'inactive', 'Open');
@@ -63,19 +63,13 @@ VIEWS = [
 ]
 
 
-class EnglishDatabase(PostgresDatabase):
-    options = ""
-
+class IcuDatabase(PostgresDatabase):
     def __init__(self, name):
-        super().__init__(name, ENGLISH, self.options)
-
-
-class IcuDatabase(EnglishDatabase):
-    options = "TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'en-US'"
+        super().__init__(name, "TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'en-US'")
 
 
 def test_queries_and_views_sort_as_the_database():
-    with Deployment(EnglishDatabase) as app:
+    with Deployment() as app:
         app.upstream.sql(SCHEMA)
         assert app.upstream.sql("SELECT 'de Vries' > 'Dean'") == [(True,)], "the database must ignore punctuation, as glibc does"
         app.capture()
@@ -102,7 +96,7 @@ def test_an_index_serves_both_orders_and_follows_a_new_collation():
     queries = [f"SELECT id FROM people {rest}" for rest in uses_index]
     first = "SELECT name FROM people ORDER BY name LIMIT 5"
 
-    with Deployment(EnglishDatabase) as app:
+    with Deployment() as app:
         app.upstream.sql(SCHEMA)
         app.capture()
         app.sql("CREATE INDEX ON people (name)", f"CREATE MATERIALIZED VIEW first AS {first}", "CREATE MATERIALIZED VIEW last AS SELECT max(name) AS name FROM first")
@@ -131,21 +125,43 @@ def test_random_texts_have_the_order_of_icu():
 @long_tier
 def test_random_texts_have_the_order_of_glibc():
     # docs/known-problems.md has the characters that are missing here.
-    expect_order_of_random_texts(EnglishDatabase, "aAbB  -_.'éÉèßsæøñийЙαΆلあア한😀")
+    expect_order_of_random_texts(PostgresDatabase, "aAbB  -_.'éÉèßsæøñийЙαΆلあア한😀")
 
 
-def test_another_language_has_a_notice():
+def test_each_language_has_its_own_order():
+    collations = ["swedish", "numbers", "phone_book", "sv-x-icu", "cs-x-icu", "es-x-icu", "da-x-icu", "tr-x-icu", "pl-x-icu"]
+    words = "ära zon Åsa öl van der Berg Vanja chata hora cukr ñu nube oso Müller Muffe ılık İzmir iris aarhus Aarhus łąka lato 9 10".split()
     with Deployment() as app:
-        app.upstream.sql("""CREATE TABLE swedes (name text COLLATE "sv-x-icu" PRIMARY KEY); CREATE TABLE germans (name text COLLATE "de-x-icu" PRIMARY KEY)""")
+        app.upstream.sql(f"""
+            CREATE COLLATION swedish (locale = '{SWEDISH}');
+            CREATE COLLATION numbers (provider = icu, locale = 'en-u-kn');
+            CREATE COLLATION phone_book (provider = icu, locale = 'de-u-co-phonebk');
+            CREATE TABLE words (id int PRIMARY KEY, {", ".join(f'"{name}" text COLLATE "{name}"' for name in collations)});
+            INSERT INTO words SELECT id, {", ".join("word" for _ in collations)}
+                FROM unnest(ARRAY{[*words, "van der Berg", "van-der"]}) WITH ORDINALITY AS given(word, id)""")
         app.capture()
-        for table, has_notice in [("swedes", True), ("germans", False)]:
+
+        expect_same_order(app, *(f'SELECT "{name}" FROM words ORDER BY 1' for name in collations))
+        expect_same_order(app, 'SELECT numbers FROM words ORDER BY numbers COLLATE "cs-x-icu"')
+        last = "SELECT max(swedish), min(numbers) FROM words"
+        app.sql(f"CREATE MATERIALIZED VIEW last AS {last}")
+        app.expect("SELECT * FROM last", app.upstream.sql(last))
+
+
+def test_an_unknown_collation_has_a_notice():
+    with Deployment() as app:
+        app.upstream.sql("""
+            CREATE COLLATION greek_first (provider = icu, locale = 'en-u-kr-grek-latn');
+            CREATE TABLE greeks (name text COLLATE greek_first PRIMARY KEY); CREATE TABLE swedes (name text COLLATE "sv-x-icu" PRIMARY KEY)""")
+        app.capture()
+        for table, has_notice in [("greeks", True), ("swedes", False)]:
             with app.connect() as session:
                 notices = []
                 session.add_notice_handler(lambda notice, notices=notices: notices.append(notice.message_primary))
                 session.execute(f"SELECT * FROM {table}")
                 assert any("collation" in notice for notice in notices) == has_notice, (table, notices)
-        assert '"sv-x-icu"' in str(app.sql("SELECT warnings FROM daybook.sources"))
-        assert app.refusal('SELECT name FROM swedes ORDER BY name COLLATE "sv-x-icu"').sqlstate == "0A000"
+        assert '"en-u-kr-grek-latn-x-icu"' in str(app.sql("SELECT warnings FROM daybook.sources"))
+        assert app.refusal("SELECT name FROM greeks ORDER BY name COLLATE greek_first").sqlstate == "0A000"
 
         app.sql("""CREATE TABLE own (name text COLLATE "en_US" PRIMARY KEY, plain text); INSERT INTO own VALUES ('a', 'a'), ('B', 'B')""")
         app.expect("SELECT min(name), min(plain) FROM own", [("a", "B")])

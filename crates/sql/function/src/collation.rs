@@ -35,13 +35,13 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     vec![collate.simplified(|mut args, _| Ok(ExprSimplifyResult::Simplified(args.swap_remove(0)))).build()]
 }
 
-/// Replaces each text in `value`, which can also be an array or a row, by its [`Locale::key`].
+/// Replaces each text in `value`, which can also be an array or a row, by its key from [`Locale::keys`].
 ///
 /// The version is an argument because an index or a view recognizes its stored state by the names and arguments of calls.
 pub fn collation_key(value: Expr, locale: Locale) -> Expr {
     let call: Call = |args, name| {
         let locale = Locale::named(name).expect("the setting is the name of a locale");
-        convert(&args, &|text| locale.key(text))
+        convert(&args, &locale.keys())
     };
     let function = Function::new(COLLATION_KEY, Signature::any(3, Volatility::Immutable), same_type, call);
     function.with_setting(locale.name()).build().call(vec![value, lit(locale.name()), lit(Locale::VERSION)])

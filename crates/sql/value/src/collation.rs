@@ -4,6 +4,7 @@
 //! `collations/` have the weights that the servers report. `collations/measure.py` writes them and describes their format.
 //! `locale` has the collations of PostgreSQL.
 
+mod language;
 mod locale;
 
 use std::cmp::Ordering;

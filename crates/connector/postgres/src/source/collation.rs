@@ -14,13 +14,13 @@ pub(crate) const LOCALE_OF_ATTRIBUTE: &str = "CASE
   WHEN a.attcollation NOT IN (0, 100) THEN
     (SELECT CASE co ->> 'collprovider'
               WHEN 'i' THEN concat(coalesce(co ->> 'colllocale', co ->> 'colliculocale', co ->> 'collcollate'),
-                                   CASE WHEN co ->> 'collicurules' <> '' THEN '-with-rules' END, '-x-icu')
+                                   CASE WHEN co ->> 'collicurules' <> '' THEN '@rules' END, '-x-icu')
               WHEN 'c' THEN co ->> 'collcollate' ELSE 'C' END
      FROM (SELECT to_jsonb(own) AS co FROM pg_catalog.pg_collation own WHERE own.oid = a.attcollation) AS found)
   WHEN 'a'::text < 'B' THEN
     (SELECT CASE db ->> 'datlocprovider'
               WHEN 'i' THEN concat(coalesce(db ->> 'datlocale', db ->> 'daticulocale'),
-                                   CASE WHEN db ->> 'daticurules' <> '' THEN '-with-rules' END, '-x-icu')
+                                   CASE WHEN db ->> 'daticurules' <> '' THEN '@rules' END, '-x-icu')
               ELSE db ->> 'datcollate' END
      FROM (SELECT to_jsonb(own) AS db FROM pg_catalog.pg_database own WHERE own.datname = current_database()) AS found)
   END";

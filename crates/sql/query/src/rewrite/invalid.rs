@@ -49,8 +49,7 @@ impl Pass for Invalid {
             Expr::Collate { collation, .. }
                 if !last(collation).is_some_and(|name| name == "default" || Locale::named(&name).is_some()) =>
             {
-                Err(SqlError::unsupported(format!("collation {collation} is not supported"))
-                    .with_hint("use \"C\", \"en_US\" or \"en-x-icu\""))
+                Err(SqlError::unsupported(format!("collation {collation} is not supported")).with_hint(Locale::HINT))
             }
             Expr::Like { pattern, escape_char: None, .. } | Expr::ILike { pattern, escape_char: None, .. }
                 if super::literals::string(pattern).is_some_and(|text| text.replace("\\\\", "").ends_with('\\')) =>

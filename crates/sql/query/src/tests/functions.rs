@@ -44,7 +44,7 @@ fn calls_that_would_give_another_answer_are_refused() {
         ("unnest(ARRAY[[1], [2]])", "0A000"),
         ("(ARRAY[[1], [2]])[1]", "0A000"),
         ("string_agg(b::bytea, ',') FROM t", "42883"),
-        ("'a' < 'B' COLLATE \"sv_SE\"", "0A000"),
+        ("'a' < 'B' COLLATE \"ja_JP\"", "0A000"),
         ("* FROM t TABLESAMPLE SYSTEM (0)", "0A000"),
     ] {
         let answer = rows_in(&context, &format!("SELECT {select}"));

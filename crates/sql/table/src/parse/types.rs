@@ -107,7 +107,7 @@ pub(super) fn read_collation(cursor: &mut TokenCursor<'_>, column: &mut Column) 
     column.locale = Locale::named(&name);
     if column.locale.is_none() && name != "default" {
         let error = SqlError::unsupported(format!("collation \"{name}\" is not supported"));
-        return Err(error.with_hint("use \"C\", \"en_US\" or \"en-x-icu\"").at(at));
+        return Err(error.with_hint(Locale::HINT).at(at));
     }
     Ok(())
 }

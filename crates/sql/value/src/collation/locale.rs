@@ -4,13 +4,15 @@
 //! letters of both texts, then their accents, then their case. glibc also ignores punctuation until a fourth level. If all
 //! levels are equal, the bytes decide. So two texts are equal only if their bytes are, and only their order needs a key.
 //!
-//! The files in `collations/` have the weights that glibc and ICU report. `collations/measure_locales.py` writes them.
+//! Most databases have glibc's `en_US`. For it, the files in `collations/` have the weights that glibc reports, and
+//! `collations/measure_english.py` writes them. [`Language`] computes all other orders.
 
 use std::sync::LazyLock;
 
 use arrow::datatypes::Field;
 
 use super::Weights;
+use super::language::{ICU_SUFFIX, Language};
 
 /// The field metadata key that holds the name of a [`Locale`].
 pub const LOCALE_KEY: &str = "collation";
@@ -20,28 +22,18 @@ const END_OF_LEVEL: char = '\u{1}';
 const END_OF_WEIGHTS: char = '\0';
 
 /// The languages for which glibc has the order of `en_US`.
-const LIBC_LANGUAGES: [&str; 27] = [
+const LANGUAGES_LIKE_ENGLISH: [&str; 27] = [
     "af", "ar", "bn", "de", "el", "en", "eu", "fr", "ga", "gd", "he", "hi", "hy", "id", "it", "ka", "lb", "mk", "mn",
     "ms", "ne", "nl", "pt", "ru", "sw", "ta", "ur",
 ];
-/// The languages for which ICU has the order of its root locale, `und`.
-const ICU_LANGUAGES: [&str; 11] = ["de", "en", "fr", "ga", "id", "it", "ms", "nl", "pt", "sw", "und"];
 const BYTE_ORDERS: [&str; 5] = ["C", "POSIX", "pg_c_utf8", "pg_unicode_fast", "ucs_basic"];
-const ICU_SUFFIX: &str = "-x-icu";
 
-static LIBC: LazyLock<[Weights; 4]> = LazyLock::new(|| {
+static ENGLISH: LazyLock<[Weights; 4]> = LazyLock::new(|| {
     [
         Weights::read(include_bytes!("../../collations/libc_1.gz")),
         Weights::read(include_bytes!("../../collations/libc_2.gz")),
         Weights::read(include_bytes!("../../collations/libc_3.gz")),
         Weights::read(include_bytes!("../../collations/libc_4.gz")),
-    ]
-});
-static ICU: LazyLock<[Weights; 3]> = LazyLock::new(|| {
-    [
-        Weights::read(include_bytes!("../../collations/icu_1.gz")),
-        Weights::read(include_bytes!("../../collations/icu_2.gz")),
-        Weights::read(include_bytes!("../../collations/icu_3.gz")),
     ]
 });
 
@@ -52,50 +44,46 @@ static ICU: LazyLock<[Weights; 3]> = LazyLock::new(|| {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Locale {
     /// `en_US` of glibc.
-    Libc,
-    /// The root locale of ICU.
-    Icu,
+    English,
+    Language(Language),
     Bytes,
 }
 
 impl Locale {
     /// Must change whenever the key of any text does. Plans contain it, so indexes and views then sort their rows again.
     pub const VERSION: i32 = 1;
+    /// For the error about a name that [`Self::named`] does not know.
+    pub const HINT: &str = "use \"C\", a locale of glibc such as \"sv_SE\", or one of ICU such as \"sv-x-icu\"";
 
     /// The order of the collation with this name in PostgreSQL, such as `de_DE.utf8`. `None` if it is none of ours.
     pub fn named(name: &str) -> Option<Self> {
-        let nearest = Self::nearest(name);
-        let plain = without_encoding(name.strip_suffix(ICU_SUFFIX).unwrap_or(name));
-        let (language, region) = plain.split_once(['_', '-']).unwrap_or((plain, ""));
-        // A longer rest has options, such as `u-kn` for the order of numbers.
-        let is_region = matches!(region.len(), 0 | 2);
+        let name = if name == "unicode" { "und-x-icu" } else { without_encoding(name) };
+        let is_like_english = name.split_once('_').is_some_and(|(language, region)| {
+            LANGUAGES_LIKE_ENGLISH.contains(&language) && region.len() == 2 && region != "CA"
+        });
 
-        let is_exact = match nearest {
-            Self::Libc => LIBC_LANGUAGES.contains(&language) && region.len() == 2 && region != "CA",
-            Self::Icu => {
-                name == "unicode"
-                    || ICU_LANGUAGES.contains(&language) && is_region && (language, region) != ("fr", "CA")
-            }
-            Self::Bytes => true,
-        };
-        is_exact.then_some(nearest)
-    }
-
-    /// Like [`Self::named`], but another language gets the order of English from the same library.
-    pub fn nearest(name: &str) -> Self {
-        if BYTE_ORDERS.contains(&without_encoding(name)) {
-            Self::Bytes
-        } else if name == "unicode" || name.ends_with(ICU_SUFFIX) {
-            Self::Icu
+        if BYTE_ORDERS.contains(&name) {
+            Some(Self::Bytes)
+        } else if is_like_english {
+            Some(Self::English)
         } else {
-            Self::Libc
+            Language::named(name).map(Self::Language)
         }
     }
 
-    pub fn name(self) -> &'static str {
+    /// Like [`Self::named`], but a name with unknown options gets the order of its language, or else that of English.
+    pub fn nearest(name: &str) -> Self {
+        let without_options = match name.strip_suffix(ICU_SUFFIX) {
+            Some(tag) => format!("{}{ICU_SUFFIX}", tag.split(['-', '_', '@']).next().unwrap_or(tag)),
+            None => name.split('@').next().unwrap_or(name).to_owned(),
+        };
+        Self::named(name).or_else(|| Self::named(&without_options)).unwrap_or(Self::English)
+    }
+
+    pub fn name(&self) -> &str {
         match self {
-            Self::Libc => "en_US",
-            Self::Icu => "en-x-icu",
+            Self::English => "en_US",
+            Self::Language(language) => language.name(),
             Self::Bytes => "C",
         }
     }
@@ -117,38 +105,48 @@ impl Locale {
 
         let mut metadata = field.metadata().clone();
         match locale {
-            Some(locale) => metadata.insert(LOCALE_KEY, locale.name()),
+            Some(locale) => metadata.insert(LOCALE_KEY, locale.name().to_owned()),
             None => metadata.remove(LOCALE_KEY),
         };
         field.with_metadata(metadata)
     }
 
-    /// A text whose bytes compare as `text` does in this order. It ends with `text`.
-    pub fn key(self, text: &str) -> String {
-        let levels: &[Weights] = match self {
-            Self::Libc => &*LIBC,
-            Self::Icu => &*ICU,
-            Self::Bytes => &[],
-        };
-        // PostgreSQL's texts have no zero byte. For `min` and `max` of `citext`, one separates the lower case from the value.
-        let weighed = text.split_once('\0').map_or(text, |(first, _)| first);
+    /// Returns a function from a text to its key: a text whose bytes compare as the given one does in this order. A key
+    /// ends with its text.
+    pub fn keys(self) -> impl Fn(&str) -> String {
+        let collator = if let Self::Language(language) = self { Some(language.collator()) } else { None };
+        let levels: &[Weights] = if self == Self::English { &*ENGLISH } else { &[] };
 
-        let mut key = String::with_capacity(text.len() * 8);
-        for level in levels {
-            level.of_text(weighed, |weight| key.push(weight));
-            key.push(END_OF_LEVEL);
+        move |text| {
+            // PostgreSQL's texts have no zero byte. For `min` and `max` of `citext`, one separates the lower case from the value.
+            let weighed = text.split_once('\0').map_or(text, |(first, _)| first);
+
+            let mut key = String::with_capacity(text.len() * 8);
+            for level in levels {
+                level.of_text(weighed, |weight| key.push(weight));
+                key.push(END_OF_LEVEL);
+            }
+            if let Some(collator) = &collator {
+                let mut bytes = Vec::with_capacity(text.len() * 2);
+                let Ok(()) = collator.write_sort_key_to(weighed, &mut bytes);
+                assert!(!bytes.contains(&0), "a sort key of ICU has no zero byte");
+                // Characters have the order of their numbers, also as UTF-8.
+                key.extend(bytes.into_iter().map(char::from));
+            }
+
+            key.push(END_OF_WEIGHTS);
+            key.push_str(text);
+            key
         }
-        key.push(END_OF_WEIGHTS);
-        key.push_str(text);
-        key
     }
 
-    /// The reverse of [`Self::key`].
+    /// The reverse of [`Self::keys`].
     pub fn text_of_key(key: &str) -> &str {
         key.split_once(END_OF_WEIGHTS).expect("a key ends with its text").1
     }
 }
 
+/// Removes the encoding from a name of glibc, as in `sv_SE.utf8`. A name with a modifier, such as `sr_RS.utf8@latin`, stays.
 fn without_encoding(name: &str) -> &str {
-    name.split_once('.').map_or(name, |(first, _)| first)
+    name.split_once('.').filter(|(_, rest)| !rest.contains('@')).map_or(name, |(first, _)| first)
 }

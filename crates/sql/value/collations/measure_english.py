@@ -1,9 +1,6 @@
-"""Asks the libraries that PostgreSQL uses how they weigh each character, and writes the files that `src/collation/locale.rs` reads.
+"""Asks glibc how its locale en_US.UTF-8 weighs each character, and writes the files that `src/collation/locale.rs` reads.
 
-    measure_locales.py libc        needs the locale en_US.UTF-8 of glibc
-    measure_locales.py icu 72      needs the library of this version of ICU
-
-Each level of a collation gets one file, in the format of `measure.py`. The weights of a level are numbered from 2 without gaps.
+Each level gets one file, in the format of `measure.py`. The weights of a level are numbered from 2 without gaps.
 If a file changes, increase `VERSION` in `locale.rs`.
 """
 
@@ -35,29 +32,6 @@ def libc():
     return weigh
 
 
-def icu(version):
-    """Returns a function from a text to its weights on three levels."""
-    library = ctypes.CDLL(f"libicui18n.so.{version}")
-    open_collator, open_elements, set_text, next_element = (getattr(library, f"ucol_{name}_{version}") for name in ["open", "openElements", "setText", "next"])
-    open_collator.restype = open_elements.restype = ctypes.c_void_p
-    status = ctypes.byref(ctypes.c_int(0))
-    elements = ctypes.c_void_p(open_elements(ctypes.c_void_p(open_collator(b"", status)), None, 0, status))
-
-    def weigh(text):
-        units = text.encode("utf-16-le")
-        set_text(elements, units, len(units) // 2, status)
-        found = []
-        while (element := next_element(elements, status)) != -1:
-            halves = [element >> 16 & 0xFFFF, element >> 8 & 0xFF, element & 0x3F]
-            # The second halves of long weights are in an element of their own, which has these bits.
-            if element & 0xC0 == 0xC0:
-                found[-1] = [first | second for first, second in zip(found[-1], halves)]
-            else:
-                found.append([half << 16 for half in halves])
-        return [[weights[level] for weights in found if weights[level]] for level in range(3)]
-    return weigh
-
-
 def write_level(path, weights):
     """`weights` has those of one level, for each character and for some pairs."""
     numbers = {weight: number for number, weight in enumerate(sorted(set(itertools.chain(*weights.values()))), FIRST_WEIGHT)}
@@ -69,12 +43,12 @@ def write_level(path, weights):
     path.write_bytes(gzip.compress("\n".join(lines).encode(), mtime=0))
 
 
-def main(provider, *version):
-    weigh = {"libc": libc, "icu": icu}[provider](*version)
+def main():
+    weigh = libc()
     weights = {text: weigh(text) for text in CHARACTERS + candidate_pairs(CHARACTERS)}
     for level in range(len(weights["a"])):
-        write_level(pathlib.Path(__file__).with_name(f"{provider}_{level + 1}.gz"), {text: own[level] for text, own in weights.items()})
+        write_level(pathlib.Path(__file__).with_name(f"libc_{level + 1}.gz"), {text: own[level] for text, own in weights.items()})
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main()
