@@ -49,6 +49,8 @@ pub struct Observation {
 pub enum Fault {
     /// A view has rows that it could skip.
     FailingRows,
+    /// The last refresh of a view on a schedule has failed. The reader is the table that stores its rows.
+    RefreshError,
     /// The last attempt of a source has failed, so what it knows of the upstream log can be out of date.
     SourceError,
     /// A source runs, but some of its tables are not captured.

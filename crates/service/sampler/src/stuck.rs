@@ -28,6 +28,7 @@ pub(crate) fn of_reader(reader: &Observation, blocked: &[Blocked], catalog: &Cat
         }
         (_, Some(blocked)) => list.push(Stuck { seconds: Some(blocked.seconds), ..failed(reader) }),
         (ReaderKind::Source | ReaderKind::Sink, None) if reader.fault.is_some() => list.push(failed(reader)),
+        (_, None) if reader.fault == Some(Fault::RefreshError) => list.push(failed(reader)),
         (ReaderKind::Source, None) if reader.activity == Activity::Paused && reader.retained_bytes.is_some() => {
             list.push(failed(reader));
         }
@@ -135,6 +136,10 @@ fn failed(reader: &Observation) -> Stuck {
         (ReaderKind::Sink, _) => (
             "the sink has failed and is retrying; correct the cause that the command shows, and it continues",
             show("last_error"),
+        ),
+        _ if reader.fault == Some(Fault::RefreshError) => (
+            "the last refresh of the view has failed, so it has old rows; the command tries again, and shows the error",
+            sql(format!("REFRESH MATERIALIZED VIEW \"{}\"", name.replace('"', "\"\""))),
         ),
         (ReaderKind::Table, _) => ("the table does not advance; the command shows what to correct", show("reason")),
         // The view of a sink has no definition of its own to alter.

@@ -5,7 +5,7 @@ use daybook_distance::{Flow, FlowEnd, ReaderKind, Subject};
 use daybook_handle::ShardClient;
 use daybook_sampler::{Activity, Counted, Fault, Hold, Observation, Progress, ReaderPosition, SqlReaders};
 use daybook_session::Sql;
-use daybook_sql_catalog::has_row_security;
+use daybook_sql_catalog::{RefreshStatus, has_row_security};
 use daybook_types::PartitionId;
 use daybook_view::{HeldBytes, ViewHandle, Views};
 
@@ -36,7 +36,11 @@ fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Opt
     let progress =
         if positions.is_empty() { Progress::Counted(Counted::default()) } else { Progress::Offsets(positions) };
     let activity = if inputs.has_failed { Activity::Failed } else { Activity::Running };
-    let fault = inputs.can_skip_rows.then_some(Fault::FailingRows);
+    let scheduled = view.definitions().get(&name).filter(|definition| definition.is_scheduled()).cloned();
+    let fault = match scheduled {
+        Some(definition) => RefreshStatus::of(&definition, shard).failure.map(|_| Fault::RefreshError),
+        None => inputs.can_skip_rows.then_some(Fault::FailingRows),
+    };
     let hold = view.largest_hold().map(hold_of);
     let has_lost_records = view.has_lost_records();
     Some(Observation {

@@ -144,7 +144,7 @@ fn scheduled_row(names: &SessionNames, view: &CatalogItem, refreshes: &RefreshSt
     let stored = names.shared.views.table_rows(view).filter(|rows| !rows.is_elsewhere()).map(|rows| rows.status());
     let is_stalled = stored.as_ref().is_some_and(|status| matches!(status.state, ViewState::Stalled { .. }));
     let (state, reason) = match (&refreshes.failure, refreshes.refreshed) {
-        _ if is_stalled => ("stalled", Some("its stored rows cannot be read; a query of it has the reason".to_owned())),
+        _ if is_stalled => ("stalled", Some("its rows do not advance; REFRESH MATERIALIZED VIEW shows why".to_owned())),
         (Some(sqlstate), _) => {
             let cause = format!("its last refresh has failed with SQLSTATE {sqlstate}");
             ("stale", Some(format!("{cause}; REFRESH MATERIALIZED VIEW shows the error")))
