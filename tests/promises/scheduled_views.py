@@ -135,6 +135,7 @@ def test_the_schedule_survives_failures_and_a_restart():
         wait_until("the view is stale", lambda: status(app, "v") == ("stale",))
         reason, age, refreshed_at = status(app, "v", "reason, lag_seconds, refreshed_at")
         assert "22012" in reason and age >= 1, (reason, age)
+        wait_until("the view is listed as stuck", lambda: "REFRESH" in str(app.sql("SELECT command FROM daybook.stuck WHERE name = 'v'")))
         expect_refusals(app, {"REFRESH MATERIALIZED VIEW v": "22012", f"CREATE MATERIALIZED VIEW w {OFTEN} AS SELECT 1 / n FROM t": "22012", "SELECT * FROM w": "42P01"})
         app.sql(f"CREATE MATERIALIZED VIEW w {RARELY} AS SELECT 10 / n AS part FROM t WITH NO DATA")
 
@@ -348,6 +349,11 @@ def test_a_large_difference_appears_at_once_and_an_erasure_cancels_a_long_refres
         slow = "SELECT count(*) AS n FROM t, generate_series(1, 500000) a, generate_series(1, 500000) b WHERE (a * t.n + b) % 7 = 0"
         app.sql(f"CREATE MATERIALIZED VIEW slow {RARELY} AS {slow} WITH NO DATA")
         running = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'refresh' AND state = 'active'"
+        app.wait_for_rows(running, [(1,)])
+        app.sql("DROP MATERIALIZED VIEW slow")
+        app.wait_for_rows(running, [(0,)])
+
+        app.sql(f"CREATE MATERIALIZED VIEW slow {RARELY} AS {slow} WITH NO DATA")
         app.wait_for_rows(running, [(1,)])
         app.sql("ERASE FROM t WHERE id = 1")
         wait_until("the view is computed again", lambda: status(app, "slow") == ("live",))

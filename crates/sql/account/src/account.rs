@@ -58,6 +58,8 @@ pub enum Interruption {
     UserProcessorTime,
     /// The process is close to its limit, and this is one of the largest statements.
     ProcessMemory,
+    /// An erasure has changed the input of a refresh.
+    InputErased,
     /// The result is no longer needed.
     Ended,
 }

@@ -24,6 +24,10 @@ pub fn interrupted(reason: Interruption) -> SqlError {
         Interruption::Terminated => {
             SqlError::new(sqlstate::ADMIN_SHUTDOWN, "terminating connection due to administrator command")
         }
+        Interruption::InputErased => {
+            let message = "the refresh was cancelled, because an erasure has changed its input";
+            SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with_hint("run it again")
+        }
         Interruption::Timeout => SqlError::statement_timeout(),
         Interruption::StatementMemory => out_of_memory("it needs more memory than sql.memory_bytes_max allows"),
         Interruption::UserMemory => {

@@ -8,9 +8,10 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use daybook_account::{Account, Interruption};
 use daybook_command::{ChangeDefinitions, DefinitionChange, DefinitionId};
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, RefreshStatus};
@@ -44,6 +45,8 @@ struct Schedule {
     retry_pause: Option<Duration>,
     /// Returns whether it has succeeded.
     running: Option<JoinHandle<bool>>,
+    /// The account of the last refresh, as soon as its statement has started.
+    statement: Arc<OnceLock<Account>>,
 }
 
 impl Sql {
@@ -89,7 +92,9 @@ impl Sql {
             let shard = &self.shared.shard;
             let follow_ups = self.shared.views.take_follow_ups(&view.name, view.altered, shard.applied(), |_| true);
             if follow_ups.is_some() || is_time && self.is_due(&view, schedule) {
-                schedule.running = Some(tokio::spawn(self.clone().refresh(view, follow_ups)));
+                schedule.statement = Arc::default();
+                let refresh = self.clone().refresh(view, follow_ups, Arc::clone(&schedule.statement));
+                schedule.running = Some(tokio::spawn(refresh));
                 running += 1;
             }
         }
@@ -111,11 +116,16 @@ impl Sql {
     }
 
     /// Returns whether it has succeeded.
-    async fn refresh(self, view: Arc<CatalogItem>, follow_ups: Option<FollowUps>) -> bool {
+    async fn refresh(
+        self,
+        view: Arc<CatalogItem>,
+        follow_ups: Option<FollowUps>,
+        statement: Arc<OnceLock<Account>>,
+    ) -> bool {
         let shard = &self.shared.shard;
         // The rule has the end of the topic, and all rows are written after that.
         let rule = follow_ups.as_ref().and_then(|due| due.rule(shard));
-        if let Err(error) = Box::pin(self.refresh_as_owner(&view, follow_ups.is_some())).await {
+        if let Err(error) = Box::pin(self.refresh_as_owner(&view, follow_ups.is_some(), &statement)).await {
             self.note_failure(&view, &error).await;
             return false;
         }
@@ -127,7 +137,12 @@ impl Sql {
     }
 
     /// The statement counts against the limits of the owner, and `pg_stat_activity` shows it.
-    async fn refresh_as_owner(&self, view: &CatalogItem, writes_all_rows: bool) -> Result<(), SqlError> {
+    async fn refresh_as_owner(
+        &self,
+        view: &CatalogItem,
+        writes_all_rows: bool,
+        statement: &OnceLock<Account>,
+    ) -> Result<(), SqlError> {
         self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
         let owner = self.shared.access.owner_of(view);
         let mut session = self.session(owner, owner_name(view), "daybook", "refresh");
@@ -135,6 +150,7 @@ impl Sql {
         let name = written_name(self.shared.definitions().split_name(&view.name));
         let statements = session.parse(&format!("REFRESH MATERIALIZED VIEW {name}"))?;
         let running = session.start_statement(&statements[0])?;
+        statement.get_or_init(|| running.account.clone());
         let work = Work::Refresh { view: view.id, writes_all_rows };
         running.run(pin!(execute_write(&mut session.state, work))).await.map(drop)
     }
@@ -158,7 +174,13 @@ impl Sql {
 
 impl Schedule {
     fn new(view: &CatalogItem) -> Self {
-        Self { altered: view.altered, check_at: Instant::now(), retry_pause: None, running: None }
+        Self {
+            altered: view.altered,
+            check_at: Instant::now(),
+            retry_pause: None,
+            running: None,
+            statement: Arc::default(),
+        }
     }
 
     /// Takes the outcome of a refresh that has ended, and notices a new definition.
@@ -181,6 +203,10 @@ impl Drop for Schedule {
     fn drop(&mut self) {
         if let Some(task) = &self.running {
             task.abort();
+        }
+        // A task that computes notices only an interruption.
+        if let Some(statement) = self.statement.get() {
+            statement.interrupt(Interruption::Ended);
         }
     }
 }

@@ -11,9 +11,10 @@
 mod columns;
 pub(super) mod create;
 
-use std::pin::pin;
 use std::sync::Arc;
 
+use datafusion::common::runtime::SpawnedTask;
+use daybook_account::{Account, Interruption};
 use daybook_auth::Identity;
 use daybook_command::{AlterDefinition, DefinitionId, DefinitionRefusal, Derivation, DerivedFrom};
 use daybook_handle::Cut;
@@ -24,7 +25,6 @@ use daybook_table::write::{RowReplacement, in_background};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs, TopicId};
 use futures::TryStreamExt;
-use futures::future::{Either, select};
 
 use self::columns::{stored_rows, with_comparisons};
 use super::begin::write_snapshot;
@@ -80,19 +80,23 @@ pub(super) async fn refresh_view(
     let rows = start_query(session, &view, &query).await?;
     let (inputs, read_at) = note_inputs(session, &view)?;
 
-    // The query can compute for a long time between two batches.
+    let _watcher = interrupt_after_erasure(session, inputs, read_at);
+    write_difference(session, view, rows, snapshot, writes_all_rows).await?;
+    Ok(done("REFRESH MATERIALIZED VIEW"))
+}
+
+/// Interrupts the running statement if one of `inputs` is erased before the result is dropped.
+///
+/// A query can compute for hours without returning to the runtime, so its own task cannot watch for that.
+fn interrupt_after_erasure(session: &SessionState, inputs: Vec<TopicId>, read_at: Lsn) -> SpawnedTask<()> {
     let mut erasures = session.shared.shard.watch_erasures();
-    let erased = pin!(async move {
-        let _ = erasures.wait_for(|erasures| inputs.iter().any(|topic| erasures.last_of(*topic) > read_at)).await;
-    });
-    let written = pin!(write_difference(session, view, rows, snapshot, writes_all_rows));
-    match select(written, erased).await {
-        Either::Left((written, _)) => written.map(|()| done("REFRESH MATERIALIZED VIEW")),
-        Either::Right(_) => {
-            let message = "the refresh was cancelled, because an erasure has changed its input";
-            Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with_hint("run it again"))
+    let statement = Account::current();
+    SpawnedTask::spawn(async move {
+        let is_erased = erasures.wait_for(|all| inputs.iter().any(|topic| all.last_of(*topic) > read_at)).await.is_ok();
+        if let Some(statement) = statement.filter(|_| is_erased) {
+            statement.interrupt(Interruption::InputErased);
         }
-    }
+    })
 }
 
 fn view_with_id(session: &SessionState, id: DefinitionId) -> Result<Arc<CatalogItem>, SqlError> {
