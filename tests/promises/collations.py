@@ -30,6 +30,8 @@ QUERIES = [
     "SELECT id FROM people ORDER BY (name, id)",
     "SELECT id FROM people ORDER BY profile ->> 'city', id",
     "SELECT id FROM people ORDER BY profile ->> 'city' COLLATE \"C\", id",
+    "SELECT id FROM people ORDER BY to_jsonb(people) ->> 'code', id",
+    "SELECT id FROM people ORDER BY jsonb_build_object('name', name, 'code', code) ->> 'name', id",
     "SELECT id FROM people ORDER BY stage::text, id",
     "SELECT id FROM people ORDER BY stage, id",
     "SELECT id FROM people ORDER BY name || code, id",

@@ -15,6 +15,7 @@ use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, TableScan};
 use daybook_function::{COLLATE, COLLATION_KEY, TEXT_OF_COLLATION_KEY, Type};
 use daybook_value::{Comparison, Locale};
 
+use super::is_clause;
 use crate::typing::compared_text;
 use crate::typing::numbers::type_of;
 use crate::typing::uuids::{holds_uuids, is_annotated};
@@ -109,6 +110,10 @@ impl Scopes {
                 return found.unwrap_or_else(|| Locale::of_field(field)).map(implicit);
             }
             Expr::ScalarSubquery(own) => return self.of_subquery(&own.subquery),
+            // In PostgreSQL, the texts that are made of JSON have the default of the database. That is most likely the least one.
+            Expr::ScalarFunction(call) if !is_clause(value) && Type::of_expr(value, &input.schema).is_json() => {
+                call.args.iter().filter_map(|part| self.of(part, input)).map(|part| implicit(part.locale)).min()
+            }
             Expr::ScalarFunction(call) => self.of_call(call, input),
             Expr::AggregateFunction(call) => self.of_all(&call.params.args, input),
             Expr::WindowFunction(call) => self.of_all(&call.params.args, input),
