@@ -50,6 +50,10 @@ fn from_datafusion(error: &DataFusionError) -> SqlError {
                 "rewrite it as a join; for the first rows of each group, filter on row_number() OVER (PARTITION BY …)",
             )
         }
+        DataFusionError::NotImplemented(message) if message.starts_with("unnest() does not support null") => {
+            SqlError::new(sqlstate::INDETERMINATE_DATATYPE, "the argument of unnest has no type")
+                .with_hint("add a cast, as in unnest($1::integer[])")
+        }
         DataFusionError::NotImplemented(message) => SqlError::unsupported(strip(message)),
         DataFusionError::ResourcesExhausted(message) => {
             SqlError::new(sqlstate::OUT_OF_MEMORY, "the query exceeds its memory limit")
@@ -237,7 +241,8 @@ fn unknown_function(name: &str, message: &str) -> SqlError {
 
     let error = SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("function \"{name}\" does not exist"));
     let near = message.split("Did you mean '").nth(1).and_then(|rest| rest.split('\'').next());
-    match near.filter(|near| !near.starts_with(INTERNAL_PREFIX)) {
+    // The planner always names a function, however different it is.
+    match near.and_then(|near| nearest(name, &[near])) {
         Some(near) => error.with_hint(format!("perhaps you meant \"{near}\"")),
         None => error,
     }
