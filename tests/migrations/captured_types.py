@@ -39,6 +39,7 @@ VALUES = [
     "state::text < 'p', state || '!', concat(state, 1), (CASE WHEN id > 2 THEN 'open' ELSE 'closed' END)::state < state, to_json(state)",
     "rank() OVER (ORDER BY state), max(state) OVER (ORDER BY id), rank() OVER (ORDER BY ip), rank() OVER (ORDER BY net), rank() OVER (ORDER BY mac)",
     "code = 'en '::bpchar, code IN ('en'::bpchar, 'x'::bpchar), code::bpchar, nullif(code, 'en'), greatest(code, 'dz') || '.', ARRAY[code]::text",
+    "code = 'en '::varchar, code <> 'en '::text, code IN ('de  '::varchar, 'x'::varchar), code BETWEEN 'en '::varchar AND 'f'::varchar, code::text = 'en '::varchar",
     "ints @> 5, 6 <@ ints, bigs @> id::bigint, amounts @> 2.5, days @> date '2026-01-31', shift @> timestamp '2026-01-01 16:00', period @> timestamptz '2026-01-15'",
     "int4range(id, 4 + id, '(]'), int8range(NULL, id), numrange(0.50, id), daterange('2026-01-01', upper(shift)::date + 1, '[]'), '(1,2)'::int4range",
     "tstzrange('2026-01-10', NULL) && period, upper(ints) - lower(ints), upper(amounts) * 2, upper(period) - lower(period), upper(coalesce(ints, '[7,7]'))",
@@ -55,6 +56,8 @@ VALUES = [
 QUERIES = [
     "SELECT state, count(*) AS n, min(ip) AS first, max(ip) AS last FROM t GROUP BY state",
     "SELECT min(state) AS first, max(state) AS last, count(DISTINCT amounts) AS amounts, count(DISTINCT tags) AS tags FROM t",
+    "SELECT array_agg(DISTINCT state) AS states, jsonb_agg(DISTINCT state ORDER BY state DESC) AS back, array_agg(DISTINCT ip) AS ips, array_agg(DISTINCT code) AS codes FROM t",
+    "SELECT id FROM t WHERE id = 1 AND (CASE WHEN id = 1 THEN '10.0.0.9' ELSE 'unknown' END)::inet = ip",
     "SELECT id FROM t ORDER BY state DESC, id LIMIT 3",
     "SELECT id FROM t ORDER BY ip, id LIMIT 2",
     "SELECT id FROM t WHERE period @> now()",
@@ -73,6 +76,8 @@ WITH_PARAMETERS = [
     ("period @> %s::timestamptz, period && %s::tstzrange, lower(period) < %s", ["2026-01-15", "(,2026-01-01]", "2026-01-01 00:30"]),
     ("tags -> %s::text, tags ? %s, tags @> %s, tags ?| %s", ["plan", "trial", "plan=>gold", "{x,trial}"]),
     ("ip = %s, ip << %s, ip > %s::inet, ip = ANY (%s), code = %s", ["10.0.0.9/32", "10.0.0.0/7", "9.255.0.2", "{10.0.0.9/32}", "en "]),
+    ("code = %s::varchar, code::char(6) = %s::varchar, code = %s::text", ["en  ", "en ", "en  "]),
+    ("(SELECT count(*) FROM t WHERE %(state)s = '' OR state = %(state)s::state)", {"state": ""}),
     # In the binary format.
     ("ip = %b, ip << %b, ip > %b", [ipaddress.ip_address("10.0.0.9"), ipaddress.ip_network("10.0.0.0/7"), ipaddress.ip_address("::1")]),
     ("ints = %b, ints @> %b, amounts && %b, days && %b, period <@ %b", [

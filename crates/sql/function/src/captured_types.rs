@@ -141,6 +141,9 @@ pub fn accepts_every_type(function: &str) -> bool {
         || (function.starts_with("daybook_") && !OF_TEXT_OR_NUMBERS.contains(&function))
 }
 
+/// The name of the call that [`read_as`] makes.
+pub const CAPTURED_INPUT: &str = "daybook_input";
+
 /// The cast of a text, or of an array of texts, to the type that `comparison` describes.
 pub fn read_as(comparison: &Comparison, value: Expr, session_zone: &str) -> Expr {
     let returns: Returns = |args, setting| marked_field(args, setting.split_once('\0').unwrap_or_default().1);
@@ -162,7 +165,7 @@ pub fn read_as(comparison: &Comparison, value: Expr, session_zone: &str) -> Expr
     // Calls that do not depend on the zone must be equal in all sessions, so that an index matches them.
     let needs_zone = *comparison == Comparison::Typed(CapturedType::Range(Subtype::Timestamptz));
     let setting = format!("{}\0{}", if needs_zone { session_zone } else { "UTC" }, comparison.encode());
-    let function = Function::new("daybook_input", Signature::any(1, Volatility::Immutable), returns, call);
+    let function = Function::new(CAPTURED_INPUT, Signature::any(1, Volatility::Immutable), returns, call);
     function.with_setting(&setting).build().call(vec![value])
 }
 

@@ -67,7 +67,7 @@ use datafusion::execution::session_state::SessionState;
 pub use aggregates::{NUMERIC_SUM, ORDERED_AGGREGATES, accurate, spread};
 pub use as_of::{ASOF_MARK, SYSTEM_TIME_MARK, latest, unless_unfit};
 pub use builder::Function;
-pub use captured_types::{COMPARED_WITH_CONSTANTS, accepts_every_type, change_of_case, read_as};
+pub use captured_types::{CAPTURED_INPUT, COMPARED_WITH_CONSTANTS, accepts_every_type, change_of_case, read_as};
 pub use checked::checked_operator;
 pub use collation::{COLLATE, COLLATION_KEY, TEXT_OF_COLLATION_KEY, collation_key, text_of_collation_key};
 pub use compared_text::{ComparedText, comparison_refused};

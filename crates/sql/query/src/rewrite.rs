@@ -152,6 +152,7 @@ impl Pass for Rewriter {
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         subqueries::exists_with_offset(expr);
+        arguments::convert_row_in_subquery(expr);
         synonyms::prefix_operator(expr);
         synonyms::type_of_constant(expr);
         self.typed += usize::from(is_typed(expr));
@@ -240,6 +241,7 @@ impl Pass for Rewriter {
             Expr::Value(_) => numbers::literal(expr),
             _ => {}
         }
+        casts::mark_compared_varchars(expr);
         patterns::as_call(expr);
         arrays::rewrite(expr);
         ControlFlow::Continue(())

@@ -49,6 +49,7 @@ pub(crate) use keys::needs_key;
 use keys::{comparable, key, order_keys};
 use numbers::narrowed;
 pub(crate) use numbers::{element, is_untyped, with_element};
+pub(crate) use padded_char::COMPARED_VARCHAR;
 use projection::{named, project};
 pub(crate) use stand_in::{for_planner, original, source};
 
@@ -257,7 +258,8 @@ impl Typing {
     }
 
     /// The operands and subqueries of `part` already have their final types.
-    fn part(&self, mut part: Expr, schema: &DFSchemaRef) -> Result<Expr> {
+    fn part(&self, part: Expr, schema: &DFSchemaRef) -> Result<Expr> {
+        let mut part = padded_char::resolve_varchars(part, schema)?;
         if collation::is_clause(&part) {
             return Ok(part);
         }

@@ -11,6 +11,7 @@ use daybook_value::{COMPARISON_KEY, CapturedType, Comparison, EnumType};
 
 use crate::Names;
 use crate::rewrite::folded;
+use crate::typing::COMPARED_VARCHAR;
 
 /// Types that DataFusion's planner lacks or interprets differently from PostgreSQL.
 #[derive(Debug)]
@@ -83,6 +84,9 @@ impl TypePlanner for PostgresTypes {
         if let Some(field) = self.others.as_ref().map(|others| others.plan_type_field(sql_type)).transpose()?.flatten()
         {
             return Ok(Some(field));
+        }
+        if matches!(sql_type, SqlType::Custom(name, _) if name.to_string() == COMPARED_VARCHAR) {
+            return Ok(Some(Arc::new(Field::new(COMPARED_VARCHAR, DataType::Utf8, true))));
         }
         Ok(self.plain(sql_type)?.map(|data_type| Arc::new(Field::new("", data_type, true))))
     }

@@ -2,6 +2,7 @@
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
+    SelectItem, SetExpr, TableFactor, TableWithJoins,
 };
 use daybook_function::parameters;
 use daybook_text::sqlstate;
@@ -13,7 +14,8 @@ use crate::SqlError;
 use crate::build::call;
 
 /// The functions that convert their arguments to JSON.
-const TO_JSON: [&str; 9] = [
+const TO_JSON: [&str; 10] = [
+    "array_to_json",
     "to_json",
     "to_jsonb",
     "row_to_json",
@@ -98,6 +100,8 @@ pub(super) fn rows_as_json(expr: &mut Expr, relation: &mut dyn FnMut(&str) -> Op
     let Some(name) = last(&function.name).filter(|name| TO_JSON.contains(&&**name)) else { return };
     let FunctionArguments::List(list) = &mut function.args else { return };
     for argument in &mut list.args {
+        // In `array_to_json(array_agg(t))`, the rows are converted before they are collected.
+        let argument = collected(argument);
         let row = match &*argument {
             FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(table))) => relation(&folded(table)),
             FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(table)) => {
@@ -110,6 +114,45 @@ pub(super) fn rows_as_json(expr: &mut Expr, relation: &mut dyn FnMut(&str) -> Op
             *argument = FunctionArg::Unnamed(FunctionArgExpr::Expr(row));
             function.name = vec![Ident::new(name.replace("json_item", "json_row_item"))].into();
         }
+    }
+}
+
+/// The argument of `array_agg` if `argument` is such a call without DISTINCT, and otherwise `argument` itself.
+fn collected(argument: &mut FunctionArg) -> &mut FunctionArg {
+    let is_collecting = matches!(&*argument, FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Function(inner)))
+        if last(&inner.name).as_deref() == Some("array_agg")
+            && matches!(&inner.args, FunctionArguments::List(list) if list.duplicate_treatment.is_none() && list.args.len() == 1));
+    if !is_collecting {
+        return argument;
+    }
+
+    match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Function(Function {
+            args: FunctionArguments::List(list),
+            ..
+        }))) => &mut list.args[0],
+        _ => unreachable!("the argument is a call"),
+    }
+}
+
+/// Turns `row_to_json((SELECT r FROM (…) r))` into `(SELECT row_to_json(r) FROM (…) r)`, because a row cannot leave its query.
+pub(super) fn convert_row_in_subquery(expr: &mut Expr) {
+    let Expr::Function(function) = expr else { return };
+    let Some(name) = last(&function.name).filter(|name| matches!(&**name, "row_to_json" | "to_json" | "to_jsonb"))
+    else {
+        return;
+    };
+
+    if let [Expr::Subquery(query)] = &mut values(function)[..]
+        && query.order_by.is_none()
+        && let SetExpr::Select(select) = &mut *query.body
+        && select.distinct.is_none()
+        && let [TableWithJoins { relation: TableFactor::Derived { alias: Some(alias), .. }, .. }] = &select.from[..]
+        && let [SelectItem::UnnamedExpr(row)] = &mut select.projection[..]
+        && matches!(row, Expr::Identifier(own) if folded(own) == folded(&alias.name))
+    {
+        *row = call(&name, vec![row.clone()]);
+        *expr = Expr::Subquery(query.clone());
     }
 }
 

@@ -1,11 +1,13 @@
 //! Makes casts to integers round, and casts to text use PostgreSQL's output format.
 
 use datafusion::sql::sqlparser::ast::{
-    Array, ArrayElemTypeDef, CastKind, CharacterLength, DataType, Expr, Parens, Value, ValueWithSpan,
+    Array, ArrayElemTypeDef, BinaryOperator, CastKind, CharacterLength, DataType, Expr, Ident, Parens, Value,
+    ValueWithSpan,
 };
 
 use crate::SqlError;
 use crate::build::call;
+use crate::typing::COMPARED_VARCHAR;
 
 /// Rewrites `x::type` or `type '…'`. Fails for a malformed array literal or an unsupported type.
 pub(super) fn checked(expr: &mut Expr) -> Result<(), SqlError> {
@@ -44,6 +46,27 @@ pub(super) fn checked(expr: &mut Expr) -> Result<(), SqlError> {
     }
     rewrite(expr);
     Ok(())
+}
+
+/// Gives the constants and parameters that `test` compares the type [`COMPARED_VARCHAR`], if they are cast to `varchar`.
+pub(super) fn mark_compared_varchars(test: &mut Expr) {
+    use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+
+    let operands = match test {
+        Expr::BinaryOp { left, op: Eq | NotEq | Lt | LtEq | Gt | GtEq, right } => vec![&mut **left, &mut **right],
+        Expr::Between { low, high, .. } => vec![&mut **low, &mut **high],
+        Expr::InList { list, .. } => list.iter_mut().collect(),
+        _ => return,
+    };
+    for operand in operands {
+        if let Expr::Cast { expr: value, data_type, .. } = operand
+            && matches!(data_type, DataType::Varchar(None) | DataType::CharacterVarying(None))
+            && let Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(_) | Value::Placeholder(_), .. }) =
+                &**value
+        {
+            *data_type = DataType::Custom(vec![Ident::new(COMPARED_VARCHAR)].into(), Vec::new());
+        }
+    }
 }
 
 /// `float8(x)` is `x::float8`.

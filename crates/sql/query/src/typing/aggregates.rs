@@ -51,6 +51,18 @@ impl<'a> Calls<'a> {
         let nested = crate::correlated_subqueries::in_subqueries(&call);
         let is_local = call.any_column_refs() || nested.iter().any(|column| schema.has_column(column));
         let is_outer = !is_local && (call.contains_outer() || !nested.is_empty());
+        if let Expr::AggregateFunction(own) = &mut call
+            && let Some(comparison) = own.params.args.first().and_then(|value| compared_text::of(value, schema))
+            && compared_text::collects_in_order(own, &comparison, schema)
+            && !is_outer
+        {
+            // With DISTINCT, the only possible sort key is the argument.
+            let sortable = ComparedText::Sortable.call(&comparison, own.params.args[0].clone());
+            own.params.order_by.iter_mut().for_each(|order| order.expr = sortable.clone());
+            own.params.args[0] = sortable;
+            return Ok(ComparedText::OfSortable.call(&comparison, self.part(call, column)));
+        }
+
         let (name, args, is_distinct) = match &mut call {
             Expr::AggregateFunction(_) if is_outer => {
                 return Err(failure(

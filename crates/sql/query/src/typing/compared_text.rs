@@ -7,7 +7,7 @@ use std::mem::take;
 
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
-use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::expr::{AggregateFunction, ScalarFunction};
 use datafusion::logical_expr::{Expr, ExprSchemable, Operator};
 use daybook_function::ComparedText::{Digits, Key, Like, Mark, Plain};
 use daybook_function::comparison_refused;
@@ -106,6 +106,7 @@ pub(super) fn prepare(expr: &mut Expr, schema: &DFSchema) -> Result<Option<Compa
             return combined(&operands(results, schema));
         }
         Expr::ScalarFunction(call) => return function(call, found, schema),
+        Expr::AggregateFunction(call) if collects_in_order(call, &found, schema) => {}
         // With DISTINCT, an aggregate sorts by the bytes of its argument.
         Expr::AggregateFunction(call)
             if call.params.distinct
@@ -119,6 +120,15 @@ pub(super) fn prepare(expr: &mut Expr, schema: &DFSchema) -> Result<Option<Compa
         _ => {}
     }
     Ok(None)
+}
+
+/// Whether `call` is an `array_agg(DISTINCT …)` that can collect its values behind their keys. Equal values must have equal bytes.
+pub(super) fn collects_in_order(call: &AggregateFunction, comparison: &Comparison, schema: &DFSchema) -> bool {
+    call.func.name() == "array_agg"
+        && call.params.distinct
+        && call.params.args.iter().all(|value| !type_of(value, schema).is_nested())
+        && !comparison.is_unordered()
+        && (comparison.is_equal_as_text() || *comparison == Comparison::Char)
 }
 
 pub(super) fn marked(value: Expr, comparison: Option<Comparison>) -> Expr {

@@ -16,7 +16,8 @@ use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::utils::{conjunction, merge_schema, split_binary};
 use datafusion::logical_expr::{Expr, ExprSchemable, Operator, case, lit};
-use daybook_value::NUMERIC;
+use daybook_function::CAPTURED_INPUT;
+use daybook_value::{Comparison, NUMERIC};
 
 use crate::walk::node_rule::{NodeRule, rewrite_matching};
 use crate::walk::plan::on_expr;
@@ -116,6 +117,10 @@ fn guard(expr: Expr, outer: &[Expr], schema: &DFSchema) -> Result<Transformed<Ex
         Ok(child)
     }))?;
     guarded.transform_data(|mut expr| {
+        // The cast of a parameter must remain a constant, so that an index can use it.
+        if matches!(&expr, Expr::ScalarFunction(call) if call.name() == CAPTURED_INPUT) && !expr.any_column_refs() {
+            guards.retain(|condition| !condition.any_column_refs());
+        }
         let first = match (is_fallible(&expr, schema), &mut expr) {
             (true, Expr::ScalarFunction(call)) => call.args.first_mut(),
             (true, Expr::Cast(cast)) => Some(&mut *cast.expr),
@@ -187,10 +192,16 @@ fn is_fallible(expr: &Expr, schema: &DFSchema) -> bool {
             ("number_cast", [value, Expr::Literal(to, _)]) if to.data_type() == NUMERIC => {
                 value.get_type(schema).is_ok_and(|kind| kind.is_string())
             }
+            // Unlike the input of other types, that of an enum is not applied to a constant while PostgreSQL plans.
+            (CAPTURED_INPUT, [value]) => value.any_column_refs() || is_enum(expr, schema),
             (name, _) => FALLIBLE.contains(&name),
         },
         _ => false,
     }
+}
+
+fn is_enum(value: &Expr, schema: &DFSchema) -> bool {
+    value.to_field(schema).is_ok_and(|(_, field)| matches!(Comparison::of_field(&field), Some(Comparison::Enum(_))))
 }
 
 fn divides_constant_by_zero(expr: &Expr) -> bool {
