@@ -71,6 +71,11 @@ AGGREGATES = (
     "SELECT (percentile_cont(ARRAY[0.5, 0.9]) WITHIN GROUP (ORDER BY took))::text FROM orders",
     "SELECT (percentile_disc(ARRAY[0.5, 0.9]) WITHIN GROUP (ORDER BY took))::text FROM orders",
 )
+ROWS_AS_JSON = (
+    "SELECT array_to_json(array_agg(o ORDER BY id))::text FROM (SELECT id, amount FROM orders) o",
+    "SELECT id, row_to_json((SELECT r FROM (SELECT c.name, c.credit) r))::text AS document FROM customers c",
+    "SELECT id, (SELECT name FROM (SELECT customers.*) AS copy) top FROM customers",
+)
 INVALID = (
     "SELECT id FROM orders FETCH FIRST 1 ROW WITH TIES",
     "SELECT percentile_cont(ARRAY[0.5, 2]) WITHIN GROUP (ORDER BY amount) FROM orders",
@@ -86,6 +91,7 @@ CATALOG = (
     """SELECT attname, pg_get_serial_sequence('things', attname)::regclass, 'things'::regclass::text,
               'nextval ' || pg_get_serial_sequence('things', attname)::regclass
        FROM pg_attribute WHERE attrelid = 'things'::regclass AND attnum > 0 AND atttypid = ANY ('{int,int2}'::regtype[])""",
+    "SELECT relname FROM pg_class WHERE relkind OPERATOR(pg_catalog.=) ANY (array['r', 'S']) AND relname OPERATOR(pg_catalog.~) '^things'",
     "SELECT n.tableoid, nspname FROM pg_namespace n WHERE nspname = 'public'",
     "SELECT indkey::text, indkey[0], indkey[1], array_upper(indkey, 1) FROM pg_index WHERE indrelid = 'things'::regclass",
     "SELECT k, indkey[k] FROM pg_index, generate_subscripts(indkey, 1) k WHERE indrelid = 'things'::regclass",
@@ -98,6 +104,13 @@ PARAMETERS = (
     ("SELECT lag(amount, %s::integer, %s::integer) OVER (ORDER BY id), ntile(%s::integer) OVER (ORDER BY id) FROM orders", (2, 0, 3)),
     ("SELECT id FROM orders WHERE ARRAY[id, amount] && %s AND ARRAY[customer] <@ %s", ("{5}", "{1,2}")),
     ("SELECT CASE WHEN id > %s THEN ARRAY[amount] ELSE '{1,2}' END FROM orders", (3,)),
+    # Optional conditions. The first use of a parameter decides its type.
+    ("SELECT id FROM orders WHERE %(id)s = 0 OR id = %(id)s", {"id": "2"}),
+    ("SELECT id FROM customers WHERE %(name)s = '' OR name = %(name)s", {"name": "ann"}),
+    ("SELECT id FROM customers WHERE CASE WHEN %(code)s <> '' THEN code = %(code)s::uuid ELSE true END", {"code": ""}),
+    ("SELECT id FROM customers WHERE id = 1 OR %(code)s = '' OR code = %(code)s::uuid", {"code": ""}),
+    ("SELECT id FROM orders ORDER BY id LIMIT (CASE WHEN %(count)s < 1 THEN NULL ELSE %(count)s END)", {"count": "2"}),
+    ("SELECT id FROM orders ORDER BY id LIMIT (CASE WHEN %(count)s < 1 THEN NULL ELSE %(count)s END)", {"count": "0"}),
 )
 # Each with a part of its message.
 MISTAKES = (
@@ -144,7 +157,7 @@ def capture_tables(app):
 def test_queries_and_views_have_the_types_and_rows_of_postgres():
     with Deployment() as app:
         capture_tables(app)
-        expect_queries_and_views(app, CASTS + GROUPED + TIES + AGGREGATES)
+        expect_queries_and_views(app, CASTS + GROUPED + TIES + AGGREGATES + ROWS_AS_JSON)
 
         for query in UNGROUPED + INVALID:
             assert answer(app, query) == answer(app.upstream, query), f"{query} gives {answer(app, query)}"

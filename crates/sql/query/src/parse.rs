@@ -19,7 +19,7 @@ use datafusion::sql::sqlparser::ast::{Expr, Query, SelectItem, Statement, TableW
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Whitespace};
 use daybook_text::{byte_of, sqlstate};
 
 use crate::SqlError;
@@ -73,6 +73,7 @@ fn parse_whole<T: VisitMut>(text: &str, read: fn(&mut Parser<'_>) -> Result<T, P
     operator_chains::refuse_long(&tokens)?;
     refuse_misread(&tokens)?;
     mark_current_role(&mut tokens);
+    unqualify_quantified_operators(&mut tokens);
     as_of_join::replace_asof(&mut tokens);
     locking_clauses::replace_words(&mut tokens);
     let has_windows = time_windows::replace_words(&mut tokens);
@@ -135,6 +136,29 @@ fn mark_current_role(tokens: &mut [TokenWithSpan]) {
             word.keyword = Keyword::CURRENT_USER;
         }
         follows_period = *token == Token::Period;
+    }
+}
+
+/// Turns `OPERATOR(pg_catalog.=) ANY`, which `pg_dump` writes, into `= ANY`. The parser accepts only that.
+fn unqualify_quantified_operators(tokens: &mut [TokenWithSpan]) {
+    let is_keyword =
+        |token: &Token, any_of: &[Keyword]| matches!(token, Token::Word(word) if any_of.contains(&word.keyword));
+    for start in 0..tokens.len() {
+        if !is_keyword(&tokens[start].token, &[Keyword::OPERATOR]) {
+            continue;
+        }
+
+        let rest = tokens[start..].iter_mut().map(|own| &mut own.token);
+        let mut next = Vec::from_iter(rest.filter(|token| !matches!(token, Token::Whitespace(_))).take(7));
+        if let [word, open @ Token::LParen, schema, period @ Token::Period, _, close @ Token::RParen, after] =
+            &mut next[..]
+            && schema.to_string() == "pg_catalog"
+            && is_keyword(after, &[Keyword::ALL, Keyword::ANY, Keyword::SOME])
+        {
+            for token in [word, open, schema, period, close] {
+                **token = Token::Whitespace(Whitespace::Space);
+            }
+        }
     }
 }
 

@@ -23,7 +23,9 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable, Limit, LogicalPlan};
+use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::Query;
 use daybook_handle::DefinitionKind;
@@ -261,7 +263,7 @@ pub(crate) fn known(context: &QueryContext, query: &Query, given: &[Option<DataT
 
 /// The types of all parameters, and whether each was given or inferred.
 pub(crate) fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<(Vec<FieldRef>, bool), SqlError> {
-    let found = plan.get_parameter_fields().map_err(to_sql_error)?;
+    let (found, have_conflicts) = inferred_types(plan)?;
     let mut types = known;
     let computed = computed_parameters(plan)?;
     let mut is_widened = false;
@@ -281,7 +283,7 @@ pub(crate) fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<
             }
         }
     }
-    let all_known = !is_widened && types.iter().all(Option::is_some);
+    let all_known = !is_widened && !have_conflicts && types.iter().all(Option::is_some);
     for (number, field) in arguments(plan)? {
         if let Some(open @ None) = types.get_mut(number - 1) {
             *open = Some(field);
@@ -294,6 +296,35 @@ pub(crate) fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<
         Some(_) => field.unwrap_or_else(|| plain(DataType::Utf8)),
     };
     Ok((types.into_iter().map(settled).collect(), all_known))
+}
+
+/// The type that the planner has given each parameter, by its name, and whether any parameter has got several.
+///
+/// The planner infers a type at each use. In `$1 = 0 OR id = $1`, these are `bigint` and `integer`. The first one is chosen.
+fn inferred_types(plan: &LogicalPlan) -> Result<(HashMap<String, Option<FieldRef>>, bool), SqlError> {
+    let mut found: HashMap<String, Option<FieldRef>> = HashMap::new();
+    let mut row_counts = Vec::new();
+    let mut have_conflicts = false;
+    visit_plan_expressions(plan, &mut |node, expr| {
+        let Expr::Placeholder(parameter) = expr else { return Ok(TreeNodeRecursion::Continue) };
+        match (found.entry(parameter.id.clone()).or_default(), &parameter.field) {
+            (Some(first), Some(own)) => {
+                have_conflicts |= first.data_type() != own.data_type() || first.metadata() != own.metadata();
+            }
+            (open @ None, own) => open.clone_from(own),
+            (Some(_), None) => {}
+        }
+        if matches!(node, LogicalPlan::Limit(_)) {
+            row_counts.push(parameter.id.clone());
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })
+    .map_err(to_sql_error)?;
+
+    for name in row_counts {
+        found.entry(name).or_default().get_or_insert_with(|| Arc::new(Field::new("", DataType::Int64, true)));
+    }
+    Ok((found, have_conflicts))
 }
 
 /// The names of the parameters that are not only compared. In a typed plan, arithmetic consists of calls.
@@ -367,7 +398,7 @@ pub(crate) fn bind(planned: &Planned, plan: &LogicalPlan, parameters: &[ScalarVa
     let plan = plan.clone().with_param_values(typed_values(planned, parameters)?).map_err(to_sql_error)?;
     let plain = transform_plan(plan, &mut |node| match node {
         LogicalPlan::Limit(Limit { skip, fetch, input }) => {
-            let limit = Limit { skip: skip.map(number), fetch: fetch.map(number), input };
+            let limit = Limit { skip: skip.map(row_count), fetch: fetch.map(row_count), input };
             Ok(Transformed::yes(LogicalPlan::Limit(limit)))
         }
         LogicalPlan::Window(mut window) => {
@@ -393,7 +424,13 @@ fn with_plain_arguments(call: &mut Expr) {
     }
 }
 
-/// LIMIT and OFFSET are plain numbers once their parameters have values, whatever these were cast to.
+/// LIMIT and OFFSET are plain numbers once their parameters have values, also if they are computed from these.
+fn row_count(expr: Box<Expr>) -> Box<Expr> {
+    let count = number(expr);
+    ExprSimplifier::new(SimplifyContext::default()).simplify((*count).clone()).map_or(count, Box::new)
+}
+
+/// Applies the casts of a constant.
 fn number(expr: Box<Expr>) -> Box<Expr> {
     let Expr::Cast(cast) = *expr else { return expr };
     match *number(cast.expr) {

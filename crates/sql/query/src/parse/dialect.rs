@@ -83,6 +83,12 @@ impl Dialect for Postgres {
         false
     }
 
+    /// The parser reserves these words for other dialects.
+    fn is_column_alias(&self, keyword: &Keyword, parser: &mut Parser<'_>) -> bool {
+        matches!(keyword, Keyword::CLUSTER | Keyword::SORT | Keyword::TOP | Keyword::VIEW)
+            || self.0.is_column_alias(keyword, parser)
+    }
+
     fn supports_table_versioning(&self) -> bool {
         self.1.0
     }

@@ -4,18 +4,29 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use datafusion::arrow::datatypes::FieldRef;
-use datafusion::sql::sqlparser::ast::{ArrayElemTypeDef, DataType, ExactNumberInfo, Expr, Query, Value, ValueWithSpan};
+use datafusion::sql::sqlparser::ast::{
+    ArrayElemTypeDef, BinaryOperator, DataType, ExactNumberInfo, Expr, Query, Value, ValueWithSpan,
+};
 use daybook_value::NUMERIC;
 
+use super::literals::string;
 use super::synonyms;
 use crate::typing::element;
 use crate::walk::ast::{Pass, walk};
 use crate::{SqlError, visit_expressions};
 
 /// The types to which parameters are cast, by their numbers: `$1::uuid` says that the first is a uuid.
+///
+/// In PostgreSQL, the first use of a parameter decides. So in `$1 = '' OR id = $1::uuid`, it is a text, and can be empty.
 pub fn cast_parameters(query: &Query) -> BTreeMap<usize, DataType> {
     let mut casts = BTreeMap::new();
     visit_expressions(&mut query.clone(), &mut |expr| {
+        if let Expr::BinaryOp { left, op: BinaryOperator::Eq | BinaryOperator::NotEq, right } = expr
+            && let Some(number) = number(left)
+            && string(right).is_some()
+        {
+            casts.entry(number).or_insert(DataType::Text);
+        }
         if let Expr::Cast { expr, data_type, .. } = expr
             && let Some(number) = number(expr)
             && let Some(data_type) = unbounded(data_type)

@@ -2,9 +2,7 @@
 
 use std::collections::HashSet;
 
-use datafusion::sql::sqlparser::ast::{
-    CastKind, Expr, Ident, ObjectName, ObjectNamePart, Query, SelectItem, SetExpr, Value,
-};
+use datafusion::sql::sqlparser::ast::{CastKind, Expr, Ident, ObjectName, ObjectNamePart, Query, SelectItem, SetExpr};
 
 /// Separates a repeated name of a column or a relation from the number that makes it unique, as DataFusion requires.
 const MARK: char = '\u{1}';
@@ -98,7 +96,6 @@ fn figure(expr: &Expr) -> Option<String> {
         Expr::Array(_) => fixed("array"),
         Expr::Exists { .. } => fixed("exists"),
         Expr::Subquery(query) => of_query(query),
-        Expr::Value(value) if matches!(value.value, Value::Boolean(_)) => fixed("bool"),
         _ => None,
     }
 }

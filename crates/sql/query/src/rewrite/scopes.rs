@@ -223,6 +223,7 @@ impl Resolver<'_> {
         named_windows::inline(select, order)?;
         positions::flatten_groups(select);
         let mut scope = self.tables(select, order)?;
+        self.expand_outer_wildcards(&mut select.projection, &scope);
         scope.aliases = select.projection.iter().filter_map(item_name).collect();
         let is_outer = |item: &SelectItem| matches!(item, SelectItem::UnnamedExpr(expr) if scope.is_outer(expr));
         let items: Vec<_> = select.projection.iter().map(|item| (item_name(item), is_outer(item))).collect();

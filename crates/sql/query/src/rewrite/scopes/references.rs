@@ -4,12 +4,12 @@ use std::ops::ControlFlow;
 
 use datafusion::common::{Column, SchemaError, TableReference, schema_datafusion_err};
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, Query, VisitMut,
+    Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, Query, SelectItem, VisitMut,
 };
 use daybook_text::sqlstate;
 
 use super::joins::PRESENT;
-use super::{Origin, Relation, Resolver, column_name, folded, last, quoted};
+use super::{Origin, Relation, Resolver, Scope, column_name, folded, last, quoted};
 use crate::rewrite::output_name;
 use crate::walk::ast::{Pass, walk};
 use crate::{SqlError, to_sql_error};
@@ -24,6 +24,18 @@ impl Resolver<'_> {
     pub(super) fn wildcard(&self, table: &mut ObjectName) {
         if let Some(relation) = last(table).and_then(|name| self.relation(None, &name)).filter(|own| own.is_renamed()) {
             *table = vec![quoted(&relation.name)].into();
+        }
+    }
+
+    /// Replaces `table.*` by its columns if `table` belongs to an enclosing query, where the planner would not look for it.
+    pub(super) fn expand_outer_wildcards(&self, projection: &mut Vec<SelectItem>, own: &Scope) {
+        for item in std::mem::take(projection) {
+            let is_own = own.is_partial || own.expanded(&item).is_some();
+            let is_outer = !is_own && matches!(item, SelectItem::QualifiedWildcard(..));
+            match self.scopes.iter().rev().filter(|_| is_outer).find_map(|scope| scope.expanded(&item)) {
+                Some(columns) => projection.extend(columns),
+                None => projection.push(item),
+            }
         }
     }
 
