@@ -86,8 +86,11 @@ def indexes(world, seed):
             continue
         column = table.columns[table.indexed_column]
         value = statements.constant(rng, column.type)
+        # The model has the locale en_US. Daybook sorts in that way only the texts that it has captured from there.
+        has_locale = table.is_captured and not world.mysql
+        collation = ' COLLATE "C"' if column.type == "text" and not has_locale else ""
         for operator in ("<", "=", ">"):
-            query = f"{table.query} WHERE {column.name} {operator} {value}"
+            query = f"{table.query} WHERE {column.name} {operator} {value}{collation}"
             expect_same(world, f"the index of {table.id}", query)
         world.reached["an index scan"] += "Index scan" in str(world.in_daybook(f"EXPLAIN {query}"))
 
