@@ -38,6 +38,11 @@ def test_a_user_with_a_schema_gets_equal_answers():
 
 
 @long_tier
+def test_an_end_user_gets_equal_answers_without_the_fast_path():
+    compare_everything(has_schema=False, is_complete=False, has_fast_path=False)
+
+
+@long_tier
 def test_all_combinations_for_an_end_user():
     compare_everything(has_schema=False, is_complete=True)
 
@@ -47,8 +52,9 @@ def test_all_combinations_for_a_user_with_a_schema():
     compare_everything(has_schema=True, is_complete=True)
 
 
-def compare_everything(has_schema, is_complete):
-    with Shop(False, has_schema) as alone, Shop(True, has_schema) as shared, concurrent.futures.ThreadPoolExecutor(2) as threads:
+def compare_everything(has_schema, is_complete, has_fast_path=True):
+    shops = [Shop(has_others, has_schema, has_fast_path) for has_others in (False, True)]
+    with shops[0] as alone, shops[1] as shared, concurrent.futures.ThreadPoolExecutor(2) as threads:
         pair = Pair([alone, shared], threads)
         compare_catalogs(pair)
         compare_subqueries(pair, is_complete)

@@ -84,6 +84,7 @@ pub const TASKS: &[Task] = &[
     ("bench scans", "bench/scans", "TPC-H and other scans, compared with DuckDB and PostgreSQL"),
     ("bench security", "bench/security", "the cost of TLS, sign-ins and access rules"),
     ("bench serving", "bench/serving", "the queries of three serving members and of one; needs root"),
+    ("bench short-queries", "bench/short-queries", "reads by keys and pages under a row policy, compared with PostgreSQL"),
     ("bench sinks", "bench/sinks", "the PostgreSQL and Redis sinks"),
     ("bench sources", "bench/sources", "the MySQL and Kafka sources"),
     ("bench stalls", "bench/stalls", "how long the largest requests delay other writers"),

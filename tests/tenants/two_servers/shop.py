@@ -55,10 +55,11 @@ IS_HIDDEN = "tenant IS DISTINCT FROM 'eve'"
 class Shop(Application):
     """`tenant` is a stored user with a schema, or else an end user with a JWT."""
 
-    def __init__(self, has_others, has_schema):
+    def __init__(self, has_others, has_schema, has_fast_path):
         super().__init__()
         self.has_others = has_others
         self.has_schema = has_schema
+        self.has_fast_path = has_fast_path
         self.tenant = "eve" if has_schema else self.token("eve")
 
     def fill(self):
@@ -67,7 +68,7 @@ class Shop(Application):
         if self.has_schema:
             self.create_user("eve")
             self.sql("GRANT customers TO eve", "CREATE SCHEMA eve AUTHORIZATION eve")
-        self.session = self.connect(self.tenant, options=SESSION_OPTIONS)
+        self.session = self.connect(self.tenant, options=f"{SESSION_OPTIONS} -c daybook.fast_path={self.has_fast_path}")
 
         if self.has_others:
             self.sql("INSERT INTO staff VALUES ('ann', 'ann'), ('zoe', 'zoe')", *(f"INSERT INTO {table} {HIDDEN_ROWS}" for table in TABLES))

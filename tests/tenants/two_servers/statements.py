@@ -103,6 +103,12 @@ MERGES = [
 SCRIPTS = {
     "Empty": ["-- nothing"],
     "Query": QUERIES,
+    # The later queries of a shape use the shared plan of the first one. Only other tenants have the rows with the larger keys.
+    "Shaped": ["; ".join(form.replace("{n}", str(key)) for key in (1, 2, 101, 102, 104)) for form in [
+        "SELECT id, 9 / amount, note::int FROM orders WHERE id = {n}",
+        "SELECT sum(amount + 1), count(*) FROM orders WHERE id BETWEEN {n} AND {n} + 9 AND note::int > 0",
+        "SELECT o.id, 9 / r.amount FROM orders o LEFT JOIN {r} r ON r.id = o.id + {n} WHERE o.id = 1",
+    ]],
     "Write": WRITES,
     "Merge": MERGES,
     "Subscribe": ["BEGIN; DECLARE c CURSOR FOR SUBSCRIBE (SELECT * FROM {q} s (n)); FETCH 1 FROM c", "!SUBSCRIBE orders AS OF LSN ('seen ' || {q})"],

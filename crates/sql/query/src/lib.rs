@@ -29,6 +29,7 @@
 //! - Ranges, `hstore`, network addresses and vectors: `typing/captured_types`. The order of enums in views: `enum_orders`.
 //! - Which rows `FOR UPDATE` and `FOR SHARE` lock: `row_locks`.
 //! - `FETCH FIRST … WITH TIES`: `bind/with_ties`. `GROUP BY` a primary key: `rewrite/scopes/grouping_keys`.
+//! - Which constants become the parameters of a shared plan: `open_constants`.
 //! - The limits of nested views: `bind/expansion`.
 //! - Time windows: `parse/time_windows`. `now()` in views: `time/clock`.
 //! - Which rows are final, and `EMIT ON WINDOW CLOSE`: `time/finality` and `time/emit`.
@@ -55,6 +56,7 @@ mod interruption;
 mod json_shapes;
 mod names;
 mod one_relation;
+mod open_constants;
 mod optimize;
 mod parse;
 mod physical;
@@ -95,17 +97,19 @@ pub use interruption::{check_interruption, interrupted};
 pub use json_shapes::json_shapes;
 pub use names::{Named, Names, Versions};
 pub use one_relation::{context_of_rows, is_row_by_row, over_scan, select_from_rows};
+pub use open_constants::{ConstantPlace, compared_types, replace_constants, with_session_parameters};
 pub use parse::as_of::{AsOf, cut_as_of};
 pub use parse::column_names::{columns_of, with_column_names, written_like};
 pub use parse::create_function::CreateFunction;
 pub use parse::create_policy::{CreatePolicy, PolicyClauses, PolicyCommand, PolicyCondition};
 pub use parse::create_view::{CreateView, view_options};
 pub use parse::operator_chains::STACK_BYTES;
+pub use parse::print::printed_query;
 pub use parse::role_name::RoleName;
 pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_list, parse_statement, parse_with};
 pub use query_memory::QueryMemory;
 pub use rewrite::{cast_parameters, column_names, output_name, print_catalog_vectors, without_marks};
-pub use row_filter::{RowFilter, with_lookup};
+pub use row_filter::{RowFilter, over_input, with_lookup};
 pub use row_locks::{KeyedQuery, LOCKED_PREFIX, LockableTable, LockedTable, RowLocks, misplaced_lock, take_row_locks};
 pub use scope::{SchemaSearch, apply_scope, function_names, relation_names, scope_in_path, with_public_schema};
 pub use settings::QuerySettings;

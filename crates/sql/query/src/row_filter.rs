@@ -87,7 +87,7 @@ pub fn with_lookup(plan: LogicalPlan, terms: Vec<Expr>) -> Result<LogicalPlan> {
 }
 
 /// The same condition on the first input of `plan`, if omitting the other rows of that input changes no needed row.
-fn over_input(term: Expr, plan: &LogicalPlan) -> Option<Expr> {
+pub fn over_input(term: Expr, plan: &LogicalPlan) -> Option<Expr> {
     let input_column = |column: &Column| match plan {
         LogicalPlan::TableScan(scan) => scan.fetch.is_none().then(|| column.clone()),
         LogicalPlan::Filter(_) => Some(column.clone()),

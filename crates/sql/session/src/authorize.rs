@@ -108,6 +108,7 @@ pub(crate) fn authorize_statement(
         // They are checked when their objects and roles are known.
         Kind::Grant(_) | Kind::Role(_) => Ok(()),
         Kind::Query(_)
+        | Kind::Shaped(_)
         | Kind::Explain { .. }
         | Kind::Subscribe(_)
         | Kind::Copy(_)

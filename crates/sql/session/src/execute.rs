@@ -38,6 +38,7 @@ pub(crate) mod scheduled_view;
 pub(crate) mod schema;
 pub(crate) mod session_state;
 pub(crate) mod setting;
+pub(crate) mod shared_query;
 pub(crate) mod show;
 pub(crate) mod sink;
 pub(crate) mod source;

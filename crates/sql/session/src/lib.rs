@@ -43,5 +43,6 @@ pub use execute::answer::{Answer, Described, RowsTag};
 pub use execute::copy_in::CopyIn;
 pub use execute::subscription::LiveQuery;
 pub use execute::subscription::event::LiveEvent;
+pub use plan::shared_plans::SharedPlanCounts;
 pub use session::Session;
 pub use session::engine::Sql;

@@ -4,6 +4,8 @@
 //! `inputs` records it. `catalog` has the system relations, and `functions` the functions that depend on the session. These
 //! two and `names` are recursive: a query can name a system relation, which plans the views whose columns it lists.
 //!
+//! A short plan can serve all sessions: see `shared_plan`, its `session_values`, and the cache `shared_plans`.
+//!
 //! A plan cannot run until it has passed `checked`, which uses `applied_policies` and `captured_columns`.
 
 pub(crate) mod applied_policies;
@@ -17,6 +19,9 @@ pub(crate) mod maintained_names;
 pub(crate) mod names;
 pub(crate) mod policies;
 pub(crate) mod row_locks;
+pub(crate) mod session_values;
+pub(crate) mod shared_plan;
+pub(crate) mod shared_plans;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -31,7 +36,7 @@ use datafusion::sql::sqlparser::ast::Query;
 use daybook_handle::DefinitionKind;
 use daybook_query::{
     QueryContext, SqlError, cast_parameters, print_catalog_vectors, result_columns, to_sql_error, transform_plan,
-    visit_plan_expressions,
+    visit_plan_expressions, with_session_parameters,
 };
 use daybook_sql_catalog::SqlCatalog;
 use daybook_statement::query::{PARAMETERS_MAX, give_position};
@@ -49,7 +54,7 @@ use crate::plan::functions::signal_backend::refuse_misplaced_calls;
 use crate::plan::inputs::{PlanTopics, Uses};
 use crate::plan::names::SessionNames;
 use crate::plan::row_locks::LockingQueries;
-use crate::scan::key_lookup::KeyLookup;
+use crate::scan::short_plan::ShortPlan;
 
 /// Maximum cached plans per session.
 const PLANS_MAX: usize = 256;
@@ -190,13 +195,18 @@ pub(crate) fn plan(
         Some(select) => context.plan(&select),
         None => Err(locate(error)),
     };
-    let plan = context.plan_query(parsed.clone(), &known).or_else(without_rows)?;
+    let plan_typed = |query: Query, known: &[Option<FieldRef>]| {
+        let plan = context.plan_query(query, known)?;
+        let Some(session) = &names.session_parameters else { return Ok(plan) };
+        with_session_parameters(plan, session.clock)
+    };
+    let plan = plan_typed(parsed.clone(), &known).or_else(without_rows)?;
     let (plan, parameters) = match types(&plan, known)? {
         (parameters, true) => (plan, parameters),
         // Unresolved parameters default to text, as in PostgreSQL. Plan again, because other types may depend on them.
         (parameters, false) => {
             let known: Vec<_> = parameters.iter().cloned().map(Some).collect();
-            (context.plan_query(parsed, &known).map_err(locate)?, parameters)
+            (plan_typed(parsed, &known).map_err(locate)?, parameters)
         }
     };
     let uses = names.uses();
@@ -219,7 +229,7 @@ pub(crate) fn plan(
             (context.optimize(&plan)?, output::schema(plan.schema().as_arrow()))
         }
     };
-    let lookup = KeyLookup::compile(&plan, &parameters, &context);
+    let short = names.settings.fast_path().then(|| ShortPlan::compile(&plan, &parameters, &context)).flatten();
     let captured = CapturedInputs::of(&uses.definitions, &names.definitions);
     let policies = AppliedPolicies::of(names, &roles);
     let definitions = Arc::clone(&names.definitions);
@@ -227,7 +237,7 @@ pub(crate) fn plan(
     let expanded = used.filter(|used| used.kind == DefinitionKind::View || names.from_log);
     let columns_of_views = CapturedColumns::read_by(expanded, &definitions);
     Ok(Planned {
-        operators: UncheckedPlan::new(plan, lookup, names.policy_context.is_inspected),
+        operators: UncheckedPlan::new(plan, short, names.policy_context.is_inspected),
         schema,
         parameters,
         topics: Arc::new(PlanTopics::of(&uses, &definitions)),
@@ -247,8 +257,7 @@ pub(crate) fn plan(
 
 /// The parameter types known before planning, from the client and from casts.
 pub(crate) fn known(context: &QueryContext, query: &Query, given: &[Option<DataType>]) -> Vec<Option<FieldRef>> {
-    let mut known: Vec<_> =
-        given.iter().map(|kind| kind.clone().map(|kind| Arc::new(Field::new("", kind, true)))).collect();
+    let mut known = fields_of(given);
     for (number, sql_type) in cast_parameters(query) {
         if (1..=PARAMETERS_MAX).contains(&number) {
             known.resize(known.len().max(number), None);
@@ -259,6 +268,10 @@ pub(crate) fn known(context: &QueryContext, query: &Query, given: &[Option<DataT
         }
     }
     known
+}
+
+fn fields_of(given: &[Option<DataType>]) -> Vec<Option<FieldRef>> {
+    given.iter().map(|kind| kind.clone().map(|kind| Arc::new(Field::new("", kind, true)))).collect()
 }
 
 /// The types of all parameters, and whether each was given or inferred.

@@ -52,8 +52,9 @@ pub(crate) const GONE: &str = sqlstate::INVALID_PARAMETER_VALUE;
 pub(crate) struct Reader<'a> {
     pub privileges: &'a Privileges,
     pub settings: &'a Settings,
-    pub at: &'a ReadAt,
-    pub context: &'a QueryContext,
+    pub at: &'a Arc<ReadAt>,
+    /// `None` for a shared plan, which never gets a physical plan.
+    pub context: Option<&'a QueryContext>,
     /// The position of the open transaction, if it has one already.
     pub snapshot: Option<&'a Cut>,
     /// Whether the client has chosen that position with AS OF.
@@ -65,7 +66,7 @@ pub(crate) struct Reader<'a> {
 
 /// A query whose position is chosen.
 pub(crate) enum Positioned {
-    /// The result of a lookup by key.
+    /// The result of a short plan.
     Found(RecordBatch),
     Plan(Arc<dyn ExecutionPlan>),
 }
@@ -113,7 +114,7 @@ impl Reader<'_> {
             self.at.may_plan_again.store(self.earliest.is_some(), Ordering::Relaxed);
             self.at.is_past.store(is_past, Ordering::Relaxed);
             self.at.allows_partial_history.store(self.settings.partial_history(), Ordering::Relaxed);
-            prepare_tables(planned, cut.lsn).await;
+            prepare_tables(planned, self.at, cut.lsn).await;
 
             let expects_unfit_rows = can_have_unfit_rows(planned);
             match self.prepare(planned, checked, parameters).await {
@@ -180,14 +181,22 @@ impl Reader<'_> {
         checked: CheckedPlan<'_>,
         parameters: &[ScalarValue],
     ) -> Result<Positioned, SqlError> {
-        let context = self.context;
-        if let Some(lookup) = checked.lookup
-            && let Some(rows) = lookup.rows(checked.lsn, parameters)
-        {
-            lookup.note_range(self.at);
-            return Ok(Positioned::Found(rows));
+        if let Some(short) = checked.short {
+            let rows = match self.at.is_writing() {
+                true => Box::pin(short.rows_with_writes(&self.privileges.shared, self.at, parameters)).await,
+                false => short.stored_rows(checked.lsn, parameters),
+            };
+            if let Some(rows) = rows {
+                // EXPLAIN does not use shared plans.
+                self.context.inspect(|_| short.note_indexes(self.at));
+                return Ok(Positioned::Found(rows));
+            }
         }
-        let bound = bind(planned, checked.plan, parameters)?;
+
+        let Some((plan, context)) = checked.plan.zip(self.context) else {
+            return Err(SqlError::unsupported("a shared plan cannot run this query"));
+        };
+        let bound = bind(planned, plan, parameters)?;
         let bound = if planned.uses.replays { with_ordered_scans(bound)? } else { bound };
         let has_failures =
             planned.uses.views.iter().any(|(_, view)| view.fails_at(checked.lsn)) || can_have_unfit_rows(planned);
@@ -218,12 +227,16 @@ impl Positioned {
 }
 
 /// The scans wait for their tables one after another, so a later table must not skip `lsn` meanwhile.
-async fn prepare_tables(planned: &Planned, lsn: Lsn) {
+async fn prepare_tables(planned: &Planned, at: &ReadAt, lsn: Lsn) {
     if planned.uses.tables.len() > 1 {
         planned.uses.tables.iter().for_each(|table| table.stop_at(lsn));
     }
-    // If the lookup fails, the scan reports the reason.
-    if let Some(table) = planned.operators.lookup_table() {
+    // A session that writes finds keys without waiting for the stored rows.
+    if at.is_writing() {
+        return;
+    }
+    for table in planned.operators.short_tables() {
+        // If this fails, the scan reports the reason.
         let _ = table.reach_rows(lsn).await;
     }
 }

@@ -3,17 +3,20 @@
 //! A scan knows nothing of users. Only `plan/names.rs` gives one to a query, after it has checked the right to read it.
 //!
 //! - `relations` has the providers. They use `table_scan`, `stored_scan`, `removed_rows` and `row_versions`.
-//! - `index_scan`, `key_lookup`, `table_lookup` and `row_steps` read a few rows by a key or an index.
+//! - `index_scan` and `table_lookup` read a few rows by a key or an index.
+//! - `short_plan` runs a whole plan whose scans all do that. It uses `row_steps`, `computed` and `join_sides`.
 //! - `scan_error` and `as_of_removed_records` report a position that cannot be read.
 
 pub(crate) mod as_of_removed_records;
+pub(crate) mod computed;
 pub(crate) mod index_scan;
-pub(crate) mod key_lookup;
+pub(crate) mod join_sides;
 pub(crate) mod relations;
 pub(crate) mod removed_rows;
 pub(crate) mod row_steps;
 pub(crate) mod row_versions;
 pub(crate) mod scan_error;
+pub(crate) mod short_plan;
 pub(crate) mod stored_scan;
 pub(crate) mod table_lookup;
 pub(crate) mod table_scan;

@@ -35,6 +35,7 @@ use crate::execute::cursor::Cursor;
 use crate::execute::prepared_statements::PreparedStatements;
 use crate::execute::session_state::SessionState;
 use crate::execute::setting::end_settings;
+use crate::execute::shared_query;
 use crate::execute::sink::declare_configured_sink;
 use crate::execute::transaction::roll_back;
 use crate::execute::write::copy_in::{add_copied_rows, complete_copy};
@@ -65,7 +66,7 @@ impl Session {
 
         // The text is not shown yet, because it can contain a password.
         let running = self.start_work(Arc::default());
-        let split = || Statement::split(text, &self.state.shared.options.source_kinds);
+        let split = || shared_query::parse(&self.state, text);
         let statements = running.account.poll(|| self.state.client.account.keep(split));
         running.check().and(statements)
     }

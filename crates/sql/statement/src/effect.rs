@@ -53,6 +53,7 @@ impl Statement {
             Kind::Execute { name, .. } => prepared.get(name).map_or(Effect::Reads, |found| found.effect(prepared)),
             // EXPLAIN ANALYZE runs only queries.
             Kind::Query(_)
+            | Kind::Shaped(_)
             | Kind::Copy(_)
             | Kind::Explain { .. }
             | Kind::ExplainView(_)

@@ -21,6 +21,7 @@ mod rename;
 mod role;
 mod role_limit;
 mod setting;
+mod shape;
 mod show;
 mod source;
 mod subscribe;
@@ -54,6 +55,7 @@ pub use rename::Rename;
 pub use role::{Password, RoleOptions, RoleStatement};
 pub use role_limit::limit_text;
 pub use setting::SettingStatement;
+pub use shape::{Constant, Shape, ShapedQuery};
 pub use show::{Show, Shown};
 pub use source::TableOfSource;
 pub use subscribe::Subscribe;
@@ -79,6 +81,8 @@ pub struct Statement {
 pub enum Kind {
     Empty,
     Query(QueryStatement),
+    /// A query that a client has sent alone, and that can have a shared plan.
+    Shaped(ShapedQuery),
     Subscribe(Subscribe),
     Explain {
         analyze: bool,

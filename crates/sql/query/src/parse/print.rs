@@ -7,10 +7,14 @@
 use std::fmt::Display;
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{Expr, Ident, Select, UnaryOperator, Value, VisitMut};
+use datafusion::sql::sqlparser::ast::{Expr, Ident, Query, Select, UnaryOperator, Value, VisitMut};
 
 use crate::SqlError;
 use crate::walk::ast::{Pass, walk};
+
+pub fn printed_query(query: &Query) -> String {
+    printed(query)
+}
 
 pub(crate) fn printed<T: Clone + Display + VisitMut>(node: &T) -> String {
     let mut escaped = node.clone();

@@ -117,9 +117,10 @@ fn guard(expr: Expr, outer: &[Expr], schema: &DFSchema) -> Result<Transformed<Ex
         Ok(child)
     }))?;
     guarded.transform_data(|mut expr| {
-        // The cast of a parameter must remain a constant, so that an index can use it.
-        if matches!(&expr, Expr::ScalarFunction(call) if call.name() == CAPTURED_INPUT) && !expr.any_column_refs() {
-            guards.retain(|condition| !condition.any_column_refs());
+        // PostgreSQL computes a call on parameters before it reads rows. It must stay a constant, so that an index can use it.
+        let is_input = matches!(&expr, Expr::ScalarFunction(call) if call.name() == CAPTURED_INPUT);
+        if is_fallible(&expr, schema) && !expr.any_column_refs() && (is_input || has(&expr, &is_parameter)) {
+            guards.retain(|guard| !guard.any_column_refs());
         }
         let first = match (is_fallible(&expr, schema), &mut expr) {
             (true, Expr::ScalarFunction(call)) => call.args.first_mut(),
@@ -137,6 +138,10 @@ fn guard(expr: Expr, outer: &[Expr], schema: &DFSchema) -> Result<Transformed<Ex
         }
         Ok(Transformed::no(expr))
     })
+}
+
+fn is_parameter(expr: &Expr) -> bool {
+    matches!(expr, Expr::Placeholder(_))
 }
 
 fn is_guard(expr: &Expr) -> bool {

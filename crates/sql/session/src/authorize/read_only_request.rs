@@ -35,7 +35,7 @@ impl ReadAt {
 
 fn only_reads(kind: &Kind) -> bool {
     match kind {
-        Kind::Query(_) | Kind::ExplainView(_) | Kind::Show(_) => true,
+        Kind::Query(_) | Kind::Shaped(_) | Kind::ExplainView(_) | Kind::Show(_) => true,
         Kind::Setting(setting) => matches!(setting, SettingStatement::Show(_) | SettingStatement::ShowAll),
         Kind::Explain { analyze, statement, .. } => !analyze || only_reads(statement),
         _ => false,

@@ -125,6 +125,12 @@ impl ReadAt {
         self.cut.lock().clone().unwrap_or_else(Cut::empty)
     }
 
+    /// Whether a statement that writes is running, or the open transaction has written.
+    pub fn is_writing(&self) -> bool {
+        let has_written = self.writes.lock().is_some();
+        has_written || self.written.lock().is_some()
+    }
+
     pub fn lsn(&self) -> Lsn {
         self.cut.lock().as_ref().map_or(Lsn(0), |cut| cut.lsn)
     }

@@ -1,15 +1,19 @@
 //! Session settings, their defaults, and which of them are reported to clients.
 
+mod time_zone;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use datafusion::arrow::array::timezone::Tz;
 use daybook_command::Stage;
 use daybook_query::{QuerySettings, SqlError};
 use daybook_statement::ROLE;
 use daybook_text::sqlstate;
 use serde::{Deserialize, Serialize};
+
+pub(crate) use self::time_zone::checked_time_zone;
+use self::time_zone::zone;
 
 /// The setting that shows the mode of the transaction.
 pub(crate) const TRANSACTION_READ_ONLY: &str = "transaction_read_only";
@@ -127,6 +131,12 @@ const ROWS: &[Row] = &[
         "8192",
         Kind::Integer { min: 1, max: 8192 },
         "How many rows a query processes at a time. Small values are for tests.",
+    ),
+    row(
+        "daybook.fast_path",
+        "on",
+        Kind::Boolean,
+        "Run queries that read a few rows by keys or indexes without planning each execution. Off is for tests.",
     ),
     row(
         "daybook.lsn",
@@ -436,6 +446,15 @@ impl Settings {
         self.values.get("daybook.token").map_or("", String::as_str)
     }
 
+    pub fn fast_path(&self) -> bool {
+        self.values.get("daybook.fast_path").is_some_and(|value| value == "on")
+    }
+
+    /// The values of the settings that decide what a query means. Sessions share a plan only if they are equal.
+    pub fn of_planning(&self) -> [&str; 3] {
+        ["TimeZone", "search_path", "row_security"].map(|name| self.values.get(name).map_or("", String::as_str))
+    }
+
     /// The settings that affect planning.
     pub fn query(&self, user: &str, database: &str) -> QuerySettings {
         let defaults = QuerySettings::default();
@@ -543,46 +562,4 @@ fn milliseconds(text: &str) -> Option<u64> {
         _ => return None,
     };
     number.parse::<u64>().ok()?.checked_mul(factor)
-}
-
-/// The option `time_zone` of a materialized view, as Arrow names it. An offset with a sign is east of Greenwich, as
-/// `SHOW TimeZone` writes it.
-pub(crate) fn checked_time_zone(text: &str) -> Result<String, SqlError> {
-    let is_offset = text.starts_with(['+', '-']) && text.parse::<Tz>().is_ok();
-    zone(text).or_else(|| is_offset.then(|| text.to_owned())).ok_or_else(|| {
-        SqlError::invalid_parameter(format!("time_zone: {text:?} is not a time zone"))
-            .with_hint("use a name of the IANA database, such as Europe/Berlin")
-    })
-}
-
-/// The zone as Arrow names it.
-fn zone(text: &str) -> Option<String> {
-    let text = text.trim();
-    if ["utc", "gmt", "z", "zulu", "etc/utc", "uct"].contains(&text.to_ascii_lowercase().as_str()) {
-        return Some("UTC".to_owned());
-    }
-    if let Ok(hours) = text.parse::<i8>() {
-        return (-15..=15)
-            .contains(&hours)
-            .then(|| format!("{}{:02}:00", if hours < 0 { '-' } else { '+' }, hours.abs()));
-    }
-    // PostgreSQL reads `+02:00` as west of Greenwich, and Arrow as east.
-    if text.starts_with(['+', '-']) && text.contains(|digit| matches!(digit, '1'..='9')) {
-        return None;
-    }
-    if text.parse::<Tz>().is_ok() {
-        return Some(text.to_owned());
-    }
-    // Accept zone names with different letter case, such as Europe/berlin.
-    let titled: String = text
-        .split('/')
-        .map(|part| {
-            let mut letters = part.chars();
-            letters.next().map_or(String::new(), |first| {
-                first.to_uppercase().chain(letters.flat_map(char::to_lowercase)).collect()
-            })
-        })
-        .collect::<Vec<_>>()
-        .join("/");
-    titled.parse::<Tz>().is_ok().then_some(titled)
 }

@@ -16,6 +16,7 @@ use daybook_statement::query::types_of;
 use daybook_statement::{CopyOut, Kind, Modes, QueryStatement};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
+use daybook_view::ViewHandle;
 use futures::TryStreamExt;
 
 use super::own_changes::with_own_changes;
@@ -38,7 +39,7 @@ use crate::execute::write::lock_rows::locked_rows;
 use crate::plan::frame_offsets::with_frame_offsets;
 use crate::plan::row_locks::plan_with_locks;
 use crate::plan::{Planned, plan};
-use crate::read::choose_read_lsn::{SOURCES_TOKEN, nearest, token_lsn};
+use crate::read::choose_read_lsn::{SOURCES_TOKEN, last_common, nearest, token_lsn};
 use crate::read::{GONE, Positioned, Reader, omitted_records};
 use crate::scan::as_of_removed_records::PastRead;
 
@@ -54,7 +55,18 @@ pub(crate) async fn select(
     query: &QueryStatement,
     parameters: &[ScalarValue],
 ) -> Result<Answer, SqlError> {
-    let mut planned = planned_for_client(session, kind, query, parameters).await?;
+    let planned = planned_for_client(session, kind, query, parameters).await?;
+    select_planned(session, planned, kind, query, parameters).await
+}
+
+/// `planned` comes from [`planned_for_client`].
+pub(super) async fn select_planned(
+    session: &mut SessionState,
+    mut planned: Arc<Planned>,
+    kind: &Arc<Kind>,
+    query: &QueryStatement,
+    parameters: &[ScalarValue],
+) -> Result<Answer, SqlError> {
     let copy = planned.lacks_frame_offsets.then(|| with_frame_offsets(query, parameters)).transpose()?;
     let (kind, query) = copy.as_ref().map_or((kind, query), |(kind, query)| (kind, query));
     if copy.is_some() {
@@ -236,17 +248,14 @@ pub(super) async fn unlocked_rows(
 ) -> Result<(Arc<Planned>, Rows), SqlError> {
     assert!(planned.locking.is_none(), "these rows would not be locked");
     let wanted = requested_position(session, query.as_of.as_ref(), parameters).await?;
-    session.shared.awaited_sources.start(session.shared.shard.applied());
-    let is_plain_read = matches!(purpose, Purpose::Read) && !wanted.is_as_of();
-    let earliest = if is_plain_read { earliest_lsn(session, &planned) } else { None };
-    if earliest.is_some() {
-        session.token_lsn_min = session.token_lsn_min.max(session.last_lsn.unwrap_or_default());
-    }
+    let earliest = begin_read(session, &planned, wanted, &purpose);
 
     let inputs = match remote_inputs(session, &planned, query)? {
         Some(inputs) => inputs,
         None => {
-            if let Some(rows) = look_up_now(session, &planned, parameters, wanted) {
+            if let Some(lsn) = current_lsn(session, &planned, wanted)
+                && let Some(rows) = short_rows_now(session, &planned, parameters, lsn)
+            {
                 report_rejected(session, &planned);
                 return Ok((planned, output::one(rows)));
             }
@@ -263,6 +272,22 @@ pub(super) async fn unlocked_rows(
     let rows = Box::pin(forward_query(session, &planned, statement, purpose)).await?;
     session.reads.note(&planned, session.last_lsn.unwrap_or_default());
     Ok((planned, rows))
+}
+
+/// Records that the session begins to read. Returns the result of [`earliest_lsn`] if the query may omit any changes.
+pub(super) fn begin_read(
+    session: &mut SessionState,
+    planned: &Planned,
+    wanted: RequestedPosition,
+    purpose: &Purpose,
+) -> Option<Lsn> {
+    session.shared.awaited_sources.start(session.shared.shard.applied());
+    let is_plain_read = matches!(purpose, Purpose::Read) && !wanted.is_as_of();
+    let earliest = if is_plain_read { earliest_lsn(session, planned) } else { None };
+    if earliest.is_some() {
+        session.token_lsn_min = session.token_lsn_min.max(session.last_lsn.unwrap_or_default());
+    }
+    earliest
 }
 
 /// The LSN that a query must include even if it omits recent changes of sources. `None` if the session lets it omit none.
@@ -373,31 +398,39 @@ fn past_read(shared: &EngineContext, settings: &Settings, at: &ReadAt, is_rebuil
     PastRead { shard, cut: at.cut(), relations, is_rebuild, notices }
 }
 
-/// The result of a lookup by key that neither has to wait nor needs a cut of the log.
-fn look_up_now(
-    session: &mut SessionState,
-    planned: &Planned,
-    parameters: &[ScalarValue],
-    wanted: RequestedPosition,
-) -> Option<RecordBatch> {
-    let lsn = planned.operators.latest_lookup_lsn().filter(|_| !session.transaction.keeps_snapshot())?;
-    match wanted {
-        RequestedPosition::AtLeast(min) if (min..=session.shared.shard.applied()).contains(&lsn) => {}
-        RequestedPosition::Available => {}
-        _ => return None,
-    }
-    if !session.reads.delayed_views(&session.shared, planned, lsn).is_empty() {
+/// The LSN at which a short plan can run without waiting, and without a cut of the log.
+pub(super) fn current_lsn(session: &SessionState, planned: &Planned, wanted: RequestedPosition) -> Option<Lsn> {
+    if !planned.operators.is_short() || session.transaction.keeps_snapshot() || session.at.is_writing() {
         return None;
     }
 
-    let lookup = planned.check(&session.privileges, &session.at, lsn, false).ok()?.lookup?;
-    let rows = output::convert(&planned.schema, &lookup.rows(lsn, parameters)?).ok()?;
+    let inputs = planned.uses.stored();
+    let lowest = inputs.clone().map(ViewHandle::latest).min()?;
+    // An input that combines steps can have skipped the LSN of another one.
+    let lsn = if inputs.clone().count() > 1 { last_common(inputs, lowest)? } else { lowest };
+    let is_wanted = match wanted {
+        RequestedPosition::AtLeast(min) => (min..=session.shared.shard.applied()).contains(&lsn),
+        RequestedPosition::Available => true,
+        _ => false,
+    };
+    (is_wanted && session.reads.delayed_views(&session.shared, planned, lsn).is_empty()).then_some(lsn)
+}
+
+/// The result of a short plan at its [`current_lsn`].
+pub(super) fn short_rows_now(
+    session: &mut SessionState,
+    planned: &Planned,
+    parameters: &[ScalarValue],
+    lsn: Lsn,
+) -> Option<RecordBatch> {
+    let short = planned.check(&session.privileges, &session.at, lsn, false).ok()?.short?;
+    let rows = output::convert(&planned.schema, &short.stored_rows(lsn, parameters)?).ok()?;
     session.last_lsn = Some(lsn);
     session.reads.note(planned, lsn);
     Some(rows)
 }
 
-fn report_rejected(session: &SessionState, planned: &Planned) {
+pub(super) fn report_rejected(session: &SessionState, planned: &Planned) {
     for (name, view) in &planned.uses.views {
         if view.has_erased_rows() {
             session.at.notices.push(omitted_records::of_erased_rows(name));
@@ -418,6 +451,18 @@ fn report_rejected(session: &SessionState, planned: &Planned) {
 pub(super) async fn position_query(
     session: &mut SessionState,
     context: &QueryContext,
+    planned: &Planned,
+    parameters: &[ScalarValue],
+    wanted: RequestedPosition,
+    earliest: Option<Lsn>,
+) -> Result<Positioned, SqlError> {
+    position_with(session, Some(context), planned, parameters, wanted, earliest).await
+}
+
+/// Like [`position_query`]. Without a `context`, it fails unless the short plan gives the result.
+pub(super) async fn position_with(
+    session: &mut SessionState,
+    context: Option<&QueryContext>,
     planned: &Planned,
     parameters: &[ScalarValue],
     wanted: RequestedPosition,
@@ -445,7 +490,7 @@ async fn note_source_status(session: &mut SessionState) {
     session.reads.seen.note_all(shard.applied());
 }
 
-fn reader<'a>(session: &'a SessionState, context: &'a QueryContext) -> Reader<'a> {
+fn reader<'a>(session: &'a SessionState, context: Option<&'a QueryContext>) -> Reader<'a> {
     let SessionState { privileges, settings, at, transaction, .. } = session;
     Reader {
         privileges,
@@ -530,7 +575,7 @@ pub(crate) async fn row_of(session: &mut SessionState, query: &QueryStatement) -
         let latest = RequestedPosition::AtLeast(session.shared.shard.applied());
         position_query(session, &context, &planned, &[], latest, None).await
     } else {
-        reader(session, &context).without_position(&planned).await
+        reader(session, Some(&context)).without_position(&planned).await
     };
 
     let rows = output::rows(&planned.schema, positioned?.rows(&context)?, None);

@@ -23,6 +23,7 @@ use crate::execute::cursor::Cursors;
 use crate::execute::open_transaction::{SettingsAtEnd, Transaction};
 use crate::plan::Plans;
 use crate::plan::names::SessionNames;
+use crate::plan::shared_plans::SharedPlans;
 use crate::read::earlier_lsn::SessionReads;
 use crate::resolve::Resolver;
 use crate::resolve::search_path::SearchPath;
@@ -39,6 +40,8 @@ pub(crate) struct SessionState {
     pub request: RequestState,
     pub at: Arc<ReadAt>,
     pub plans: Plans,
+    /// Those of the engine, if the session is a client's.
+    pub shared_plans: Arc<SharedPlans>,
     pub cursors: Cursors,
     /// The LSN of the last result.
     pub last_lsn: Option<Lsn>,
@@ -81,6 +84,7 @@ impl SessionState {
             request: RequestState::default(),
             at: Arc::default(),
             plans: Plans::default(),
+            shared_plans: Arc::default(),
             cursors: Cursors::default(),
             last_lsn: None,
             token_lsn_min: Lsn(0),

@@ -15,13 +15,16 @@ use crate::plan::names::SessionNames;
 pub(crate) struct AppliedPolicies {
     /// The relations and views of the query, as they were when it was planned.
     used: Vec<Arc<CatalogItem>>,
-    /// By the name of a user and that of a relation.
-    applied: Vec<(String, String, Vec<Arc<CatalogItem>>)>,
+    applied: Vec<PoliciesOfRelation>,
     /// Whether roles can have changed during the planning, so that the plan can have other policies than `applied`.
     is_uncertain: bool,
     /// What the conditions of `applied` read.
     pub columns: CapturedColumns,
 }
+
+/// The owner of a view, the name of a relation, and its policies for that owner. Without an owner they are those of the user,
+/// whose name is omitted so that users with the same policies can share a plan.
+type PoliciesOfRelation = (Option<String>, String, Vec<Arc<CatalogItem>>);
 
 impl AppliedPolicies {
     /// Records which policies apply to the query that was planned with `names`. `roles` is the state from before the
@@ -52,11 +55,7 @@ impl AppliedPolicies {
     }
 }
 
-fn applied(
-    user: &Identity,
-    definitions: &SqlCatalog,
-    used: &[Arc<CatalogItem>],
-) -> Vec<(String, String, Vec<Arc<CatalogItem>>)> {
+fn applied(user: &Identity, definitions: &SqlCatalog, used: &[Arc<CatalogItem>]) -> Vec<PoliciesOfRelation> {
     // After a rename, a query can continue with the definition or with the next holder of its name.
     let current = || {
         used.iter().flat_map(|old| {
@@ -72,9 +71,9 @@ fn applied(
     let owners = current().filter(|view| view.kind == DefinitionKind::View).filter_map(|view| owner_of(view, user));
     let mut applied = Vec::new();
     for owner in owners.map(Some).chain([None]) {
-        let name = owner.as_ref().unwrap_or(user).current_user();
+        let name = owner.as_ref().map(|owner| owner.current_user().to_owned());
         applied.extend(current().filter_map(|relation| {
-            Some((name.to_owned(), relation.name.clone(), policies_for(user, owner.as_ref(), definitions, relation)?))
+            Some((name.clone(), relation.name.clone(), policies_for(user, owner.as_ref(), definitions, relation)?))
         }));
     }
     applied

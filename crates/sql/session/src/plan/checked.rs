@@ -24,22 +24,23 @@ use crate::authorize::privileges::Privileges;
 use crate::authorize::privileges::readable::Readable;
 use crate::authorize::row_security::changed_restrictions;
 use crate::context::read_at::ReadAt;
-use crate::scan::key_lookup::KeyLookup;
+use crate::scan::short_plan::ShortPlan;
 
 /// The operators of a plan. The fields are private, so that no other module can run them.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct UncheckedPlan {
-    plan: LogicalPlan,
-    /// Replaces the plan if the query reads a few rows of one relation by its key or an index.
-    lookup: Option<KeyLookup>,
+    /// `None` in a shared plan.
+    plan: Option<LogicalPlan>,
+    /// Runs in its place if the query reads a few rows by keys or indexes.
+    short: Option<Arc<ShortPlan>>,
     /// Whether it was planned without its row policies, only to find its inputs and columns.
     is_inspected: bool,
 }
 
 /// A plan that its user may run at `lsn`.
 pub(crate) struct CheckedPlan<'a> {
-    pub plan: &'a LogicalPlan,
-    pub lookup: Option<&'a KeyLookup>,
+    pub plan: Option<&'a LogicalPlan>,
+    pub short: Option<&'a ShortPlan>,
     pub lsn: Lsn,
 }
 
@@ -52,23 +53,27 @@ pub(crate) enum InputRefusal {
 }
 
 impl UncheckedPlan {
-    pub(super) fn new(plan: LogicalPlan, lookup: Option<KeyLookup>, is_inspected: bool) -> Self {
-        Self { plan, lookup, is_inspected }
+    pub(super) fn new(plan: LogicalPlan, short: Option<ShortPlan>, is_inspected: bool) -> Self {
+        Self { plan: Some(plan), short: short.map(Arc::new), is_inspected }
     }
 
-    /// If the plan is a lookup, the latest LSN at which it can read without waiting.
-    pub fn latest_lookup_lsn(&self) -> Option<Lsn> {
-        Some(self.lookup.as_ref()?.view.latest())
+    /// Omits the logical plan, whose scans and functions refer to one session.
+    pub(super) fn only_short(&self) -> Self {
+        Self { plan: None, short: self.short.clone(), is_inspected: self.is_inspected }
     }
 
-    /// If the plan is a lookup in a table, that table.
-    pub fn lookup_table(&self) -> Option<&TableHandle> {
-        self.lookup.as_ref()?.table()
+    pub fn is_short(&self) -> bool {
+        self.short.is_some()
+    }
+
+    /// If the plan is short, the tables that it reads.
+    pub fn short_tables(&self) -> impl Iterator<Item = &TableHandle> {
+        self.short.iter().flat_map(|short| short.tables())
     }
 
     /// The operators as `EXPLAIN VERBOSE` shows them.
     pub fn description(&self) -> String {
-        self.plan.display_indent_schema().to_string()
+        self.plan.as_ref().map(|plan| plan.display_indent_schema().to_string()).unwrap_or_default()
     }
 }
 
@@ -82,7 +87,7 @@ impl Planned {
         lsn: Lsn,
         is_past: bool,
     ) -> Result<CheckedPlan<'_>, SqlError> {
-        let UncheckedPlan { plan, lookup, is_inspected } = &self.operators;
+        let UncheckedPlan { plan, short, is_inspected } = &self.operators;
         assert!(!is_inspected, "a plan without its row policies must not run");
         self.authorize_past(privileges, is_past)?;
 
@@ -100,7 +105,7 @@ impl Planned {
         ) {
             Ok(()) => {
                 self.check_values(&current, lsn, is_past)?;
-                Ok(CheckedPlan { plan, lookup: lookup.as_ref(), lsn })
+                Ok(CheckedPlan { plan: plan.as_ref(), short: short.as_deref(), lsn })
             }
             Err(InputRefusal::Denied(readable)) => Err(privileges.deny_read(&readable)),
             Err(InputRefusal::Stopped(error)) => Err(error),

@@ -30,6 +30,7 @@ use crate::context::written_rows::written_relation;
 use crate::plan::catalog;
 use crate::plan::inputs::Uses;
 use crate::plan::policies::PolicyContext;
+use crate::plan::session_values::SessionParameters;
 use crate::resolve::search_path::SearchPath;
 use crate::scan::relations::{TopicScan, ViewScan};
 
@@ -51,6 +52,8 @@ pub(crate) struct SessionNames {
     pub policy_context: PolicyContext,
     /// Set for a subscription, in whose whole query the parameters, the user and the settings are constants.
     pub bound_parameters: Option<Arc<[(FieldRef, ScalarValue)]>>,
+    /// Set for a shared plan, in whose whole query the user and the settings are parameters.
+    pub session_parameters: Option<Arc<SessionParameters>>,
     uses: Arc<Mutex<Uses>>,
 }
 
@@ -69,6 +72,7 @@ impl SessionNames {
             is_qualified: false,
             policy_context: PolicyContext::default(),
             bound_parameters: None,
+            session_parameters: None,
             uses: Arc::default(),
         }
     }

@@ -1,7 +1,7 @@
 //! Adds the conditions of policies to the relations that a query resolves.
 //!
 //! In a policy, the user and the settings become constants. So a condition on them can use a lookup, and a subscription can
-//! maintain it.
+//! maintain it. In a shared plan, they become parameters.
 
 use std::sync::Arc;
 
@@ -17,6 +17,7 @@ use daybook_text::sqlstate;
 use crate::authorize::privileges::readable::Readable;
 use crate::authorize::row_security::{AccessedRows, RowAccess, owner_of, policies_for};
 use crate::plan::names::SessionNames;
+use crate::plan::session_values::SessionValue;
 
 /// The functions whose values are those of the position that a query reads, besides those that end in `timestamp`.
 const CLOCK_FUNCTIONS: [&str; 6] = ["now", "age", "today", "current_date", "current_time", "localtime"];
@@ -127,10 +128,10 @@ impl SessionNames {
         inside
     }
 
-    /// In a policy or a subscription, the value of a call that depends only on the session.
+    /// In a policy, a subscription or a shared plan, the value of a call that depends only on the session.
     pub(crate) fn session_constant(&self, call: &Function) -> Result<Option<Expr>, SqlError> {
         let is_in_policy = !self.policy_context.enclosing.is_empty();
-        if !is_in_policy && self.bound_parameters.is_none() {
+        if !is_in_policy && self.bound_parameters.is_none() && self.session_parameters.is_none() {
             return Ok(None);
         }
         let parts = call.name.0.iter().filter_map(ObjectNamePart::as_ident);
@@ -144,30 +145,26 @@ impl SessionNames {
             self.note_past_input();
         }
 
-        let user = &self.privileges.identity;
+        let setting = |name: &String, may_be_missing| SessionValue::Setting { name: name.clone(), may_be_missing };
         let value = match (name, constant_arguments(call).as_deref()) {
-            ("current_user" | "current_role" | "user", Some([])) if is_in_policy => {
-                Some(daybook_auth::name_in_sql(user.current_user()))
-            }
-            ("session_user", Some([])) if is_in_policy => Some(daybook_auth::name_in_sql(user.name())),
-            // As in a query. On a server without users, this is the name that the client has given.
-            ("current_user" | "current_role" | "user", Some([])) => Some(self.settings.current_user()),
-            ("session_user", Some([])) => Some(self.settings.session_user()),
-            ("current_setting", Some([Value::SingleQuotedString(name), Value::Boolean(true)])) => {
-                crate::context::settings::refuse_show_only(name)?;
-                self.settings.get(name).ok()
-            }
-            (
-                "current_setting",
-                Some([Value::SingleQuotedString(name)] | [Value::SingleQuotedString(name), Value::Boolean(false)]),
-            ) => {
-                crate::context::settings::refuse_show_only(name)?;
-                Some(self.settings.get(name)?)
-            }
+            ("current_user" | "current_role" | "user", Some([])) if is_in_policy => SessionValue::AuthorizedUser,
+            ("session_user", Some([])) if is_in_policy => SessionValue::SignedInUser,
+            ("current_user" | "current_role" | "user", Some([])) => SessionValue::CurrentUser,
+            ("session_user", Some([])) => SessionValue::SessionUser,
+            ("current_setting", Some([Value::SingleQuotedString(name)])) => setting(name, false),
+            ("current_setting", Some([Value::SingleQuotedString(name), Value::Boolean(flag)])) => setting(name, *flag),
             _ => return Ok(None),
         };
-        let value = value.map_or(Value::Null, |value| Value::SingleQuotedString(value.to_owned()));
-        Ok(Some(build::cast(Expr::value(value), DataType::Text)))
+
+        let value = match &self.session_parameters {
+            // If the call remains, the plan depends on the session, and is not shared.
+            Some(parameters) => parameters.name_of(value).map(Value::Placeholder),
+            None => {
+                let text = value.of(&self.privileges.identity, &self.settings)?;
+                Some(text.map_or(Value::Null, |text| Value::SingleQuotedString(text.to_owned())))
+            }
+        };
+        Ok(value.map(|value| build::cast(Expr::value(value), DataType::Text)))
     }
 
     /// With AS OF, a policy that reads a relation or the clock would allow what it allowed then.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{JoinType, NullEquality, Result, ScalarValue};
+use datafusion::common::{Result, ScalarValue};
 use datafusion::datasource::{MemTable, TableType, provider_as_source, source_as_provider};
 use datafusion::logical_expr::{Expr, Join, LogicalPlan, TableScan, lit};
 use datafusion::physical_plan::execute_stream;
@@ -17,8 +17,9 @@ use daybook_query::{QueryContext, SqlError, on_plan, to_sql_error, with_lookup};
 use futures::TryStreamExt;
 
 use crate::read::interruptible_plan::interruptible;
+use crate::scan::computed::{Computed, is_subquery};
 use crate::scan::index_scan::{RangeScan, stored_rows};
-use crate::scan::row_steps::{Computed, is_subquery};
+use crate::scan::join_sides::Sides;
 
 pub(super) const OUTER_ROWS_MAX: usize = 1024;
 /// A scan of fewer rows takes about as long as the second physical plan.
@@ -48,32 +49,6 @@ pub(crate) async fn with_index_joins(mut plan: LogicalPlan, context: &QueryConte
         }
     }
     Ok(plan)
-}
-
-#[derive(Clone, Copy)]
-pub(super) enum Sides {
-    OuterIsLeft,
-    OuterIsRight,
-}
-
-impl Sides {
-    /// Turns the left and the right into the outer and the inner one, and back.
-    pub(super) fn order<T>(self, first: T, second: T) -> (T, T) {
-        match self {
-            Self::OuterIsLeft => (first, second),
-            Self::OuterIsRight => (second, first),
-        }
-    }
-
-    /// Whether an inner row without a partner has no effect on the result.
-    pub(super) fn needs_only_partners(self, join: &Join) -> bool {
-        use JoinType::{Inner, Left, LeftAnti, LeftSemi, Right, RightAnti, RightSemi};
-        let of_type = match self {
-            Self::OuterIsLeft => matches!(join.join_type, Inner | Left | LeftAnti | LeftSemi | RightSemi),
-            Self::OuterIsRight => matches!(join.join_type, Inner | Right | RightAnti | LeftSemi | RightSemi),
-        };
-        of_type && !join.null_aware && join.null_equality == NullEquality::NullEqualsNothing
-    }
 }
 
 /// The copies of an extension must stay equal, so the joins within one are omitted.

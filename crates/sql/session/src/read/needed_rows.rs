@@ -23,10 +23,11 @@ use daybook_query::{QueryContext, SqlError, is_barrier, on_expr, on_plan, to_sql
 use daybook_types::Lsn;
 use daybook_view::ViewHandle;
 
-use crate::read::index_join::{JOINS_MAX, OUTER_ROWS_MAX, Sides, few_rows};
+use crate::read::index_join::{JOINS_MAX, OUTER_ROWS_MAX, few_rows};
+use crate::scan::computed::{Computed, is_subquery, physical};
 use crate::scan::index_scan::stored_rows;
+use crate::scan::join_sides::Sides;
 use crate::scan::relations::{TopicScan, ViewScan};
-use crate::scan::row_steps::{Computed, is_subquery, physical};
 use crate::scan::row_versions::VersionScan;
 
 /// What a node above a scan does with each row.

@@ -21,8 +21,9 @@ use daybook_view::{
 };
 
 use crate::context::read_at::ReadAt;
+use crate::scan::computed::Computed;
 use crate::scan::relations::{TopicScan, ViewScan};
-use crate::scan::row_steps::{Computed, RowSteps, scan_below};
+use crate::scan::row_steps::{RowSteps, scan_below};
 
 /// If an index has too many rows or is not built yet, a scan tries the next best one.
 const ATTEMPTS_MAX: usize = 3;

@@ -1,26 +1,24 @@
-//! The part of a plan that filters, projects, sorts and limits the rows of one scan, in a form that needs no physical plan.
+//! The part of a plan that filters, projects, sorts and limits the rows of one node, in a form that needs no physical plan.
 //!
-//! It contains neither the read position nor the values of parameters, so it is kept with the plan of a prepared statement.
+//! It contains neither the read position nor the values of parameters, so it is kept with a cached plan.
 //! The steps run in the order of the plan, so an expression gets only the rows that a row policy below it allows. Any
 //! failure gives `None`, and the physical plan then reports it.
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions};
+use datafusion::arrow::array::{Array, AsArray, RecordBatch};
 use datafusion::arrow::compute::{
     SortColumn, SortOptions, cast, filter_record_batch, lexsort_to_indices, take_record_batch,
 };
-use datafusion::arrow::datatypes::{DataType, Int64Type, Schema, SchemaRef};
+use datafusion::arrow::datatypes::{DataType, Int64Type, SchemaRef};
 use datafusion::catalog::Session;
+use datafusion::common::ScalarValue;
 use datafusion::common::cast::as_boolean_array;
-use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, DFSchemaRef, ScalarValue};
-use datafusion::logical_expr::execution_props::ExecutionProps;
-use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{Expr, LogicalPlan, TableScan};
-use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
-use daybook_query::{bound_constants, on_expr, over_scan};
+use daybook_query::over_scan;
+
+use crate::scan::computed::{Computed, batch};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RowSteps {
@@ -28,7 +26,7 @@ pub(crate) struct RowSteps {
     /// Set if the result needs only the first rows in an order.
     pub order: Option<FirstOrder>,
     /// Whether an expression can give another result if it runs again.
-    pub is_volatile: bool,
+    is_volatile: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -39,16 +37,6 @@ pub(crate) struct FirstOrder {
     pub has_more_keys: bool,
     /// The index of the sort among the steps.
     step: usize,
-}
-
-/// An expression that can have parameters.
-#[derive(Clone, Debug)]
-pub(crate) enum Computed {
-    Constant(ScalarValue),
-    Parameter(usize),
-    Fixed(Arc<dyn PhysicalExpr>),
-    /// Functions treat a constant unlike a column, so it is compiled with the values of its parameters.
-    Open(Box<(Expr, DFSchemaRef, ExecutionProps)>),
 }
 
 #[derive(Clone, Debug)]
@@ -64,10 +52,14 @@ enum Step {
     },
 }
 
+pub(crate) fn is_step(node: &LogicalPlan) -> bool {
+    use LogicalPlan::{Filter, Limit, Projection, Sort, SubqueryAlias};
+    matches!(node, Filter(_) | Limit(_) | Projection(_) | Sort(_) | SubqueryAlias(_))
+}
+
 /// The scan below `plan`, if that has only nodes that can be steps.
 pub(crate) fn scan_below(mut plan: &LogicalPlan) -> Option<&TableScan> {
-    use LogicalPlan::{Filter, Limit, Projection, Sort, SubqueryAlias};
-    while let Filter(_) | Limit(_) | Projection(_) | Sort(_) | SubqueryAlias(_) = plan {
+    while is_step(plan) {
         plan = plan.inputs()[0];
     }
     let LogicalPlan::TableScan(scan) = plan else { return None };
@@ -75,8 +67,8 @@ pub(crate) fn scan_below(mut plan: &LogicalPlan) -> Option<&TableScan> {
 }
 
 impl RowSteps {
-    /// Compiles `plan` into steps over one batch, or returns `None` if that is not possible. The steps get all columns
-    /// of the relation. `is_applied` selects the conditions on them that the caller applies itself.
+    /// Compiles the top of `plan`, down to the first node that is not a step. If that is a scan, the steps get all columns
+    /// of its relation, and `is_applied` selects the conditions on them that the caller applies itself.
     pub fn compile(plan: &LogicalPlan, state: &dyn Session, is_applied: &dyn Fn(&Expr) -> bool) -> Option<Self> {
         let mut steps = Self::default();
         steps.add(plan, state, is_applied)?;
@@ -119,9 +111,11 @@ impl RowSteps {
 
     fn add(&mut self, plan: &LogicalPlan, state: &dyn Session, is_applied: &dyn Fn(&Expr) -> bool) -> Option<()> {
         if let LogicalPlan::TableScan(scan) = plan {
-            let all = 0..scan.source.schema().fields().len();
-            let columns = scan.projection.clone().filter(|columns| columns.iter().copied().ne(all));
-            self.steps.extend(columns.map(|columns| Step::Columns(columns, Arc::clone(scan.projected_schema.inner()))));
+            // Stored rows can have an earlier version of the metadata, so this is also needed if it keeps all columns.
+            let columns = scan.projection.clone().unwrap_or_else(|| (0..scan.source.schema().fields().len()).collect());
+            self.steps.push(Step::Columns(columns, Arc::clone(scan.projected_schema.inner())));
+        }
+        if !is_step(plan) {
             return Some(());
         }
 
@@ -203,58 +197,6 @@ impl Step {
     }
 }
 
-impl Computed {
-    pub fn compile(expr: &Expr, columns: &DFSchemaRef, state: &dyn Session) -> Option<Self> {
-        let has = |is_wanted: fn(&Expr) -> bool| expr.exists(|part| Ok(is_wanted(part))).unwrap_or(true);
-        Some(match expr {
-            Expr::Literal(value, _) => Self::Constant(value.clone()),
-            Expr::Placeholder(parameter) => Self::Parameter(parameter_index(&parameter.id)?),
-            _ if has(is_subquery) => return None,
-            _ if has(|part| matches!(part, Expr::Placeholder(_))) => {
-                Self::Open(Box::new((expr.clone(), Arc::clone(columns), state.execution_props().clone())))
-            }
-            _ => Self::Fixed(physical(expr, columns, state.execution_props())?),
-        })
-    }
-
-    /// Compiles an expression that has one value for the whole statement. Returns `None` for any other.
-    pub fn constant(expr: &Expr, state: &dyn Session) -> Option<Self> {
-        let is_constant = !expr.any_column_refs() && !expr.is_volatile();
-        is_constant.then(|| Self::compile(expr, &Arc::new(DFSchema::empty()), state))?
-    }
-
-    /// The value of a constant, as an array with one element.
-    pub fn value(&self, parameters: &[ScalarValue]) -> Option<ArrayRef> {
-        self.evaluate(&batch(&Arc::new(Schema::empty()), std::iter::empty(), 1)?, parameters)
-    }
-
-    pub fn evaluate(&self, rows: &RecordBatch, parameters: &[ScalarValue]) -> Option<ArrayRef> {
-        let expr = match self {
-            Self::Constant(value) => return value.to_array_of_size(rows.num_rows()).ok(),
-            Self::Parameter(at) => return parameters.get(*at)?.to_array_of_size(rows.num_rows()).ok(),
-            Self::Fixed(expr) => Arc::clone(expr),
-            Self::Open(open) => {
-                let (expr, columns, properties) = &**open;
-                let bound = expr.clone().transform_up(on_expr(&mut |part| {
-                    let at =
-                        if let Expr::Placeholder(parameter) = &part { parameter_index(&parameter.id) } else { None };
-                    let value = at.and_then(|at| parameters.get(at));
-                    Ok(value.map_or_else(
-                        || Transformed::no(part),
-                        |value| Transformed::yes(Expr::Literal(value.clone(), None)),
-                    ))
-                }));
-                physical(&bound.ok()?.data, columns, properties)?
-            }
-        };
-        expr.evaluate(rows).and_then(|value| value.into_array(rows.num_rows())).ok()
-    }
-}
-
-pub(crate) fn is_subquery(expr: &Expr) -> bool {
-    matches!(expr, Expr::ScalarSubquery(_) | Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_))
-}
-
 /// The value of LIMIT or OFFSET, which can be missing or NULL. `None` if it is invalid.
 fn count(number: Option<&Computed>, parameters: &[ScalarValue]) -> Option<Option<usize>> {
     let Some(number) = number else { return Some(None) };
@@ -264,17 +206,4 @@ fn count(number: Option<&Computed>, parameters: &[ScalarValue]) -> Option<Option
     }
     let value = cast(&value, &DataType::Int64).ok()?;
     usize::try_from(value.as_primitive::<Int64Type>().iter().next()??).ok().map(Some)
-}
-
-fn parameter_index(name: &str) -> Option<usize> {
-    name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)
-}
-
-pub(crate) fn physical(expr: &Expr, schema: &DFSchema, properties: &ExecutionProps) -> Option<Arc<dyn PhysicalExpr>> {
-    create_physical_expr(expr, schema, properties, &PhysicalPlanningContext::default()).ok().map(bound_constants)
-}
-
-fn batch(schema: &SchemaRef, columns: impl Iterator<Item = Option<ArrayRef>>, rows: usize) -> Option<RecordBatch> {
-    let options = RecordBatchOptions::new().with_row_count(Some(rows));
-    RecordBatch::try_new_with_options(Arc::clone(schema), columns.collect::<Option<_>>()?, &options).ok()
 }

@@ -14,7 +14,8 @@ use crate::execute::source::{self, tables};
 use crate::execute::write::{self, Work, copy_in, describe};
 use crate::execute::{
     alter, comment, connection, create_and_drop, erase, explain, function, grant, index, owner_statements, policy,
-    query, rename, role, scheduled_view, schema, setting, show, sink, subscribe, temporary, topic, transaction,
+    query, rename, role, scheduled_view, schema, setting, shared_query, show, sink, subscribe, temporary, topic,
+    transaction,
 };
 use crate::resolve;
 use crate::session::Session;
@@ -31,6 +32,7 @@ impl Session {
                 let planned = query::plan_query(&mut self.state, kind, query, given)?;
                 Described { parameters: planned.parameters.clone(), schema: Some(Arc::clone(&planned.schema)) }
             }
+            Kind::Shaped(shaped) => shared_query::describe(&mut self.state, shaped, given)?,
             Kind::Subscribe(subscribe) => {
                 let planned = query::plan_query(
                     &mut self.state,
@@ -92,6 +94,7 @@ impl Session {
         match &*statement.kind {
             Kind::Empty => Ok(Answer::Empty),
             Kind::Query(query) => query::select(state, &statement.kind, query, parameters).await,
+            Kind::Shaped(shaped) => shared_query::select(state, shaped, parameters).await,
             Kind::Subscribe(subscribe) => {
                 Box::pin(subscribe::execute_subscribe(state, &statement.kind, subscribe, parameters)).await
             }

@@ -16,12 +16,14 @@ use crate::context::erase_control::EraseControl;
 use crate::context::members::ConnectMember;
 use crate::context::running_statement::InheritAccount;
 use crate::execute::session_state::SessionState;
+use crate::plan::shared_plans::{SharedPlanCounts, SharedPlans};
 use crate::session::Session;
 
 /// The SQL engine. Cheap to clone.
 #[derive(Clone)]
 pub struct Sql {
     pub(crate) shared: Arc<EngineContext>,
+    shared_plans: Arc<SharedPlans>,
 }
 
 /// Connects an engine to itself.
@@ -36,7 +38,7 @@ impl Sql {
         let owner_rights = Arc::downgrade(&shared.owner_rights);
         shared.views.set_owner_check(owner_rights);
         shared.members.own_connector.get_or_init(|| Arc::new(OwnConnector(Arc::downgrade(&shared))));
-        Self { shared }
+        Self { shared, shared_plans: Arc::default() }
     }
 
     /// Sets where the catalog gets the distances of readers. Until then, the tables of distances are empty.
@@ -61,7 +63,13 @@ impl Sql {
 
     /// A session with the permissions of `identity`. `user` is only the value of `current_user`.
     pub fn session(&self, identity: Identity, user: &str, database: &str, application: &str) -> Session {
-        Session::new(SessionState::new(Arc::clone(&self.shared), identity, user, database, application))
+        let mut state = SessionState::new(Arc::clone(&self.shared), identity, user, database, application);
+        state.shared_plans = Arc::clone(&self.shared_plans);
+        Session::new(state)
+    }
+
+    pub fn shared_plan_counts(&self) -> SharedPlanCounts {
+        self.shared_plans.counts()
     }
 
     /// Whether the source of `sink` captures tables that the sink cannot send, because they have no SQL table.
@@ -81,7 +89,7 @@ impl ConnectMember for OwnConnector {
     async fn connect(&self, _node: NodeId) -> io::Result<UnixStream> {
         let shared = self.0.upgrade().ok_or(io::ErrorKind::NotConnected)?;
         let (near, far) = UnixStream::pair()?;
-        tokio::spawn(Sql { shared }.answer_forwarded(far));
+        tokio::spawn(Sql { shared, shared_plans: Arc::default() }.answer_forwarded(far));
         Ok(near)
     }
 }

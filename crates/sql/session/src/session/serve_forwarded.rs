@@ -198,6 +198,11 @@ impl ClientSession {
         }
 
         let statement = self.session.parse(&text)?.pop().ok_or_else(unexpected)?;
+        // The other member has chosen the position, so the statement gets the session's own plan.
+        let statement = match &*statement.kind {
+            Kind::Shaped(shaped) => Statement { kind: Arc::clone(shaped.written()?.0), ..statement.clone() },
+            _ => statement,
+        };
         self.statements.insert(text, statement.clone());
         Ok(statement)
     }

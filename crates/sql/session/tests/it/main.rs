@@ -33,6 +33,7 @@ mod renames;
 mod requests;
 mod search_path;
 mod sessions;
+mod shared_plans;
 mod spilling;
 mod stored_chunks;
 mod stored_tables;

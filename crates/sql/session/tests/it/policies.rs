@@ -14,7 +14,7 @@ use crate::subscriptions::{stream, take};
 const PROTECT: &str = "ALTER TABLE orders ENABLE ROW LEVEL SECURITY; \
                        CREATE POLICY mine ON orders USING (customer = current_user); GRANT SELECT ON orders TO PUBLIC";
 
-fn user(node: &Node, name: &str) -> Client {
+pub fn user(node: &Node, name: &str) -> Client {
     let identity = node.sql.access().on_behalf_of(name, std::net::Ipv4Addr::LOCALHOST.into());
     Client { session: node.sql.session(identity, name, "daybook", "tests") }
 }

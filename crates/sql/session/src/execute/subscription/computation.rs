@@ -18,7 +18,7 @@ use daybook_view::ChangeFilter;
 use parking_lot::Mutex;
 
 use super::keys::Scans;
-use crate::scan::row_steps::physical;
+use crate::scan::computed::physical;
 
 /// The state of a subscription is in memory.
 const STATE_BYTES_MAX: usize = 256 * 1024 * 1024;

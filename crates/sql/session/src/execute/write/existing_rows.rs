@@ -17,7 +17,7 @@ use futures::TryStreamExt;
 
 use super::begin::write_snapshot;
 use super::buffer::with_writes;
-use super::plan::{Query, without_position};
+use super::plan::{Changes, Query, without_position};
 use super::policies::refuse_hidden_rows;
 use super::reads::add_reads;
 use super::run::Run;
@@ -26,6 +26,7 @@ use crate::context::output::Rows;
 use crate::context::read_at::ReadAt;
 use crate::execute::query;
 use crate::execute::session_state::SessionState;
+use crate::execute::shared_query::rows_for_write;
 use crate::scan::table_lookup::TableLookup;
 
 pub(super) async fn find_rows(session: &mut SessionState, run: &Run, keys: Vec<Bytes>) -> Result<Found, SqlError> {
@@ -50,6 +51,24 @@ pub(super) async fn query_part(
     let (planned, rows) = planned_rows.await.map_err(without_position)?;
     add_reads(&session.privileges, &mut session.transaction, &planned.uses);
     Ok(rows)
+}
+
+/// Like [`query_part`] for the query of `changes`, with a shared plan if there is one. A statement with a condition is never
+/// blind, so its query needs the same rights as a SELECT.
+pub(super) async fn query_changes(
+    session: &mut SessionState,
+    changes: &Changes,
+    parameters: &[ScalarValue],
+) -> Result<Rows, SqlError> {
+    let Changes { query, shaped, .. } = changes;
+    if let Some(shaped) = shaped {
+        let found = Box::pin(rows_for_write(session, shaped, (&query.kind, &query.statement), parameters));
+        if let Some((shared, rows)) = found.await.map_err(without_position)? {
+            add_reads(&session.privileges, &mut session.transaction, &shared.planned.uses);
+            return Ok(rows);
+        }
+    }
+    query_part(session, query, parameters).await
 }
 
 /// The result of a query that must have `count` rows.

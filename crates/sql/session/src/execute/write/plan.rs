@@ -12,7 +12,7 @@ use daybook_query::{SqlError, WRITTEN_SCHEMA, apply_scope, build, parse_expressi
 use daybook_statement::write::{
     ConflictAction, Form, InsertSource, Modification, OnConflict, Overriding, Value, Write, WriteAction,
 };
-use daybook_statement::{Kind, QueryStatement};
+use daybook_statement::{Kind, QueryStatement, ShapedQuery};
 use daybook_table::write::Table;
 use daybook_table::{Column, Generation};
 use daybook_text::{PUBLIC, Scope as NameScope, sqlstate};
@@ -65,6 +65,8 @@ pub(crate) enum Source {
 #[derive(Debug)]
 pub(crate) struct Changes {
     pub query: Query,
+    /// The same query, for a shared plan.
+    pub shaped: Option<Box<ShapedQuery>>,
     pub assignments: Vec<(usize, Operand)>,
     /// If the query joins a table without a key, the column that has a number for each row of that table.
     pub row_number: Option<usize>,
@@ -284,7 +286,9 @@ impl Planner<'_> {
 
         let from = [target].into_iter().chain(modification.from.iter().cloned()).collect();
         let query = self.select(list, from, modification.condition.clone().map(Expr::Nested));
-        Ok(Changes { query, assignments, row_number })
+        let shaped =
+            modification.condition.as_ref().and_then(|_| ShapedQuery::of(&query.statement.query)).map(Box::new);
+        Ok(Changes { query, shaped, assignments, row_number })
     }
 
     /// A query that can read those of the `WITH` clause of the write.

@@ -20,7 +20,7 @@ use super::buffer::{change_writes, with_writes};
 use super::change_keyless_rows::{Consent, allow_removals, remove_rows};
 use super::constraints::{check_for_other_tables, check_rows, identity_values, note_written};
 use super::describe::{plan_part, write_plan, writes_blindly};
-use super::existing_rows::{collect_part, find_rows, query_part, table_lookup};
+use super::existing_rows::{collect_part, find_rows, query_changes, query_part, table_lookup};
 use super::on_conflict::{Arbiter, new_rows};
 use super::plan::{Changes, ColumnDefault, Operand, Query, Source, WritePlan, inserted_columns, takes_value};
 use super::policies::check_policies;
@@ -51,8 +51,12 @@ pub(super) async fn write_rows(
 
 /// Begins the query of the source, if it has one. Its result does not include later writes.
 pub(super) async fn query_source(session: &mut SessionState, run: &Run) -> Result<Option<Rows>, SqlError> {
-    let (Source::Query(query) | Source::Changes(Changes { query, .. })) = &run.plan.source else { return Ok(None) };
-    let result = match query_part(session, query, &run.parameters).await {
+    let result = match &run.plan.source {
+        Source::Query(query) => query_part(session, query, &run.parameters).await,
+        Source::Changes(changes) => query_changes(session, changes, &run.parameters).await,
+        Source::Values(..) | Source::Copy => return Ok(None),
+    };
+    let result = match result {
         Ok(rows) if run.plan.policy_checks.is_some() && matches!(run.plan.source, Source::Changes(_)) => {
             Box::pin(check_replaced_rows(session, run, rows)).await
         }

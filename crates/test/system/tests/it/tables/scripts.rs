@@ -4,7 +4,8 @@
 //! writes the records that follow, one per line: key, a tab or two spaces, value. `-` is a null key and `null` is a
 //! null value.
 //!
-//! The scripts must give the same answers without the column cache, with tiny chunks, and with an index on every column.
+//! The scripts must give the same answers without the column cache, with tiny chunks, with an index on every column, and with
+//! those indexes but without the fast path.
 
 use std::path::Path;
 use std::time::Duration;
@@ -29,6 +30,7 @@ enum Mode {
     Plain,
     TinyChunks,
     Indexes,
+    WithoutFastPath,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -68,8 +70,12 @@ impl AsyncDB for Connection {
             self.0.produce(topic.trim(), &lines?).await;
             return Ok(DBOutput::StatementComplete(0));
         }
+        // A script can reset its settings, or be in a failed transaction.
+        if self.1 == Mode::WithoutFastPath && sql.starts_with("SELECT") {
+            let _ = self.0.client.batch_execute("SET daybook.fast_path = off").await;
+        }
         let messages = self.0.client.simple_query(sql).await?;
-        if self.1 == Mode::Indexes {
+        if self.1.has_indexes() {
             self.index_created(sql).await;
         }
 
@@ -99,6 +105,12 @@ impl AsyncDB for Connection {
 
     async fn sleep(duration: Duration) {
         tokio::time::sleep(duration).await;
+    }
+}
+
+impl Mode {
+    fn has_indexes(self) -> bool {
+        matches!(self, Self::Indexes | Self::WithoutFastPath)
     }
 }
 
@@ -151,6 +163,11 @@ async fn scripts_hold_with_indexes() {
     run_scripts(Mode::Indexes).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scripts_hold_without_the_fast_path() {
+    run_scripts(Mode::WithoutFastPath).await;
+}
+
 async fn run_scripts(mode: Mode) {
     let only = std::env::var("DAYBOOK_SLT").ok();
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("slt");
@@ -162,14 +179,14 @@ async fn run_scripts(mode: Mode) {
         if only.as_ref().is_some_and(|only| !script.to_string_lossy().contains(only.as_str())) {
             continue;
         }
-        if mode == Mode::Indexes && NOT_INDEXED.iter().any(|name| script.ends_with(name)) {
+        if mode.has_indexes() && NOT_INDEXED.iter().any(|name| script.ends_with(name)) {
             continue;
         }
 
         let data = tempfile::tempdir().unwrap();
         let (key, value) = match mode {
             Mode::TinyChunks => ("sql.column_cache_test_rows", "2"),
-            Mode::Plain | Mode::Indexes => ("sql.column_cache_bytes_max", "0"),
+            Mode::Plain | Mode::Indexes | Mode::WithoutFastPath => ("sql.column_cache_bytes_max", "0"),
         };
         let server = Launch::on(data.path()).set(key, value).start().unwrap();
         let server = &server;

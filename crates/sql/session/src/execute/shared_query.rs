@@ -1,0 +1,234 @@
+//! Runs a SELECT, or the query of a write, with a shared plan, so that it is not planned again (decision 302).
+//!
+//! If there is no such plan or it gives no result, the query continues as it is written. So every error that depends on the
+//! text, on a value or on a right comes from the session's own plan.
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::DataType;
+use datafusion::scalar::ScalarValue;
+use daybook_query::SqlError;
+use daybook_sql_catalog::SqlCatalog;
+use daybook_statement::query::types_of;
+use daybook_statement::{Kind, QueryStatement, Shape, ShapedQuery, Statement};
+use daybook_text::sqlstate;
+
+use super::answer::{Answer, Described, RowsTag};
+use super::query::{
+    begin_read, current_lsn, plan_query, planned_for_client, position_with, report_rejected, requested_position,
+    select_planned, short_rows_now,
+};
+use super::session_state::SessionState;
+use super::source::wait::has_sources_token;
+use crate::context::members::message::Purpose;
+use crate::context::output::{self, Rows};
+use crate::context::statement_timeout::limit_planning;
+use crate::plan::Planned;
+use crate::plan::shared_plan::{PlanRequest, SharedPlan};
+use crate::plan::shared_plans::Found;
+use crate::read::Positioned;
+
+/// A query whose session may use shared plans.
+struct Candidate<'a> {
+    text: &'a str,
+    shape: &'a Shape,
+    given: &'a [Option<DataType>],
+    definitions: Arc<SqlCatalog>,
+}
+
+/// Splits `text` into its statements. A single SELECT gets its shape, and is not parsed if that shape is known.
+pub(crate) fn parse(session: &SessionState, text: &str) -> Result<Vec<Statement>, SqlError> {
+    let shape = session.settings.fast_path().then(|| Shape::of(text)).flatten();
+    match shape {
+        Some(shape) if session.shared_plans.knows(&shape) => Ok(vec![Statement::of_known_shape(text, shape)]),
+        shape => {
+            let mut statements = Statement::split(text, &session.shared.options.source_kinds)?;
+            if let (Some(shape), [only]) = (shape, &mut statements[..]) {
+                only.add_shape(text, shape);
+            }
+            Ok(statements)
+        }
+    }
+}
+
+pub(crate) fn describe(
+    session: &mut SessionState,
+    shaped: &ShapedQuery,
+    given: &[Option<DataType>],
+) -> Result<Described, SqlError> {
+    shaped.described_with.get_or_init(|| given.to_vec());
+    let candidate = Candidate::of(session, shaped, given);
+    let found = candidate.as_ref().map(|candidate| session.shared_plans.find(candidate.request(session)));
+    if let Some(Found::Plan(shared)) = &found
+        && may_run(session, &shared.planned)
+    {
+        let schema = Some(Arc::clone(&shared.planned.schema));
+        return Ok(Described { parameters: shared.client_parameters().to_vec(), schema });
+    }
+
+    let (kind, query) = shaped.written()?;
+    let planned = plan_query(session, kind, query, given)?;
+    if let (Some(candidate), Some(Found::Missing)) = (&candidate, found) {
+        candidate.share(session, query, &planned);
+    }
+    Ok(Described { parameters: planned.parameters.clone(), schema: Some(Arc::clone(&planned.schema)) })
+}
+
+pub(crate) async fn select(
+    session: &mut SessionState,
+    shaped: &ShapedQuery,
+    parameters: &[ScalarValue],
+) -> Result<Answer, SqlError> {
+    // The client has encoded the values for the types that were described. A `uuid` and a text can have the same Arrow type.
+    let of_values;
+    let given = match shaped.described_with.get() {
+        Some(given) => given,
+        None => {
+            of_values = types_of(parameters);
+            &of_values
+        }
+    };
+    let candidate = Candidate::of(session, shaped, given);
+    let found = candidate.as_ref().map(|candidate| session.shared_plans.find(candidate.request(session)));
+    if let (Some(candidate), Some(Found::Plan(shared))) = (&candidate, &found)
+        && let Some(rows) = candidate.run(session, shared, parameters, &Purpose::Read).await?
+    {
+        return Ok(answer(rows));
+    }
+
+    let (kind, query) = shaped.written()?;
+    let planned = planned_for_client(session, kind, query, parameters).await?;
+    if let (Some(candidate), Some(Found::Missing)) = (&candidate, found)
+        && let Some(shared) = candidate.share(session, query, &planned)
+        && let Some(rows) = candidate.run(session, &shared, parameters, &Purpose::Read).await?
+    {
+        return Ok(answer(rows));
+    }
+    select_planned(session, planned, kind, query, parameters).await
+}
+
+/// The rows that an `UPDATE` or a `DELETE` chooses, and the plan that has read them. `None` if the caller has to run `query`.
+/// `shaped` is its text, and `kind` its identity in the session's cache of plans.
+pub(super) async fn rows_for_write(
+    session: &mut SessionState,
+    shaped: &ShapedQuery,
+    (kind, query): (&Arc<Kind>, &QueryStatement),
+    parameters: &[ScalarValue],
+) -> Result<Option<(Arc<SharedPlan>, Rows)>, SqlError> {
+    let given = types_of(parameters);
+    let Some(candidate) = Candidate::of(session, shaped, &given) else { return Ok(None) };
+    let shared = match session.shared_plans.find(candidate.request(session)) {
+        Found::Plan(shared) => Some(shared),
+        Found::NoRoom => None,
+        Found::Missing => {
+            let planned = plan_query(session, kind, query, &given)?;
+            let printed = planned.operators.is_short().then(|| shaped.written().ok()).flatten();
+            printed.and_then(|(_, printed)| candidate.share(session, printed, &planned))
+        }
+    };
+
+    let Some(shared) = shared else { return Ok(None) };
+    let rows = candidate.run(session, &shared, parameters, &Purpose::Write).await?;
+    Ok(rows.map(|rows| (shared, rows)))
+}
+
+impl<'a> Candidate<'a> {
+    /// `None` if the session has temporary or uncommitted definitions, or needs more than the present rows.
+    fn of(session: &SessionState, shaped: &'a ShapedQuery, given: &'a [Option<DataType>]) -> Option<Self> {
+        let definitions = session.definitions();
+        let is_allowed = session.settings.fast_path()
+            && Arc::ptr_eq(&definitions, &session.shared.definitions())
+            && !session.transaction.reads_history
+            && !has_sources_token(&session.settings);
+        is_allowed.then_some(Self { text: &shaped.text, shape: &shaped.shape, given, definitions })
+    }
+
+    fn request<'r>(&'r self, session: &'r SessionState) -> PlanRequest<'r> {
+        let Self { text, shape, given, definitions } = self;
+        PlanRequest { text, shape, given, user: &session.privileges.identity, settings: &session.settings, definitions }
+    }
+
+    /// Makes a shared plan, if the plan of `query` as it is `written` is short.
+    fn share(&self, session: &mut SessionState, query: &QueryStatement, written: &Planned) -> Option<Arc<SharedPlan>> {
+        // A refresh in the open transaction can have made a scheduled view readable for that session alone.
+        let is_scheduled = |name: &String| self.definitions.get(name).is_some_and(|item| item.is_scheduled());
+        let is_shareable = written.operators.is_short()
+            && written.locking.is_none()
+            && !written.lacks_frame_offsets
+            && !(session.at.is_writing() && written.uses.definitions.iter().any(is_scheduled))
+            && written.uses.stored().all(|input| input.is_settled() && !input.is_stopping());
+        if !is_shareable {
+            return None;
+        }
+
+        let context = session.context();
+        let request = self.request(session);
+        daybook_account::for_all_users(|| {
+            let shared = Arc::new(SharedPlan::new(request, query, written, &context, &|| session.names()));
+            // If the statement was interrupted, that can be why the plan has no operators.
+            let is_valid = shared.serves(request) && daybook_query::check_interruption().is_ok();
+            is_valid.then(|| session.shared_plans.add(request, &shared)).map(|()| shared)
+        })
+    }
+
+    async fn run(
+        &self,
+        session: &mut SessionState,
+        shared: &SharedPlan,
+        parameters: &[ScalarValue],
+        purpose: &Purpose,
+    ) -> Result<Option<Rows>, SqlError> {
+        let planned = &shared.planned;
+        if !may_run(session, planned) {
+            return Ok(None);
+        }
+        let Some(values) = shared.values(self.request(session), parameters, now_us(session)) else { return Ok(None) };
+        let Some(rows) = rows(session, planned, &values, purpose).await? else { return Ok(None) };
+
+        report_rejected(session, planned);
+        session.shared_plans.count_run();
+        Ok(Some(output::one(rows)))
+    }
+}
+
+fn answer((schema, rows): Rows) -> Answer {
+    Answer::Rows { schema, rows, tag: RowsTag::Select }
+}
+
+/// The rights are checked again at the position. But a user without them must not learn the columns, or wait for a view.
+fn may_run(session: &SessionState, planned: &Planned) -> bool {
+    // A request must see its own writes in a materialized view, which needs another plan.
+    let needs_own_changes =
+        session.transaction.is_implicit && !planned.uses.views.is_empty() && session.at.is_writing();
+    planned.operators.is_short() && !needs_own_changes && session.privileges.first_denied(&planned.uses.reads).is_none()
+}
+
+async fn rows(
+    session: &mut SessionState,
+    planned: &Planned,
+    values: &[ScalarValue],
+    purpose: &Purpose,
+) -> Result<Option<RecordBatch>, SqlError> {
+    let wanted = requested_position(session, None, &[]).await?;
+    let earliest = begin_read(session, planned, wanted, purpose);
+    if let Some(lsn) = current_lsn(session, planned, wanted) {
+        return Ok(short_rows_now(session, planned, values, lsn));
+    }
+
+    let timeout = session.statement_timeout();
+    let positioned = Box::pin(position_with(session, None, planned, values, wanted, earliest));
+    match limit_planning(positioned, timeout).await {
+        Ok(Positioned::Found(rows)) => Ok(output::convert(&planned.schema, &rows).ok()),
+        // The session's own plan must not wait a second time.
+        Err(error) if error.sqlstate == sqlstate::QUERY_CANCELED => Err(error),
+        _ => Ok(None),
+    }
+}
+
+/// As in [`SessionState::statement_context`].
+fn now_us(session: &SessionState) -> i64 {
+    let present = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as i64);
+    session.transaction.now_ms.map_or_else(present, |now_ms| now_ms.saturating_mul(1000))
+}

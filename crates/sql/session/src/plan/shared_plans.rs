@@ -1,0 +1,102 @@
+//! The cache of the plans that all sessions of a node share, by the shapes of their queries.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use daybook_statement::Shape;
+use parking_lot::RwLock;
+
+use super::shared_plan::{PlanRequest, SharedPlan};
+
+const PLANS_MAX: usize = 1024;
+/// One shape needs several plans for different policies, settings, or constants that remain in the plan. If such a constant
+/// has many values, making a plan for each of them would only cost time.
+const PLANS_PER_SHAPE_MAX: usize = 32;
+
+#[derive(Debug, Default)]
+pub(crate) struct SharedPlans {
+    shapes: RwLock<HashMap<String, PlansOfShape>>,
+    made: AtomicU64,
+    runs: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct PlansOfShape {
+    plans: Vec<Arc<SharedPlan>>,
+    /// The value of `runs` when it was last used.
+    used: AtomicU64,
+}
+
+/// The work of the shared plans of an engine since it has started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SharedPlanCounts {
+    /// The plans that were made for the cache.
+    pub made: u64,
+    /// The queries that such a plan has answered.
+    pub runs: u64,
+}
+
+pub(crate) enum Found {
+    Plan(Arc<SharedPlan>),
+    Missing,
+    /// The plan is missing, and the shape may not get another one.
+    NoRoom,
+}
+
+impl SharedPlans {
+    /// Whether a text of this shape was parsed as a query.
+    pub fn knows(&self, shape: &Shape) -> bool {
+        self.shapes.read().contains_key(&shape.key)
+    }
+
+    pub fn find(&self, request: PlanRequest<'_>) -> Found {
+        let shapes = self.shapes.read();
+        let Some(known) = shapes.get(&request.shape.key) else { return Found::Missing };
+        known.used.store(self.runs.load(Ordering::Relaxed), Ordering::Relaxed);
+
+        match known.plans.iter().find(|plan| plan.serves(request)) {
+            Some(plan) => Found::Plan(Arc::clone(plan)),
+            None if known.plans.iter().filter(|plan| is_current(plan, request)).count() < PLANS_PER_SHAPE_MAX => {
+                Found::Missing
+            }
+            None => Found::NoRoom,
+        }
+    }
+
+    /// Adds the `plan` for `request`, and removes those of other definitions.
+    pub fn add(&self, request: PlanRequest<'_>, plan: &Arc<SharedPlan>) {
+        self.made.fetch_add(1, Ordering::Relaxed);
+        let mut shapes = self.shapes.write();
+        shapes.retain(|_, known| {
+            known.plans.retain(|plan| is_current(plan, request));
+            !known.plans.is_empty()
+        });
+
+        if shapes.values().map(|known| known.plans.len()).sum::<usize>() >= PLANS_MAX {
+            let oldest = shapes.iter().min_by_key(|(_, known)| known.used.load(Ordering::Relaxed));
+            if let Some(key) = oldest.map(|(key, _)| key.clone()) {
+                shapes.remove(&key);
+            }
+        }
+
+        let known = shapes.entry(request.shape.key.clone()).or_default();
+        *known.used.get_mut() = self.runs.load(Ordering::Relaxed);
+        // Another session can have added it meanwhile.
+        if known.plans.len() < PLANS_PER_SHAPE_MAX && !known.plans.iter().any(|plan| plan.serves(request)) {
+            known.plans.push(Arc::clone(plan));
+        }
+    }
+
+    pub fn count_run(&self) {
+        self.runs.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn counts(&self) -> SharedPlanCounts {
+        SharedPlanCounts { made: self.made.load(Ordering::Relaxed), runs: self.runs.load(Ordering::Relaxed) }
+    }
+}
+
+fn is_current(plan: &SharedPlan, request: PlanRequest<'_>) -> bool {
+    Arc::ptr_eq(&plan.planned.definitions, request.definitions) && plan.has_running_inputs()
+}
