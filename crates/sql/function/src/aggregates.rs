@@ -1,7 +1,11 @@
-//! DataFusion's aggregates, corrected where they lose digits or the order of their values. Names are unchanged.
+//! DataFusion's aggregates, corrected where they lose digits or the order of their values, or are slow with many groups.
+//! Names are unchanged.
 
+mod distinct_count;
+mod group_lists;
 mod moving;
 mod numeric_sum;
+mod ordered;
 mod percentile;
 mod variance;
 mod wide_sum;
@@ -20,8 +24,10 @@ use datafusion::logical_expr::{
     TypeSignatureClass, Volatility,
 };
 
+use distinct_count::DistinctCount;
 use moving::Recomputed;
 pub use numeric_sum::NUMERIC_SUM;
+use ordered::Ordered;
 pub use variance::spread;
 use wide_sum::WideSum;
 
@@ -55,15 +61,34 @@ impl Accurate {
     fn wide(&self, result: &FieldRef) -> Option<FieldRef> {
         wide_sum::field(result).filter(|_| self.0.name() == "sum")
     }
+
+    /// Whether [`Ordered`] computes a call with this number of sort keys.
+    fn is_ordered(&self, sort_keys: usize, is_distinct: bool) -> bool {
+        ORDERED_AGGREGATES.contains(&self.name()) && sort_keys > 0 && !is_distinct
+    }
+
+    /// The type of the values, if [`DistinctCount`] computes the call.
+    fn counted_type<'a>(&self, args: &AccumulatorArgs<'a>) -> Option<&'a DataType> {
+        DistinctCount::value_type(args).filter(|_| self.name() == "count")
+    }
 }
 
 impl AggregateUDFImpl for Accurate {
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        if self.is_ordered(args.order_bys.len(), args.is_distinct) {
+            return Ok(Box::new(Ordered::new(&args)?));
+        }
         let Some(return_field) = self.wide(&args.return_field) else { return self.0.accumulator(args) };
         Ok(Box::new(WideSum(self.0.accumulator(AccumulatorArgs { return_field, ..args })?)))
     }
 
     fn create_groups_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>> {
+        if self.is_ordered(args.order_bys.len(), args.is_distinct) {
+            return Ok(Box::new(Ordered::new(&args)?));
+        }
+        if let Some(value_type) = self.counted_type(&args) {
+            return Ok(Box::new(DistinctCount::new(value_type)?));
+        }
         let Some(return_field) = self.wide(&args.return_field) else { return self.0.create_groups_accumulator(args) };
         Ok(Box::new(WideSum(self.0.create_groups_accumulator(AccumulatorArgs { return_field, ..args })?)))
     }
@@ -78,6 +103,9 @@ impl AggregateUDFImpl for Accurate {
     }
 
     fn state_fields(&self, mut args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
+        if self.is_ordered(args.ordering_fields.len(), args.is_distinct) {
+            return Ok(ordered::state_fields(&args));
+        }
         args.return_field = self.wide(&args.return_field).unwrap_or(args.return_field);
         self.0.state_fields(args)
     }
@@ -124,12 +152,25 @@ impl AggregateUDFImpl for Accurate {
     }
 
     fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
+        if self.is_ordered(args.order_bys.len(), args.is_distinct) || self.counted_type(&args).is_some() {
+            return true;
+        }
         // `bit_xor` would ignore DISTINCT.
         !(self.name() == "bit_xor" && args.is_distinct) && self.0.inner().groups_accumulator_supported(args)
     }
 
+    /// The optimizer asks this when it chooses whether a `GROUP BY` removes the duplicates of a call.
+    fn groups_accumulator_supported_for_types(&self, types: &[DataType], is_distinct: bool) -> Option<bool> {
+        self.0.inner().groups_accumulator_supported_for_types(types, is_distinct).filter(|_| self.name() == "count")
+    }
+
+    /// An ordered aggregate sorts each group, so its input does not need to be sorted.
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {
-        self.0.inner().order_sensitivity()
+        if ORDERED_AGGREGATES.contains(&self.name()) {
+            AggregateOrderSensitivity::Beneficial
+        } else {
+            self.0.inner().order_sensitivity()
+        }
     }
 
     /// The accumulators sort their values themselves.

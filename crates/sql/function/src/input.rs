@@ -55,8 +55,19 @@ fn uuid_in(values: &ArrayRef) -> Result<ArrayRef> {
         read.ok_or_else(|| exec_datafusion_err!("invalid input syntax for type uuid: {}", shortened(text)))
     };
     let texts = cast(values, &DataType::Utf8)?;
+    if texts.as_string::<i32>().iter().flatten().all(is_stored_uuid) {
+        return Ok(texts);
+    }
     let read = texts.as_string::<i32>().iter().map(|text| text.map(read).transpose());
     Ok(Arc::new(read.collect::<Result<StringArray>>()?))
+}
+
+/// Whether the text already has the form in which a UUID is stored: lower case, with the usual four hyphens.
+fn is_stored_uuid(text: &str) -> bool {
+    const FORM: &[u8; 36] = b"00000000-0000-0000-0000-000000000000";
+    let fits = |byte: u8, form: u8| if form == b'-' { byte == b'-' } else { matches!(byte, b'0'..=b'9' | b'a'..=b'f') };
+    // Without an early return, the compiler compares many bytes at once.
+    text.len() == FORM.len() && text.bytes().zip(FORM).fold(true, |all, (byte, form)| all & fits(byte, *form))
 }
 
 fn bytea_in(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {

@@ -1,4 +1,6 @@
 //! Functions and operators that read JSON. A `json` value keeps its text, and a `jsonb` value has a normalized text.
+//!
+//! The functions here find a part of the text without parsing the rest. Those in `edit` and `path` work on a tree.
 
 mod build;
 mod edit;
@@ -6,85 +8,111 @@ mod order;
 mod path;
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
+use datafusion::arrow::array::{Array, ArrayRef, BooleanArray, StringBuilder};
 use daybook_text::{SqlError, sqlstate};
-use daybook_value::Json;
+use daybook_value::{JSON_NESTING_MAX, Json, JsonKey, JsonText};
 
-use crate::overloads::{Answer, Datum, Row, Table};
+use crate::overloads::{Answer, Batch, Datum, Kernels, RESULT_BYTES_MAX, Row, Table, Type};
+use crate::patterns::{Recent, cached};
 use crate::work_limit::check_interruption;
 pub(super) use build::check_keys;
 pub(super) use order::key as order_key;
 
-pub(super) const TABLES: [Table; 5] = [JSONB, JSON, build::TABLE, edit::TABLE, path::TABLE];
+/// A kernel cannot be interrupted, so it leaves a longer path to the body of its function.
+const KERNEL_STEPS_MAX: usize = 8;
 
-const JSONB: Table = &[
+pub(super) const TABLES: [Table; 4] = [TABLE, build::TABLE, edit::TABLE, path::TABLE];
+
+const FIELD: &str = "jsonb_get(jsonb, text) jsonb; jsonb_get_text(jsonb, text) text; \
+    json_get(json, text) json; json_get_text(json, text) text";
+const AT_PATH: &str = "jsonb_get_path(jsonb, text[]) jsonb; jsonb_get_path_text(jsonb, text[]) text; \
+    json_get_path(json, text[]) json; json_get_path_text(json, text[]) text; \
+    jsonb_extract_path(jsonb, text...) jsonb; jsonb_extract_path_text(jsonb, text...) text; \
+    json_extract_path(json, text...) json; json_extract_path_text(json, text...) text; \
+    jsonb_subscript(jsonb, text) jsonb";
+
+const TABLE: Table = &[
     ("jsonb_in(text) jsonb", |row| stored(&parse(row.text(0))?)),
-    ("jsonb_get(jsonb, text) jsonb; jsonb_get_text(jsonb, text) text", |row| {
-        get(row, |value| value.field(row.text(1)))
-    }),
+    ("json_in(text) json", |row| parse(row.text(0)).map(|_| row.text(0).into())),
+    (FIELD, |row| get(row, |value| value.field(JsonKey::new(row.text(1))))),
     ("jsonb_get(jsonb, int) jsonb; jsonb_get_text(jsonb, int) text", |row| {
         // A scalar is stored as an array of one element.
-        get(row, |value| {
-            if is_scalar(value) { matches!(row.int(1), -1 | 0).then_some(value) } else { value.element(row.int(1)) }
+        get(row, |value| match value.kind() {
+            "array" | "object" => value.element(row.int(1)),
+            _ => matches!(row.int(1), -1 | 0).then_some(value),
         })
     }),
-    ("jsonb_get_path(jsonb, text[]) jsonb; jsonb_get_path_text(jsonb, text[]) text", at_path),
-    ("jsonb_extract_path(jsonb, text...) jsonb; jsonb_extract_path_text(jsonb, text...) text", at_path),
-    ("jsonb_subscript(jsonb, text) jsonb", at_path),
-    ("jsonb_subscript(jsonb, int) jsonb", |row| get(row, |value| value.step(&row.int(1).to_string()))),
-    ("jsonb_contains(jsonb, jsonb) bool", |row| contains(row.text(0), row.text(1))),
-    ("jsonb_contained(jsonb, jsonb) bool", |row| contains(row.text(1), row.text(0))),
+    ("json_get(json, int) json; json_get_text(json, int) text", |row| get(row, |value| value.element(row.int(1)))),
+    (AT_PATH, |row| get(row, |value| at_path(value, &steps(row)?))),
+    ("jsonb_subscript(jsonb, int) jsonb", |row| get(row, |value| value.step(JsonKey::new(&row.int(1).to_string())))),
+    ("jsonb_contains(jsonb, jsonb) bool", |row| contains(row, 0, 1)),
+    ("jsonb_contained(jsonb, jsonb) bool", |row| contains(row, 1, 0)),
     ("jsonb_exists(jsonb, text) bool; jsonb_exists_any(jsonb, text[]) bool", |row| has_keys(row, false)),
     ("jsonb_exists_all(jsonb, text[]) bool", |row| has_keys(row, true)),
-    ("jsonb_typeof(jsonb) text; json_typeof(json) text", |row| Ok(document(row).map(|value| value.kind()).into())),
-    ("jsonb_array_length(jsonb) int; json_array_length(json) int", |row| match document(row) {
-        Some(Json::Array(items)) => Ok((items.len() as i64).into()),
-        other => mismatch(row, other),
+    ("jsonb_typeof(jsonb) text; json_typeof(json) text", |row| Ok(document(row).map(JsonText::kind).into())),
+    ("jsonb_array_length(jsonb) int; json_array_length(json) int", |row| {
+        of_kind(row, "array", |array| (array.members().count() as i64).into())
     }),
-    ("jsonb_array_elements(jsonb) jsonb[]; jsonb_array_elements_text(jsonb) text[]", |row| match document(row) {
-        Some(Json::Array(items)) => Ok(items.iter().map(|item| output(row, item)).collect()),
-        other => mismatch(row, other),
+    ("jsonb_array_elements(jsonb) jsonb[]; jsonb_array_elements_text(jsonb) text[]", |row| values(row, "array")),
+    ("json_array_elements(json) json[]; json_array_elements_text(json) text[]", |row| values(row, "array")),
+    ("jsonb_object_keys(jsonb) text[]; json_object_keys(json) text[]", |row| {
+        of_kind(row, "object", |object| object.members().map(|(key, _)| key?.string()).collect())
     }),
-    ("jsonb_object_keys(jsonb) text[]", |row| match document(row) {
-        Some(Json::Object(fields)) => Ok(fields.iter().map(|(key, _)| &**key).collect()),
-        other => mismatch(row, other),
-    }),
-    // The value columns of `jsonb_each` and `jsonb_each_text`.
-    ("jsonb_object_values(jsonb) jsonb[]; jsonb_object_values_text(jsonb) text[]", |row| match document(row) {
-        Some(Json::Object(fields)) => Ok(fields.iter().map(|(_, value)| output(row, value)).collect()),
-        other => mismatch(row, other),
+    // The value columns of `jsonb_each` and its relatives.
+    ("jsonb_object_values(jsonb) jsonb[]; jsonb_object_values_text(jsonb) text[]", |row| values(row, "object")),
+    ("json_object_values(json) json[]; json_object_values_text(json) text[]", |row| values(row, "object")),
+    // The argument of `json_to_record`.
+    ("json_record(jsonb) jsonb; json_record(json) json", |row| match document(row) {
+        Some(value) if value.kind() == "object" => Ok(row.text(0).into()),
+        Some(other) => mismatch(row, other.kind()),
+        None => Ok(Datum::Null),
     }),
     // The operand of a cast to a number or a boolean.
-    ("jsonb_scalar(jsonb, text) text", |row| match parse(row.text(0))? {
-        value if value.kind() == row.text(1) => Ok(value.into()),
-        value => Err(SqlError::invalid_parameter(format!("cannot cast jsonb {} to a {}", value.kind(), row.text(1)))
-            .with_hint("cast the result of ->> instead")),
+    ("jsonb_scalar(jsonb, text) text", |row| match document(row) {
+        Some(value) if value.kind() != row.text(1) => {
+            Err(SqlError::invalid_parameter(format!("cannot cast jsonb {} to a {}", value.kind(), row.text(1)))
+                .with_hint("cast the result of ->> instead"))
+        }
+        value => Ok(value.and_then(JsonText::normalized).into()),
     }),
     ("jsonb_order(jsonb) bytea", |row| Ok(order::key(&parse(row.text(0))?).into())),
 ];
 
-const JSON: Table = &[
-    ("json_in(text) json", |row| parse(row.text(0)).map(|_| row.text(0).into())),
-    ("json_get(json, text) json; json_get_text(json, text) text", |row| {
-        Ok(raw_output(row, raw_field(row.text(0), row.text(1))))
+pub(super) const KERNELS: Kernels = &[
+    (FIELD, |batch| {
+        let key = JsonKey::new(batch.constant(1)?.text(1));
+        get_all(batch, |value| value.field(key))
     }),
-    ("json_get(json, int) json; json_get_text(json, int) text", |row| {
-        Ok(raw_output(row, raw_element(row.text(0), row.int(1))))
+    (AT_PATH, |batch| {
+        (1..batch.first.given.len()).try_for_each(|at| batch.constant(at).map(drop))?;
+        let steps = steps(&batch.first).filter(|steps| steps.len() <= KERNEL_STEPS_MAX)?;
+        get_all(batch, |value| at_path(value, &steps))
     }),
-    ("json_get_path(json, text[]) json; json_get_path_text(json, text[]) text", raw_at_path),
-    ("json_extract_path(json, text...) json; json_extract_path_text(json, text...) text", raw_at_path),
-    ("json_array_elements(json) json[]; json_array_elements_text(json) text[]", |row| raw_values(row, '[')),
-    ("json_object_values(json) json[]; json_object_values_text(json) text[]", |row| raw_values(row, '{')),
-    ("json_object_keys(json) text[]", |row| match members(row.text(0), '{') {
-        Some(fields) => Ok(fields.iter().map(|(key, _)| &**key).collect()),
-        None => mismatch(row, document(row)),
+    ("jsonb_exists(jsonb, text) bool", |batch| {
+        let key = JsonKey::new(batch.constant(1)?.text(1));
+        let results = documents(batch)?.map(|value| Some(has(value?, key)));
+        Some(Arc::new(results.collect::<BooleanArray>()))
     }),
-    // The argument of `json_to_record`.
-    ("json_record(jsonb) jsonb; json_record(json) json", |row| match document(row) {
-        Some(Json::Object(_)) => Ok(row.text(0).into()),
-        other => mismatch(row, other),
+    ("jsonb_scalar(jsonb, text) text", |batch| {
+        let kind = batch.constant(1)?.text(1);
+        let is_unchanged =
+            batch.first.given[0] == Type::Jsonb && documents(batch)?.flatten().all(|own| own.kind() == kind);
+        Some(Arc::new(batch.texts(0).filter(|_| is_unchanged)?.clone()))
     }),
 ];
+
+thread_local! {
+    /// The second operand of `@>`, which is usually a constant. `None` if it is invalid.
+    static CONTAINED: Recent<Option<Json<'static>>> = Recent::default();
+}
+
+impl From<Cow<'_, str>> for Datum {
+    fn from(text: Cow<'_, str>) -> Self {
+        Self::Text(text.into_owned())
+    }
+}
 
 impl From<Json<'_>> for Datum {
     fn from(value: Json<'_>) -> Self {
@@ -107,14 +135,47 @@ fn stored(value: &Json<'_>) -> Answer {
     Ok(text.into())
 }
 
-/// The first argument. A text column can take the place of JSON, and its invalid values count as NULL.
-fn document<'a>(row: &Row<'a>) -> Option<Json<'a>> {
-    Json::parse(row.text(0))
+/// How a function returns a part of a document.
+#[derive(Clone, Copy)]
+struct Output {
+    is_jsonb: bool,
+    /// The functions whose names end in `_text` return a string without quotes, and null as NULL.
+    is_text: bool,
 }
 
-fn mismatch(row: &Row<'_>, value: Option<Json<'_>>) -> Answer {
-    let Some(value) = value else { return Ok(Datum::Null) };
-    Err(SqlError::invalid_parameter(format!("cannot call {} on a JSON {}", row.name, value.kind()))
+impl Output {
+    fn of(row: &Row<'_>) -> Self {
+        Self { is_jsonb: row.name.starts_with("jsonb"), is_text: row.name.ends_with("_text") }
+    }
+
+    fn text(self, value: JsonText<'_>) -> Option<Cow<'_, str>> {
+        match value.as_str().as_bytes().first() {
+            Some(b'"') if self.is_text => value.string(),
+            Some(b'n') if self.is_text => None,
+            _ if self.is_jsonb => value.normalized(),
+            _ => Some(value.as_str().into()),
+        }
+    }
+}
+
+/// The first argument.
+fn document<'a>(row: &Row<'a>) -> Option<JsonText<'a>> {
+    read(row.text(0), row.given[0] == Type::Jsonb)
+}
+
+/// The first argument in each row.
+fn documents<'a>(batch: &Batch<'a>) -> Option<impl Iterator<Item = Option<JsonText<'a>>>> {
+    let is_jsonb = batch.first.given[0] == Type::Jsonb;
+    Some(batch.texts(0)?.iter().map(move |text| read(text?, is_jsonb)))
+}
+
+/// A text column can take the place of JSON, and its invalid values count as NULL.
+fn read(text: &str, is_jsonb: bool) -> Option<JsonText<'_>> {
+    if is_jsonb { Some(JsonText::of_jsonb(text)) } else { JsonText::checked(text) }
+}
+
+fn mismatch(row: &Row<'_>, kind: &str) -> Answer {
+    Err(SqlError::invalid_parameter(format!("cannot call {} on a JSON {kind}", row.name))
         .with_hint("exclude such values with jsonb_typeof"))
 }
 
@@ -122,28 +183,67 @@ fn is_scalar(value: &Json<'_>) -> bool {
     !matches!(value, Json::Array(_) | Json::Object(_))
 }
 
-/// The functions whose names end in `_text` return a string without quotes, and null as NULL.
-fn output(row: &Row<'_>, value: &Json<'_>) -> Datum {
-    if row.name.ends_with("_text") { value.as_text().into() } else { value.to_string().into() }
+fn get<'a>(row: &Row<'a>, find: impl Fn(JsonText<'a>) -> Option<JsonText<'a>>) -> Answer {
+    Ok(document(row).and_then(find).and_then(|found| Output::of(row).text(found)).into())
 }
 
-fn get<'a>(row: &Row<'a>, find: impl for<'b> Fn(&'b Json<'a>) -> Option<&'b Json<'a>>) -> Answer {
-    Ok(document(row).as_ref().and_then(find).map(|found| output(row, found)).into())
+fn get_all<'a>(batch: &Batch<'a>, find: impl Fn(JsonText<'a>) -> Option<JsonText<'a>>) -> Option<ArrayRef> {
+    let output = Output::of(&batch.first);
+    let mut results = StringBuilder::with_capacity(batch.texts(0)?.len(), 0);
+    for document in documents(batch)? {
+        let result = document.and_then(&find).and_then(|found| output.text(found));
+        // A number can become longer when it is normalized. The body reports results that are too large.
+        if results.values_slice().len() + result.as_ref().map_or(0, |text| text.len()) > RESULT_BYTES_MAX {
+            return None;
+        }
+        results.append_option(result);
+    }
+    Some(Arc::new(results.finish()))
 }
 
-fn at_path(row: &Row<'_>) -> Answer {
-    get(row, |value| row.texts(1).into_iter().try_fold(value, |value, step| value.step(step?)))
+/// The path in the second and further arguments. `None` if a step is NULL.
+fn steps<'a>(row: &Row<'a>) -> Option<Vec<JsonKey<'a>>> {
+    row.texts(1).into_iter().map(|step| step.map(JsonKey::new)).collect()
 }
 
-fn contains(whole: &str, part: &str) -> Answer {
-    let found = Json::parse(whole).zip(Json::parse(part));
-    Ok(found.map(|(whole, part)| whole.contains(&part, &check_interruption)).transpose()?.into())
+/// Each step can read the rest of the document, so their number is limited. No valid document is nested more deeply.
+fn at_path<'a>(value: JsonText<'a>, steps: &[JsonKey<'_>]) -> Option<JsonText<'a>> {
+    if steps.len() > JSON_NESTING_MAX {
+        return None;
+    }
+    steps.iter().try_fold(value, |value, step| value.step(*step))
+}
+
+/// Computes a result from the document, which must be of this kind. A `jsonb` function sees its normalized text.
+fn of_kind(row: &Row<'_>, kind: &str, compute: impl Fn(JsonText<'_>) -> Datum) -> Answer {
+    match document(row) {
+        None => Ok(Datum::Null),
+        Some(value) if value.kind() != kind => mismatch(row, value.kind()),
+        Some(value) if Output::of(row).is_jsonb => {
+            Ok(value.normalized().map(|text| compute(JsonText::of_jsonb(&text))).into())
+        }
+        Some(value) => Ok(compute(value)),
+    }
+}
+
+fn values(row: &Row<'_>, kind: &str) -> Answer {
+    let output = Output::of(row);
+    of_kind(row, kind, |whole| whole.members().map(|(_, value)| output.text(value)).collect())
+}
+
+/// `whole` and `part` are the positions of the arguments.
+fn contains(row: &Row<'_>, whole: usize, part: usize) -> Answer {
+    let part = cached(&CONTAINED, row.text(part), |text| Ok(Json::parse(text).map(Json::into_owned)))?;
+    let (Some(whole), Some(part)) = (read(row.text(whole), row.given[whole] == Type::Jsonb), &*part) else {
+        return Ok(Datum::Null);
+    };
+    Ok(whole.contains(part, &check_interruption)?.into())
 }
 
 fn has_keys(row: &Row<'_>, needs_all: bool) -> Answer {
     let Some(value) = document(row) else { return Ok(Datum::Null) };
     for key in row.texts(1).into_iter().flatten() {
-        if has(&value, key) != needs_all {
+        if has(value, JsonKey::new(key)) != needs_all {
             return Ok((!needs_all).into());
         }
         check_interruption()?;
@@ -151,49 +251,11 @@ fn has_keys(row: &Row<'_>, needs_all: bool) -> Answer {
     Ok(needs_all.into())
 }
 
-fn has(value: &Json<'_>, key: &str) -> bool {
-    match value {
-        Json::Array(items) => items.iter().any(|item| matches!(item, Json::String(text) if text == key)),
-        Json::String(text) => text == key,
-        _ => value.field(key).is_some(),
+fn has(value: JsonText<'_>, key: JsonKey<'_>) -> bool {
+    let is_key = |value: JsonText<'_>| value.string().is_some_and(|text| text == key.name());
+    match value.kind() {
+        "object" => value.field(key).is_some(),
+        "array" => value.members().any(|(_, item)| is_key(item)),
+        _ => is_key(value),
     }
-}
-
-fn members(text: &str, bracket: char) -> Option<Vec<(Cow<'_, str>, &str)>> {
-    text.trim_ascii_start().starts_with(bracket).then(|| Json::members(text))?
-}
-
-fn raw_output(row: &Row<'_>, text: Option<&str>) -> Datum {
-    match text {
-        Some(text) if row.name.ends_with("_text") && text.starts_with(['"', 'n']) => {
-            Json::parse(text).and_then(|value| value.as_text()).into()
-        }
-        _ => text.into(),
-    }
-}
-
-fn raw_field<'a>(text: &'a str, key: &str) -> Option<&'a str> {
-    members(text, '{')?.into_iter().rfind(|(name, _)| name == key).map(|(_, value)| value)
-}
-
-fn raw_element(text: &str, index: i64) -> Option<&str> {
-    let items = members(text, '[')?;
-    Some(items[position(index, items.len())?].1)
-}
-
-/// A negative index counts from the end.
-fn position(index: i64, length: usize) -> Option<usize> {
-    usize::try_from(if index < 0 { index + length as i64 } else { index }).ok().filter(|at| *at < length)
-}
-
-fn raw_at_path(row: &Row<'_>) -> Answer {
-    let found = row.texts(1).into_iter().try_fold(row.text(0).trim_ascii(), |text, step| {
-        raw_field(text, step?).or_else(|| raw_element(text, step?.parse().ok()?))
-    });
-    Ok(raw_output(row, found))
-}
-
-fn raw_values(row: &Row<'_>, bracket: char) -> Answer {
-    let Some(members) = members(row.text(0), bracket) else { return mismatch(row, document(row)) };
-    Ok(members.iter().map(|(_, value)| raw_output(row, Some(value))).collect())
 }

@@ -10,7 +10,7 @@
 //!   `builder`. `work_limit` limits the work of one call, and `large_constants` the copies of its constants.
 //! - Corrections of DataFusion's functions: `corrected` and `aggregates`.
 //! - Strings: `text`, `strings`, `lengths` and `regexp`.
-//! - Numbers: `numeric`, `numbers`, and `checked` for overflow.
+//! - Numbers: `numeric` with `small_numerics`, `numbers`, and `checked` for overflow.
 //! - Times: `time`. Time windows and joins at a time: `tumble_hop`, `session_window` and `as_of`.
 //! - Formatting: `to_char`, `to_char_number`, `to_timestamp` and their `patterns`.
 //! - JSON and arrays: `json` and `expand_array`.
@@ -51,6 +51,7 @@ mod regexp;
 mod row_counts;
 mod session;
 mod session_window;
+mod small_numerics;
 mod strings;
 mod text;
 mod time;

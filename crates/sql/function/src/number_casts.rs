@@ -10,8 +10,9 @@ use datafusion::arrow::datatypes::{DataType, Decimal128Type, Field, FieldRef, Fl
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::{ColumnarValue, Expr, ReturnFieldArgs, Signature, Volatility, lit};
 use daybook_text::sqlstate;
-use daybook_value::{NUMERIC, Numeric, NumericError, Rounding};
+use daybook_value::{NUMERIC, Numeric, NumericError, Rounding, SmallNumeric};
 
+use crate::small_numerics::SmallNumerics;
 use crate::{Function, failure};
 
 /// An expression that converts a number, or each element of an array, to the type `to`.
@@ -79,6 +80,16 @@ pub(super) fn numeric_array(numbers: &[Option<Numeric>]) -> Result<ArrayRef> {
     Ok(Arc::new(column.finish()))
 }
 
+fn numerics_of_texts(texts: &StringArray) -> Result<ArrayRef> {
+    let mut column = LargeBinaryBuilder::with_capacity(texts.len(), 0);
+    let mut bytes = Vec::new();
+    for text in texts {
+        text.map(|text| Numeric::encode_text_into(text, &mut bytes)).transpose().map_err(numeric_failure)?;
+        column.append_option(text.map(|_| &bytes));
+    }
+    Ok(Arc::new(column.finish()))
+}
+
 /// Applies `change` to the elements of arrays.
 pub(super) fn map_elements(
     lists: &ArrayRef,
@@ -103,7 +114,11 @@ fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
         (DataType::List(_), DataType::List(item)) => {
             map_elements(values, item, &|values| convert(values, item.data_type()))
         }
-        _ if *to == NUMERIC => numeric_array(&numerics_of(values)?),
+        (DataType::Utf8, _) if *to == NUMERIC => numerics_of_texts(values.as_string()),
+        _ if *to == NUMERIC => match SmallNumerics::of(values).and_then(|small| small.map(values.len(), Some)) {
+            Some(numbers) => Ok(numbers),
+            None => numeric_array(&numerics_of(values)?),
+        },
         (from, DataType::Decimal128(..)) if from.is_decimal() || from.is_integer() || are_plain(values) => {
             strictly(values)
         }
@@ -124,6 +139,12 @@ fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
         {
             strictly(values)
         }
+        (_, DataType::Float64)
+            if let Some(small) = SmallNumerics::of(values)
+                && let Some(doubles) = small.convert::<Float64Type>(SmallNumeric::to_f64) =>
+        {
+            Ok(Arc::new(doubles))
+        }
         _ if to.is_floating() => {
             let numbers = numerics_of(values)?;
             let is_ordinary = |number: &Numeric| number.scale().is_some() && number.sign() != 0;
@@ -137,7 +158,14 @@ fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
         _ if to.is_numeric() => {
             let (precision, scale) =
                 if let DataType::Decimal128(precision, scale) = *to { (precision, scale) } else { (38, 0) };
-            let fits = |digits: &i128| digits.unsigned_abs() < 10_u128.pow(precision.into());
+            let limit = 10_u128.pow(precision.into());
+            let fits = |digits: &i128| digits.unsigned_abs() < limit;
+            if let Some(small) = SmallNumerics::of(values)
+                && let Some(digits) = small.convert::<Decimal128Type>(|own| own.unscaled(scale.into()).filter(fits))
+            {
+                return strictly(&digits.with_precision_and_scale(precision, scale)?);
+            }
+
             let digits = |number: Numeric| number.unscaled(scale.into()).filter(fits).ok_or_else(|| out_of_range(to));
             let digits = numerics_of(values)?.into_iter().map(|number| number.map(digits).transpose());
             strictly(&digits.collect::<Result<Decimal128Array>>()?.with_precision_and_scale(precision, scale)?)

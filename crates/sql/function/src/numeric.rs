@@ -8,10 +8,11 @@ use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
 use daybook_text::sqlstate;
 use daybook_value::Rounding::{Down, Nearest, TowardZero, Up};
-use daybook_value::{NUMERIC, Numeric, NumericError};
+use daybook_value::{NUMERIC, Numeric, NumericError, SmallNumeric};
 
 use crate::builder::Returns;
 use crate::number_casts::{numeric_array, numeric_failure, numerics_of};
+use crate::small_numerics::SmallNumerics;
 use crate::work_limit::check_interruption;
 use crate::{Function, STAND_IN, external, failure};
 
@@ -77,7 +78,12 @@ pub fn sum_of_array(array: Expr) -> Expr {
 
 fn each_row(args: ScalarFunctionArgs, name: &str) -> Result<ColumnarValue> {
     // A constant is read once.
-    let columns = args.args.iter().map(|value| numerics_of(&value.to_array(1)?)).collect::<Result<Vec<_>>>()?;
+    let arguments = args.args.iter().map(|value| value.to_array(1)).collect::<Result<Vec<_>>>()?;
+    if let Some(results) = evaluate_small(name, &arguments, args.number_rows) {
+        return Ok(ColumnarValue::Array(results));
+    }
+
+    let columns = arguments.iter().map(numerics_of).collect::<Result<Vec<_>>>()?;
     let mut results = Vec::with_capacity(args.number_rows);
     let mut values = Vec::<&Numeric>::new();
     for row in 0..args.number_rows {
@@ -87,6 +93,30 @@ fn each_row(args: ScalarFunctionArgs, name: &str) -> Result<ColumnarValue> {
         results.push(if values.len() < columns.len() { None } else { evaluate(name, &values)? });
     }
     numeric_array(&results).map(ColumnarValue::Array)
+}
+
+/// Computes the frequent operations for a whole batch. Returns `None` if [`evaluate`] must compute it.
+fn evaluate_small(name: &str, arguments: &[ArrayRef], rows: usize) -> Option<ArrayRef> {
+    let to_scale = |value: SmallNumeric| i32::try_from(value.unscaled(0)?).ok();
+    let columns = arguments.iter().map(SmallNumerics::of).collect::<Option<Vec<_>>>()?;
+    match (name, &columns[..]) {
+        ("plus", [a, b]) => a.zip(b, rows, SmallNumeric::plus),
+        ("minus", [a, b]) => a.zip(b, rows, SmallNumeric::minus),
+        ("times", [a, b]) => a.zip(b, rows, SmallNumeric::times),
+        ("divided", [a, b]) => a.zip(b, rows, SmallNumeric::divided),
+        ("remainder", [a, b]) => a.zip(b, rows, SmallNumeric::remainder),
+        ("div", [a, b]) => a.zip(b, rows, |a, b| a.quotient(b, 0, TowardZero)),
+        ("square", [a]) => a.map(rows, |a| a.times(a)),
+        ("negate", [a]) => a.map(rows, SmallNumeric::negated),
+        ("abs", [a]) => a.map(rows, SmallNumeric::abs),
+        ("round", [a]) => a.map(rows, |a| a.round(0, Nearest)),
+        ("round", [a, b]) => a.zip(b, rows, |a, b| a.round(to_scale(b)?, Nearest)),
+        ("trunc", [a]) => a.map(rows, |a| a.round(0, TowardZero)),
+        ("trunc", [a, b]) => a.zip(b, rows, |a, b| a.round(to_scale(b)?, TowardZero)),
+        ("ceil", [a]) => a.map(rows, |a| a.round(0, Up)),
+        ("floor", [a]) => a.map(rows, |a| a.round(0, Down)),
+        _ => None,
+    }
 }
 
 fn evaluate(name: &str, arguments: &[&Numeric]) -> Result<Option<Numeric>> {

@@ -6,10 +6,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray, Float64Array, IntervalMonthDayNanoArray, ListArray, UInt64Array,
+    Array, ArrayRef, AsArray, Float64Array, IntervalMonthDayNanoArray, ListArray, UInt64Array, make_comparator,
 };
 use datafusion::arrow::buffer::{NullBuffer, OffsetBuffer};
-use datafusion::arrow::compute::{CastOptions, cast_with_options, partition, take};
+use datafusion::arrow::compute::{CastOptions, SortOptions, cast_with_options, take};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Float64Type, IntervalMonthDayNanoType, IntervalUnit};
 use datafusion::common::{Result, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
@@ -161,18 +161,24 @@ fn mode(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let lists = lists.as_list::<i32>();
     let values = lists.values();
 
-    let mut indexes = Vec::with_capacity(lists.len());
-    for row in 0..lists.len() {
-        let Some(known) = known_values(lists, row) else {
-            indexes.push(None);
-            continue;
-        };
-        let groups = partition(&[crate::keys::sort_keys(&values.slice(known.start, known.len()))?])?.ranges();
-        // `max_by_key` returns the last maximum, so iterate in reverse.
-        let largest = groups.into_iter().rev().max_by_key(ExactSizeIterator::len);
-        indexes.push(largest.map(|group| (known.start + group.start) as u64));
-    }
-    Ok(ColumnarValue::Array(take(values, &UInt64Array::from(indexes), None)?))
+    let keys = crate::keys::sort_keys(values)?;
+    let compare = make_comparator(&keys, &keys, SortOptions::default())?;
+
+    let indexes = (0..lists.len()).map(|row| {
+        let known = known_values(lists, row)?;
+        let mut longest = known.start..known.start;
+        let mut start = known.start;
+        for at in known {
+            if compare(start, at).is_ne() {
+                start = at;
+            }
+            if at + 1 - start > longest.len() {
+                longest = start..at + 1;
+            }
+        }
+        Some(longest.start as u64)
+    });
+    Ok(ColumnarValue::Array(take(values, &UInt64Array::from_iter(indexes), None)?))
 }
 
 /// The positions of the values of one list that are not NULL, if there are any. They are contiguous, because it is sorted.

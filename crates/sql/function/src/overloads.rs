@@ -3,7 +3,10 @@
 //! A signature reads `name(type, label type = default, type...) result`. A NULL argument gives a NULL result, unless its
 //! type ends in `?`. Among the signatures of a name, the one that needs the fewest conversions is chosen. If strings or
 //! NULLs leave a choice, the first is.
+//!
+//! A frequent function also has a kernel for whole columns, see `batch`.
 
+mod batch;
 mod row;
 mod types;
 
@@ -23,25 +26,33 @@ use daybook_value::{CapturedType, Subtype, Zone};
 
 use crate::work_limit::check_interruption;
 use crate::{captured_types, external, json, strings, time, to_char, to_char_number, to_timestamp};
+use batch::Kernel;
+pub(super) use batch::{Batch, Kernels, map_values};
 use row::Body;
 pub(super) use row::{Answer, Datum, Row, Table};
 pub use types::Type;
 
 /// The maximum output of one call for a batch of rows. Arrow's offsets have 31 bits.
-const RESULT_BYTES_MAX: usize = 1 << 30;
+pub(super) const RESULT_BYTES_MAX: usize = 1 << 30;
 /// The rows between two checks for an interruption. Many functions need less time for a row than one check does.
 const UNCHECKED_ROWS_MAX: usize = 8;
 
 static OVERLOADS: LazyLock<BTreeMap<&'static str, Vec<Overload>>> = LazyLock::new(|| {
     let others = [strings::TABLE, to_char::TABLE, to_char_number::TABLE, to_timestamp::TABLE];
+    let mut kernels = BTreeMap::new();
+    for (signatures, kernel) in time::KERNELS.into_iter().chain([json::KERNELS]).flatten() {
+        kernels.extend(signatures.split("; ").map(|signature| (signature, *kernel)));
+    }
+
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let tables = time::TABLES.into_iter().chain(json::TABLES).chain(others).chain(captured_types::TABLES);
     for (signatures, body) in tables.flatten() {
         for signature in signatures.split("; ").flat_map(for_each_range) {
             let (name, overload) = Overload::parse(signature, *body).expect("the signatures are constants");
-            all.entry(name).or_default().push(overload);
+            all.entry(name).or_default().push(Overload { kernel: kernels.remove(signature), ..overload });
         }
     }
+    assert!(kernels.is_empty(), "these kernels have no body: {:?}", kernels.keys());
     all
 });
 static ANY: LazyLock<Signature> = LazyLock::new(|| {
@@ -148,6 +159,7 @@ struct Overload {
     is_variadic: bool,
     result: Type,
     body: Body,
+    kernel: Option<Kernel>,
 }
 
 impl Overload {
@@ -165,7 +177,8 @@ impl Overload {
             })
         });
         let parameters = parameters.collect::<Option<_>>()?;
-        Some((name, Self { parameters, is_variadic: list.ends_with("..."), result: Type::named(result)?, body }))
+        let is_variadic = list.ends_with("...");
+        Some((name, Self { parameters, is_variadic, result: Type::named(result)?, body, kernel: None }))
     }
 
     fn each_parameter(&self) -> impl Iterator<Item = &Parameter> {
@@ -224,19 +237,27 @@ fn evaluate(name: &str, given: &[Type], arguments: &[ArrayRef], rows: usize, zon
     let columns =
         columns.map(|((values, given), wanted)| row::Column::of(&given.convert(values, &wanted.kind, zone)?));
     let columns = columns.collect::<Result<Vec<_>>>()?;
+
+    let result_type = overload.result.data_type(zone);
+    let first = Row { name, given, columns: &columns, index: 0, zone: Zone::named(zone), subtype: overload.subtype() };
+    if let Some(kernel) = overload.kernel {
+        check_interruption().map_err(external)?;
+        if let Some(results) = kernel(&Batch { first, result: &result_type, rows }) {
+            return Ok(results);
+        }
+    }
+
     let strict: Vec<_> = (0..columns.len())
         .zip(overload.each_parameter())
         .filter(|(at, wanted)| !wanted.takes_null && columns[*at].has_nulls)
         .collect();
     let mut results = Vec::with_capacity(rows);
     let mut bytes = 0;
-    let session = Zone::named(zone);
-    let subtype = overload.subtype();
     for index in 0..rows {
         if index % UNCHECKED_ROWS_MAX == 0 {
             check_interruption().map_err(external)?;
         }
-        let row = Row { name, columns: &columns, index, zone: session, subtype };
+        let row = Row { index, ..first };
         let is_null = strict.iter().any(|(at, _)| row.is_null(*at));
         let result = if is_null { Datum::Null } else { (overload.body)(&row).map_err(external)? };
         bytes += result.bytes();
@@ -248,7 +269,7 @@ fn evaluate(name: &str, given: &[Type], arguments: &[ArrayRef], rows: usize, zon
         }
         results.push(result);
     }
-    row::array(results, &overload.result.data_type(zone))
+    row::array(results, &result_type)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -284,11 +305,6 @@ impl ScalarUDFImpl for Overloaded {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let arguments = args.args.iter().map(|value| value.to_array(1)).collect::<Result<Vec<_>>>()?;
-        if self.name == "extract"
-            && let Some(fields) = time::extract_from_dates(&arguments, args.number_rows, args.return_type())
-        {
-            return Ok(ColumnarValue::Array(fields));
-        }
         evaluate(self.name, &self.given(&args.arg_fields), &arguments, args.number_rows, &self.zone)
             .map(ColumnarValue::Array)
     }

@@ -1,5 +1,6 @@
 //! The functions for regular expressions (section 9.7.3 of PostgreSQL's manual) and for `SIMILAR TO`.
 
+mod atom;
 mod matcher;
 mod syntax;
 
@@ -7,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
-    Array, ArrayBuilder, ArrayRef, BooleanBuilder, Int32Builder, ListBuilder, StringArray, StringBuilder,
+    ArrayBuilder, ArrayRef, BooleanBuilder, Int32Builder, ListBuilder, StringArray, StringBuilder,
 };
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::Result;
@@ -15,7 +16,7 @@ use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArg
 use daybook_text::sqlstate;
 
 use crate::text::{text_field, texts_of};
-use crate::work_limit::{check_interruption, check_memory};
+use crate::work_limit::{Argument, check_interruption, check_memory};
 use crate::{Function, external, failure};
 use matcher::Groups;
 pub(super) use matcher::Pattern;
@@ -139,24 +140,26 @@ impl Searches<'_> {
         mut results: impl ArrayBuilder + Extend<Option<T>>,
         mut each: impl FnMut(&Search<'_, '_>) -> Result<Option<T>>,
     ) -> Result<ArrayRef> {
-        let columns = (0..self.args.args.len()).map(|at| texts_of(self.args, at)).collect::<Result<Vec<_>>>()?;
+        let columns = (0..self.args.args.len()).map(|at| Argument::texts(self.args, at)).collect::<Result<Vec<_>>>()?;
         let parameters = parameters(self.name, &self.args.arg_fields);
         let mut previous: Option<((&str, &str), Arc<Pattern>)> = None;
+        let mut values = Vec::new();
         for row in 0..self.args.number_rows {
-            if columns.iter().any(|column| column.is_null(row)) {
+            values.clear();
+            values.extend(columns.iter().map_while(|column| column.text(row)));
+            if values.len() < columns.len() {
                 results.extend([None]);
                 continue;
             }
             check_interruption().map_err(external)?;
-            let argument =
-                |name: &str| Some(columns.get(2 + parameters.iter().position(|own| *own == name)?)?.value(row));
-            let source = (columns[1].value(row), argument("flags").unwrap_or_default());
+            let argument = |name: &str| values.get(2 + parameters.iter().position(|own| *own == name)?).copied();
+            let source = (values[1], argument("flags").unwrap_or_default());
             let pattern = previous
                 .take()
                 .filter(|(own, _)| *own == source)
                 .map_or_else(|| self.compiled(source), |(_, own)| Ok(own))?;
             results.extend([each(&Search {
-                text: columns[0].value(row),
+                text: values[0],
                 pattern: &pattern,
                 is_global: source.1.contains('g'),
                 argument: &argument,

@@ -7,6 +7,7 @@ mod fields;
 
 use std::sync::Arc;
 
+use datafusion::arrow::array::ArrayRef;
 use datafusion::arrow::datatypes::{DataType, Field, IntervalMonthDayNano, TimeUnit};
 use datafusion::common::{ScalarValue, exec_err};
 use datafusion::logical_expr::{Expr, ScalarUDF, Signature, Volatility};
@@ -17,15 +18,15 @@ use daybook_value::calendar::{
 use daybook_value::{TimeError, Zone, date_of_text, interval_of_text, time_of_text, timestamp_of_text};
 
 pub(super) use arithmetic::interval_between;
-pub(super) use fields::extract_from_dates;
 
 use crate::Function;
-use crate::overloads::{Answer, Datum, Row, Table};
+use crate::overloads::{Answer, Batch, Datum, Kernels, Row, Table};
 
 /// 2000-01-01. PostgreSQL rounds the distance of a timestamp from this time.
 const ORIGIN_MICROS: i64 = 946_684_800 * SECOND_MICROS;
 
 pub(super) const TABLES: [Table; 4] = [CASTS, CONSTRUCTORS, arithmetic::TABLE, fields::TABLE];
+pub(super) const KERNELS: [Kernels; 3] = [CAST_KERNELS, arithmetic::KERNELS, fields::KERNELS];
 
 const CASTS: Table = &[
     ("date(text) date", |row| input(row, date_of_text)),
@@ -34,9 +35,7 @@ const CASTS: Table = &[
     ("timestamptz(text) timestamptz", |row| input(row, |text| timestamp_of_text(text, Some(row.zone)))),
     ("interval(text) interval", |row| input(row, |text| interval_of_text(text, "second"))),
     ("date(date) date; timestamptz(timestamptz) timestamptz", |row| Ok(row.int(0).into())),
-    ("date(timestamp) date; date(timestamptz) date", |row| {
-        Ok(finite(row.int(0)).map_or(row.int(0), |time| row.zone_of(0).local(time).div_euclid(DAY_MICROS)).into())
-    }),
+    ("date(timestamp) date; date(timestamptz) date", |row| Ok(local_days(row.int(0), row.zone_of(0)).into())),
     ("time(timestamp) time; time(timestamptz) time", |row| {
         Ok(finite(row.int(0)).map(|time| row.zone_of(0).local(time).rem_euclid(DAY_MICROS)).into())
     }),
@@ -63,6 +62,25 @@ const CASTS: Table = &[
         Ok(finite(row.int(0)).is_some().into())
     }),
     ("isfinite(interval) bool", |_| Ok(true.into())),
+];
+
+const CAST_KERNELS: Kernels = &[
+    ("date(timestamp) date; date(timestamptz) date", |batch| {
+        let zone = batch.first.zone_of(0);
+        batch.map_ints(0, |time| Some(local_days(time, zone)))
+    }),
+    ("timestamp(date) timestamp", |batch| all_moved(batch, 0, midnight)),
+    ("timestamp(timestamptz) timestamp", |batch| all_moved(batch, 0, |time| batch.first.zone.local(time))),
+    ("timestamptz(date) timestamptz", |batch| all_moved(batch, 0, |days| batch.first.zone.instant(midnight(days)))),
+    ("timestamptz(timestamp) timestamptz", |batch| all_moved(batch, 0, |time| batch.first.zone.instant(time))),
+    ("timezone(text, timestamptz) timestamp", |batch| {
+        let zone = Zone::of_text(batch.constant(0)?.text(0))?;
+        all_moved(batch, 1, |time| zone.local(time))
+    }),
+    ("timezone(text, timestamp) timestamptz", |batch| {
+        let zone = Zone::of_text(batch.constant(0)?.text(0))?;
+        all_moved(batch, 1, |time| zone.instant(time))
+    }),
 ];
 
 const CONSTRUCTORS: Table = &[
@@ -153,6 +171,17 @@ pub(super) fn midnight(days: i64) -> i64 {
 /// Computes a timestamp from a finite value. An infinity is unchanged.
 fn moved(time: i64, change: impl FnOnce(i64) -> i64) -> Answer {
     finite(time).map_or(Ok(time.into()), |time| timestamp(change(time)))
+}
+
+/// Like [`moved`], for the argument `at` of a kernel.
+fn all_moved(batch: &Batch<'_>, at: usize, change: impl Fn(i64) -> i64) -> Option<ArrayRef> {
+    let each = |time| finite(time).map_or(Some(time), |time| Some(change(time)).filter(|own| TIMESTAMPS.contains(own)));
+    batch.map_ints(at, each)
+}
+
+/// The date of a timestamp. An infinity is unchanged.
+fn local_days(time: i64, zone: Zone) -> i64 {
+    finite(time).map_or(time, |time| zone.local(time).div_euclid(DAY_MICROS))
 }
 
 fn shifted(row: &Row<'_>, zone: Zone, shift: fn(Zone, i64) -> i64) -> Answer {

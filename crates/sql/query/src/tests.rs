@@ -2,6 +2,7 @@
 
 mod aggregates;
 mod answers;
+mod columns;
 mod comparisons;
 mod copies;
 mod correlated;

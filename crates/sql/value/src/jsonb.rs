@@ -2,15 +2,17 @@
 
 #[cfg(test)]
 mod tests;
+mod text;
 mod write;
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
 pub use daybook_types::codec::write_json_string;
+pub use text::{JsonKey, JsonText};
 
 /// Maximum nesting depth, to prevent stack overflow.
-const NESTING_MAX: usize = 128;
+pub const JSON_NESTING_MAX: usize = 128;
 
 /// A value, borrowing from its text.
 #[derive(Clone, Debug, PartialEq)]
@@ -83,25 +85,6 @@ impl<'a> Json<'a> {
                 Some(&fields[at].1)
             }
             _ => None,
-        }
-    }
-
-    /// The element of that index; negative ones count from the end.
-    pub fn element(&self, index: i64) -> Option<&Self> {
-        match self {
-            Self::Array(items) => {
-                let index = if index < 0 { index.checked_add(i64::try_from(items.len()).ok()?)? } else { index };
-                items.get(usize::try_from(index).ok()?)
-            }
-            _ => None,
-        }
-    }
-
-    /// Follows one step of a path: a key or an index.
-    pub fn step(&self, step: &str) -> Option<&Self> {
-        match self {
-            Self::Array(_) => self.element(step.parse().ok()?),
-            _ => self.field(step),
         }
     }
 
@@ -252,7 +235,7 @@ impl<'a> Parser<'a> {
     fn nested(&mut self, parse: fn(&mut Self) -> Option<Json<'a>>) -> Option<Json<'a>> {
         self.depth += 1;
         self.at += 1;
-        let value = (self.depth <= NESTING_MAX).then(|| parse(self)).flatten();
+        let value = (self.depth <= JSON_NESTING_MAX).then(|| parse(self)).flatten();
         self.depth -= 1;
         value
     }

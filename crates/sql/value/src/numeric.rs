@@ -4,6 +4,7 @@
 
 mod encoding;
 mod powers;
+mod small;
 mod sum;
 
 use std::cmp::Ordering;
@@ -13,6 +14,7 @@ use daybook_text::sqlstate;
 use num_bigint::{BigInt, Sign};
 use thiserror::Error;
 
+pub use small::SmallNumeric;
 pub use sum::NumericSum;
 
 /// The Arrow type of columns that contain [`Numeric::encode`]d values. `bytea` never has this type.
@@ -250,6 +252,7 @@ fn unit(power: i32) -> BigInt {
     small_unit(power).map_or_else(|| BigInt::from(10).pow(power.unsigned_abs()), BigInt::from)
 }
 
+#[inline]
 fn small_unit(power: i32) -> Option<i128> {
     static UNITS: [i128; 39] = {
         let mut units = [1_i128; 39];

@@ -1,5 +1,6 @@
 //! Time zones: their names, and conversions between instants and local times. Offsets are seconds east of UTC.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
@@ -42,6 +43,25 @@ const ABBREVIATIONS: [(i64, &str); 27] = [
 const LISTED_YEAR_MAX: i64 = 2099;
 /// The seconds since 1970 in which MSK meant four hours instead of three.
 const MSK_FOUR_HOURS: std::ops::Range<i64> = 1_301_180_400..1_414_274_400;
+
+/// A span has 2^37 microseconds, which is 38 hours. No region changes its offset twice within two days, so the offset is
+/// constant in a span if it is the same at both ends.
+const SPAN_BITS: u32 = 37;
+/// The spans of about two years.
+const KNOWN_SPANS_MAX: usize = 512;
+
+thread_local! {
+    /// The rows of a table have similar times, and a search in the time zone database is slow.
+    static KNOWN_SPANS: [Cell<Option<KnownSpan>>; KNOWN_SPANS_MAX] = const { [const { Cell::new(None) }; KNOWN_SPANS_MAX] };
+}
+
+#[derive(Clone, Copy)]
+struct KnownSpan {
+    region: Tz,
+    number: i32,
+    /// `None` if the offset changes in this span.
+    offset_seconds: Option<i32>,
+}
 
 /// By lowercase name. An abbreviation hides a region of the same name, such as CET.
 static ZONES: LazyLock<HashMap<String, Rule>> = LazyLock::new(|| {
@@ -110,7 +130,7 @@ impl Zone {
     pub fn offset_seconds(self, instant: i64) -> i64 {
         match self.0 {
             Rule::Fixed(offset) => offset,
-            Rule::Region(region) => period(region, instant).fix().local_minus_utc().into(),
+            Rule::Region(region) => region_offset(region, instant).into(),
             Rule::Msk => 3600 * (3 + i64::from(MSK_FOUR_HOURS.contains(&(instant / SECOND_MICROS)))),
         }
     }
@@ -147,6 +167,7 @@ impl Zone {
 
     /// The instant of a finite local time. A skipped time has the offset before the change, and a repeated time the offset
     /// after it. Saturates.
+    #[inline]
     pub fn instant(self, local: i64) -> i64 {
         let with = |offset: i64| local.saturating_sub(offset * SECOND_MICROS);
         let after = self.offset_seconds(local.saturating_add(DAY_MICROS));
@@ -156,6 +177,23 @@ impl Zone {
         let instant = with(self.offset_seconds(local.saturating_sub(DAY_MICROS)));
         if let Rule::Msk = self.0 { with(self.offset_seconds(instant)) } else { instant }
     }
+}
+
+fn region_offset(region: Tz, instant: i64) -> i32 {
+    let search = |instant: i64| period(region, instant).fix().local_minus_utc();
+    let number = (instant >> SPAN_BITS) as i32;
+
+    let constant = KNOWN_SPANS.with(|spans| {
+        let slot = &spans[number as usize % KNOWN_SPANS_MAX];
+        if let Some(known) = slot.get().filter(|known| known.number == number && known.region == region) {
+            return known.offset_seconds;
+        }
+        let first = search(instant >> SPAN_BITS << SPAN_BITS);
+        let offset_seconds = (first == search(instant | ((1 << SPAN_BITS) - 1))).then_some(first);
+        slot.set(Some(KnownSpan { region, number, offset_seconds }));
+        offset_seconds
+    });
+    constant.unwrap_or_else(|| search(instant))
 }
 
 /// A year after the end of the database has the rules of a listed year with the same calendar.
@@ -178,3 +216,6 @@ fn signed_seconds(text: &str, hours_max: i64) -> Option<i64> {
     }
     Some(if text.starts_with('-') { -seconds } else { seconds })
 }
+
+#[cfg(test)]
+mod tests;

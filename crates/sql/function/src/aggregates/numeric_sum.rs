@@ -2,34 +2,63 @@
 
 use std::sync::{Arc, LazyLock};
 
-use datafusion::arrow::array::{ArrayRef, AsArray};
-use datafusion::arrow::datatypes::DataType;
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, BinaryBuilder, BooleanArray};
+use datafusion::arrow::compute::{cast, not, nullif, prep_null_mask_filter};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, ScalarValue};
-use datafusion::logical_expr::{Accumulator, AggregateUDF, Volatility, create_udaf};
-use daybook_value::{NUMERIC, NumericError, NumericSum};
+use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
+use datafusion::logical_expr::utils::format_state_name;
+use datafusion::logical_expr::{
+    Accumulator, AggregateUDF, AggregateUDFImpl, EmitTo, GroupsAccumulator, Signature, Volatility,
+};
+use daybook_value::{NUMERIC, Numeric, NumericError, NumericSum, SmallNumeric};
 
-use crate::number_casts::{numeric_failure, numerics_of};
+use crate::number_casts::numeric_failure;
 
 /// The dataflow recognizes this function by its name.
-pub static NUMERIC_SUM: LazyLock<Arc<AggregateUDF>> = LazyLock::new(|| {
-    let state = Arc::new(vec![DataType::Binary]);
-    Arc::new(create_udaf(
-        "numeric_sum",
-        vec![NUMERIC],
-        Arc::new(NUMERIC),
-        Volatility::Immutable,
-        Arc::new(|_| Ok(Box::<Total>::default())),
-        state,
-    ))
-});
+pub static NUMERIC_SUM: LazyLock<Arc<AggregateUDF>> =
+    LazyLock::new(|| Arc::new(Sum(Signature::exact(vec![NUMERIC], Volatility::Immutable)).into()));
 
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Sum(Signature);
+
+impl AggregateUDFImpl for Sum {
+    fn name(&self) -> &'static str {
+        "numeric_sum"
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.0
+    }
+
+    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
+        Ok(NUMERIC)
+    }
+
+    fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
+        Ok(vec![Arc::new(Field::new(format_state_name(args.name, "sum"), DataType::Binary, true))])
+    }
+
+    fn accumulator(&self, _: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        Ok(Box::<Total>::default())
+    }
+
+    fn groups_accumulator_supported(&self, _: AccumulatorArgs<'_>) -> bool {
+        true
+    }
+
+    fn create_groups_accumulator(&self, _: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>> {
+        Ok(Box::<GroupTotals>::default())
+    }
+}
+
+/// The sum without `GROUP BY`, or of the frame of a window.
 #[derive(Debug, Default)]
 struct Total(NumericSum);
 
 impl Total {
     fn add(&mut self, values: &ArrayRef, weight: i64) -> Result<()> {
-        numerics_of(values)?.iter().flatten().for_each(|value| self.0.add(value, weight));
-        Ok(())
+        self.0.add_encoded(values.as_binary::<i64>().iter().flatten(), weight).map_err(numeric_failure)
     }
 }
 
@@ -66,4 +95,103 @@ impl Accumulator for Total {
     fn size(&self) -> usize {
         size_of::<Self>() + self.0.bytes()
     }
+}
+
+/// The sums of all groups. No value is removed from them, so their partial results are ordinary encoded numbers.
+#[derive(Default)]
+struct GroupTotals {
+    totals: Vec<GroupTotal>,
+    /// About the size of the digits of the large totals.
+    large_bytes: usize,
+}
+
+#[derive(Clone)]
+enum GroupTotal {
+    Empty,
+    Small(SmallNumeric),
+    Large(Numeric),
+}
+
+impl GroupTotals {
+    fn add<'a>(
+        &mut self,
+        values: impl Iterator<Item = Option<&'a [u8]>>,
+        groups: &[usize],
+        count: usize,
+    ) -> Result<()> {
+        self.totals.resize(count, GroupTotal::Empty);
+        for (bytes, group) in values.zip(groups) {
+            let Some(bytes) = bytes else { continue };
+            let total = &mut self.totals[*group];
+            match (&mut *total, SmallNumeric::decode(bytes)) {
+                (GroupTotal::Small(small), Some(value)) if let Some(sum) = small.plus(value) => *small = sum,
+                (GroupTotal::Empty, Some(value)) => *total = GroupTotal::Small(value),
+                (earlier, _) => {
+                    let value = Numeric::decode(bytes).map_err(numeric_failure)?;
+                    self.large_bytes += if matches!(earlier, GroupTotal::Large(_)) { 0 } else { bytes.len() };
+                    *total = GroupTotal::Large(match earlier {
+                        GroupTotal::Empty => value,
+                        GroupTotal::Small(small) => value.plus(&(*small).into()),
+                        GroupTotal::Large(large) => value.plus(large),
+                    });
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl GroupsAccumulator for GroupTotals {
+    fn update_batch(
+        &mut self,
+        values: &[ArrayRef],
+        groups: &[usize],
+        filter: Option<&BooleanArray>,
+        group_count: usize,
+    ) -> Result<()> {
+        self.add(filtered(&values[0], filter)?.as_binary::<i64>().iter(), groups, group_count)
+    }
+
+    fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
+        Ok(vec![cast(&filtered(&values[0], filter)?, &DataType::Binary)?])
+    }
+
+    fn state(&mut self, emit_to: EmitTo) -> Result<Vec<ArrayRef>> {
+        let totals = emit_to.take_needed(&mut self.totals);
+        if self.totals.is_empty() {
+            self.large_bytes = 0;
+        }
+
+        let mut column = BinaryBuilder::with_capacity(totals.len(), 0);
+        let mut bytes = Vec::new();
+        for total in totals {
+            bytes.clear();
+            match total {
+                GroupTotal::Empty => {}
+                GroupTotal::Small(small) => small.encode(&mut bytes),
+                GroupTotal::Large(large) => large.encode_into(&mut bytes).map_err(numeric_failure)?,
+            }
+            column.append_option((!bytes.is_empty()).then_some(&bytes));
+        }
+        Ok(vec![Arc::new(column.finish())])
+    }
+
+    fn merge_batch(&mut self, states: &[ArrayRef], groups: &[usize], group_count: usize) -> Result<()> {
+        self.add(states[0].as_binary::<i32>().iter(), groups, group_count)
+    }
+
+    fn evaluate(&mut self, emit_to: EmitTo) -> Result<ArrayRef> {
+        Ok(cast(&self.state(emit_to)?[0], &NUMERIC)?)
+    }
+
+    fn size(&self) -> usize {
+        size_of::<Self>() + self.totals.capacity() * size_of::<GroupTotal>() + self.large_bytes
+    }
+}
+
+/// Replaces a value by NULL unless its row passes the filter.
+fn filtered(values: &ArrayRef, filter: Option<&BooleanArray>) -> Result<ArrayRef> {
+    let Some(filter) = filter else { return Ok(Arc::clone(values)) };
+    let passes = if filter.nulls().is_some() { prep_null_mask_filter(filter) } else { filter.clone() };
+    Ok(nullif(values, &not(&passes)?)?)
 }

@@ -3,7 +3,7 @@
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::{Json, write_json_string};
 
-use super::{members, parse};
+use super::parse;
 use crate::overloads::{Answer, Row, Table, Type};
 
 pub(super) const TABLE: Table = &[
@@ -103,7 +103,8 @@ fn entries(values: &[Option<&str>], colon: &str) -> Answer<Vec<String>> {
 }
 
 fn in_lines(row: &Row<'_>, bracket: char) -> Answer {
-    let Some(members) = members(row.text(0), bracket) else {
+    let has_bracket = row.text(0).trim_ascii_start().starts_with(bracket);
+    let Some(members) = Json::members(row.text(0)).filter(|_| has_bracket) else {
         let kind = Json::parse(row.text(0)).map_or("text", |value| value.kind());
         return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("{} does not accept a {kind}", row.name))
             .with_hint("use to_json"));

@@ -6,7 +6,7 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_value::Json;
 
 use super::build::joined;
-use super::{is_scalar, mismatch, parse, position};
+use super::{is_scalar, mismatch, parse};
 use crate::overloads::{Answer, Row, Table};
 
 pub(super) const TABLE: Table = &[
@@ -17,7 +17,7 @@ pub(super) const TABLE: Table = &[
         match &mut value {
             Json::Object(fields) => fields.retain(|(name, _)| !keys.contains(&**name)),
             Json::Array(items) => items.retain(|item| !matches!(item, Json::String(text) if keys.contains(&**text))),
-            _ => return mismatch(row, Some(value)),
+            _ => return mismatch(row, value.kind()),
         }
         Ok(value.into())
     }),
@@ -25,7 +25,7 @@ pub(super) const TABLE: Table = &[
         mut value @ Json::Array(_) => {
             edit(&mut value, &[Some(&row.int(1).to_string())], Edit::Delete, Json::Null).map(|()| value.into())
         }
-        other => mismatch(row, Some(other)),
+        other => mismatch(row, other.kind()),
     }),
     ("jsonb_delete_path(jsonb, text[]) jsonb", |row| edited(row, Edit::Delete, "null")),
     ("jsonb_set(jsonb_in jsonb, path text[], replacement jsonb, create_if_missing bool = true) jsonb", |row| {
@@ -70,7 +70,7 @@ fn set(row: &Row<'_>, new: &str) -> Answer {
 fn edited(row: &Row<'_>, how: Edit, new: &str) -> Answer {
     let mut value = parse(row.text(0))?;
     if is_scalar(&value) {
-        return mismatch(row, Some(value));
+        return mismatch(row, value.kind());
     }
     if value != Json::Array(vec![]) || !matches!(how, Edit::Delete | Edit::Replace) {
         edit(&mut value, &row.texts(1), how, parse(new)?)?;
@@ -118,6 +118,11 @@ fn edit<'a>(value: &mut Json<'a>, path: &[Option<&str>], how: Edit, new: Json<'a
         _ => {}
     }
     Ok(())
+}
+
+/// A negative index counts from the end.
+fn position(index: i64, length: usize) -> Option<usize> {
+    usize::try_from(if index < 0 { index + length as i64 } else { index }).ok().filter(|at| *at < length)
 }
 
 /// Keeps the order of keys, duplicate keys and the notation of numbers.

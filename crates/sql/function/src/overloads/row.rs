@@ -15,6 +15,8 @@ use datafusion::common::{Result, exec_datafusion_err};
 use daybook_text::SqlError;
 use daybook_value::{Cells, Subtype, Zone};
 
+use super::Type;
+
 pub(crate) type Answer<T = Datum> = std::result::Result<T, SqlError>;
 pub(crate) type Body = fn(&Row<'_>) -> Answer;
 /// Signatures with their bodies. Several signatures of one body are separated by `;`.
@@ -22,7 +24,7 @@ pub(crate) type Table = &'static [(&'static str, Body)];
 
 pub(super) struct Column {
     cells: Cells,
-    is_constant: bool,
+    pub is_constant: bool,
     pub has_nulls: bool,
 }
 
@@ -38,9 +40,12 @@ pub(super) fn cells(values: &ArrayRef) -> Result<Cells> {
 }
 
 /// The accessors take the position of an argument, and panic if the signature gives it another type.
+#[derive(Clone, Copy)]
 pub(crate) struct Row<'a> {
     /// The name of the function.
     pub name: &'a str,
+    /// The types of the arguments before they were converted to those of the signature.
+    pub given: &'a [Type],
     /// The zone of the session.
     pub zone: Zone,
     /// The type of the elements of the ranges in the signature.
@@ -74,11 +79,7 @@ impl<'a> Row<'a> {
             (Cells::Int8(values), row) => values.value(row),
             (Cells::Time(values), row) => values.value(row),
             (Cells::Timestamp(values) | Cells::TimestampTz(values), row) => values.value(row),
-            (Cells::Date(values), row) => match values.value(row) {
-                i32::MIN => i64::MIN,
-                i32::MAX => i64::MAX,
-                days => days.into(),
-            },
+            (Cells::Date(values), row) => days_of_stored(values.value(row)),
             _ => self.mismatch(at),
         }
     }
@@ -116,6 +117,18 @@ impl<'a> Row<'a> {
     fn mismatch(&self, at: usize) -> ! {
         unreachable!("{} reads argument {at} as a type that its signature does not declare", self.name)
     }
+}
+
+pub(super) fn days_of_stored(days: i32) -> i64 {
+    match days {
+        i32::MIN => i64::MIN,
+        i32::MAX => i64::MAX,
+        days => days.into(),
+    }
+}
+
+pub(super) fn stored_days(days: i64) -> i32 {
+    days.clamp(i32::MIN.into(), i32::MAX.into()) as i32
 }
 
 macro_rules! datum {
@@ -197,9 +210,7 @@ pub(super) fn array(results: Vec<Datum>, data_type: &DataType) -> Result<ArrayRe
         DataType::Timestamp(_, zone) => {
             Arc::new(each!(Int).collect::<TimestampMicrosecondArray>().with_timezone_opt(zone.clone()))
         }
-        DataType::Date32 => Arc::new(
-            each!(Int).map(|days| Some(days?.clamp(i32::MIN.into(), i32::MAX.into()) as i32)).collect::<Date32Array>(),
-        ),
+        DataType::Date32 => Arc::new(each!(Int).map(|days| days.map(stored_days)).collect::<Date32Array>()),
         DataType::List(item) => {
             let lists: Vec<_> = each!(Array).collect();
             let offsets = OffsetBuffer::from_lengths(lists.iter().map(|list| list.as_ref().map_or(0, Vec::len)));

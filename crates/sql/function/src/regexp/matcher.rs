@@ -5,27 +5,29 @@
 //! whole match if the two rules agree. Otherwise, the matcher computes the set of positions at which each part can end.
 
 use std::collections::BTreeSet;
-use std::sync::OnceLock;
 
 use datafusion::common::Result;
 use daybook_text::sqlstate;
 use regex::Regex;
 
+use super::atom::{Atom, AtomKind, Toward};
 use super::syntax::{Node, Syntax, invalid};
 use crate::work_limit::{check_interruption, check_pattern, check_product};
 use crate::{external, failure};
 
 /// Limits the time for one text.
 const STEPS_MAX: usize = 20_000_000;
+/// A list of positions with this capacity seldom grows.
+const USUAL_RUN_BYTES: usize = 120;
 
 /// The first byte and the end of the whole match, followed by those of each group that took part in it.
 pub(super) type Groups = Vec<Option<(usize, usize)>>;
-type Positions = BTreeSet<usize>;
+/// Bytes of the text, in ascending order and without duplicates.
+type Positions = Vec<usize>;
 
 pub(crate) struct Pattern {
     root: Node,
-    /// Each is compiled when it is first needed.
-    atoms: Vec<(String, OnceLock<Option<Regex>>)>,
+    atoms: Vec<Atom>,
     groups: usize,
     ignores_case: bool,
     /// Matches at least wherever the pattern does.
@@ -51,7 +53,6 @@ impl Pattern {
             }
             node => matches!(node, Node::Either(_)),
         });
-        let atoms = atoms.into_iter().map(|atom| (atom, OnceLock::new())).collect();
         let states = root.states();
         Ok(Self { root, atoms, groups, ignores_case, filter, states, is_regular, is_simple: is_regular && !has_choice })
     }
@@ -68,13 +69,13 @@ impl Pattern {
         let mut matches = Vec::new();
         while matches.len() < count
             && from <= text.len()
-            && let Some(candidate) = self.filter.captures_at(text, from)
-            && let Some(start) = candidate.get(0).map(|whole| whole.start())
+            && let Some(candidate) = self.candidate(text, from)
+            && let Some((start, end)) = candidate[0]
         {
             let found = if self.is_simple {
-                Some(candidate.iter().map(|group| group.map(|group| (group.start(), group.end()))).collect())
+                Some(candidate)
             } else {
-                matcher.step(candidate[0].len())?;
+                matcher.step(end - start)?;
                 matcher.at(start)?
             };
             let end = found.as_ref().and_then(|groups: &Groups| groups[0]).map_or(start, |(_, end)| end);
@@ -84,6 +85,15 @@ impl Pattern {
             check_interruption().map_err(external)?;
         }
         Ok(matches)
+    }
+
+    /// The next match of the filter. Its groups take time, so it has them only if they are those of the pattern.
+    fn candidate(&self, text: &str, from: usize) -> Option<Groups> {
+        let ends = |found: regex::Match<'_>| (found.start(), found.end());
+        if self.is_simple && self.groups > 0 {
+            return Some(self.filter.captures_at(text, from)?.iter().map(|group| group.map(ends)).collect());
+        }
+        Some(vec![Some(ends(self.filter.find_at(text, from)?))])
     }
 
     fn check_length(&self, text: &str) -> Result<()> {
@@ -127,10 +137,10 @@ impl Node {
         }
     }
 
-    fn translated(&self, atoms: &[String]) -> String {
+    fn translated(&self, atoms: &[Atom]) -> String {
         let parts: Vec<_> = self.children().iter().map(|child| child.translated(atoms)).collect();
         match self {
-            Self::Atom(atom) => atoms[*atom].clone(),
+            Self::Atom(atom) => atoms[*atom].source.clone(),
             Self::Sequence(_) | Self::Look { .. } => parts.concat(),
             Self::Either(_) => format!("(?:{})", parts.join("|")),
             Self::Group(..) => format!("({})", parts[0]),
@@ -151,15 +161,16 @@ struct Matcher<'a> {
     groups: Groups,
 }
 
-/// The direction in which a part is matched.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Toward {
-    End,
-    Start,
+fn preferred(mut ends: Positions, is_greedy: Option<bool>) -> Vec<usize> {
+    if is_greedy != Some(false) {
+        ends.reverse();
+    }
+    ends
 }
 
-fn preferred(ends: impl DoubleEndedIterator<Item = usize>, is_greedy: Option<bool>) -> Vec<usize> {
-    if is_greedy == Some(false) { ends.collect() } else { ends.rev().collect() }
+fn common(mut positions: Positions, others: &[usize]) -> Positions {
+    positions.retain(|at| others.binary_search(at).is_ok());
+    positions
 }
 
 impl Matcher<'_> {
@@ -176,7 +187,7 @@ impl Matcher<'_> {
 
     fn at(&mut self, start: usize) -> Result<Option<Groups>> {
         let root = &self.pattern.root;
-        for end in preferred(self.reach(root, [start].into(), Toward::End)?.into_iter(), root.is_greedy()) {
+        for end in preferred(self.reach(root, [start].into(), Toward::End)?, root.is_greedy()) {
             self.groups = vec![None; self.pattern.groups + 1];
             self.groups[0] = Some((start, end));
             if self.divide(root, start, end)? {
@@ -187,17 +198,23 @@ impl Matcher<'_> {
     }
 
     /// The positions that matching `node` leads to. A back reference is assumed to match any text.
-    fn reach(&mut self, node: &Node, from: Positions, toward: Toward) -> Result<Positions> {
+    fn reach(&mut self, node: &Node, mut from: Positions, toward: Toward) -> Result<Positions> {
         self.step(from.len())?;
         let (Some(&first), Some(&last)) = (from.first(), from.last()) else { return Ok(from) };
         let mut reached = Positions::new();
         match node {
-            Node::Atom(atom) => reached.extend(from.into_iter().filter_map(|at| self.across(*atom, at, toward))),
+            Node::Atom(atom) => {
+                let atom = &self.pattern.atoms[*atom];
+                from.retain_mut(|at| atom.across(self.text, *at, toward).map(|next| *at = next).is_some());
+                return Ok(from);
+            }
             Node::Sequence(_) | Node::Group(..) => return self.reach_all(node.children(), from, toward),
             Node::Either(branches) => {
                 for branch in branches {
                     reached.extend(self.reach(branch, from.clone(), toward)?);
                 }
+                reached.sort();
+                reached.dedup();
             }
             Node::Repeat { item, min, max, .. } => return self.repeat(item, (*min, *max), from, toward),
             Node::Look { item, is_ahead, is_negated } => {
@@ -205,7 +222,7 @@ impl Matcher<'_> {
                     if self.reach(item, [at].into(), if *is_ahead { Toward::End } else { Toward::Start })?.is_empty()
                         == *is_negated
                     {
-                        reached.insert(at);
+                        reached.push(at);
                     }
                 }
             }
@@ -231,7 +248,13 @@ impl Matcher<'_> {
         toward: Toward,
     ) -> Result<Positions> {
         let mut latest = (0..min).try_fold(from, |from, _| self.reach(item, from, toward))?;
-        let mut reached = latest.clone();
+        if let (Node::Atom(atom), None) = (item, max)
+            && self.pattern.atoms[*atom].kind == AtomKind::Character
+        {
+            return self.runs(*atom, latest, toward);
+        }
+
+        let mut reached = BTreeSet::from_iter(latest.iter().copied());
         for _ in min..max.unwrap_or(u32::MAX) {
             latest = self.reach(item, latest, toward)?;
             latest.retain(|at| reached.insert(*at));
@@ -239,22 +262,33 @@ impl Matcher<'_> {
                 break;
             }
         }
-        Ok(reached)
+        Ok(reached.into_iter().collect())
     }
 
-    /// The position on the other side of an atom that matches at `at`.
-    fn across(&self, atom: usize, at: usize, toward: Toward) -> Option<usize> {
-        let (source, compiled) = &self.pattern.atoms[atom];
-        let regex = compiled.get_or_init(|| Regex::new(source).ok()).as_ref()?;
-        let nearby = &self.text[..self.text.ceil_char_boundary(at + 1)];
-        let end_from =
-            |start| regex.find_at(nearby, start).filter(|found| found.start() == start).map(|found| found.end());
-        match toward {
-            Toward::End => end_from(at),
-            Toward::Start => [self.text.floor_char_boundary(at.saturating_sub(1)), at]
-                .into_iter()
-                .find(|start| end_from(*start) == Some(at)),
+    /// The positions that any number of characters of one set lead to, as in `[a-z]*`. Each character is read once.
+    fn runs(&mut self, atom: usize, mut from: Positions, toward: Toward) -> Result<Positions> {
+        let atom = &self.pattern.atoms[atom];
+        let is_backward = toward == Toward::Start;
+        if is_backward {
+            from.reverse();
         }
+
+        let mut reached = Vec::with_capacity(self.text.len().min(USUAL_RUN_BYTES));
+        for start in from {
+            let is_in_earlier_run =
+                reached.last().is_some_and(|last| if is_backward { start >= *last } else { start <= *last });
+            let mut next = Some(start).filter(|_| !is_in_earlier_run);
+            while let Some(at) = next {
+                reached.push(at);
+                next = atom.across(self.text, at, toward);
+            }
+        }
+
+        if is_backward {
+            reached.reverse();
+        }
+        self.step(reached.len())?;
+        Ok(reached)
     }
 
     /// Sets the groups in `node`, which reaches from `start` to `end`. Returns false if a back reference does not match.
@@ -290,7 +324,7 @@ impl Matcher<'_> {
                 // The earlier repetitions take their part first, and the last one sets the groups.
                 let earlier = self.repeat(item, (min - 1, max.map(|max| max - 1)), [start].into(), Toward::End)?;
                 let last = self.reach(item, [end].into(), Toward::Start)?;
-                preferred((&earlier & &last).into_iter(), node.is_greedy())
+                preferred(common(earlier, &last), node.is_greedy())
                     .first()
                     .map_or(Ok(false), |at| self.divide(item, *at, end))
             }
@@ -311,9 +345,12 @@ impl Matcher<'_> {
         let is_greedy = items[..plain.max(1)].iter().find_map(Node::is_greedy);
         let agrees = |item: &&Node| !item.has(&|node| node.is_greedy().is_some_and(|own| Some(own) != is_greedy));
         let (first, rest) = items.split_at(items[..plain].iter().take_while(agrees).count().max(1));
-        let middles = &self.reach_all(first, [start].into(), Toward::End)?
-            & &self.reach_all(rest, [end].into(), Toward::Start)?;
-        for middle in preferred(middles.into_iter(), is_greedy) {
+        let mut middles = self.reach_all(first, [start].into(), Toward::End)?;
+        // The items are known to match. So if the first ones can end at only one position, the rest match from there.
+        if middles.len() > 1 || !self.pattern.is_regular {
+            middles = common(middles, &self.reach_all(rest, [end].into(), Toward::Start)?);
+        }
+        for middle in preferred(middles, is_greedy) {
             if (plain > 0 || self.divide(&first[0], start, middle)?) && self.divide_all(rest, middle, end)? {
                 return Ok(true);
             }
@@ -342,10 +379,8 @@ impl Matcher<'_> {
                 return Ok(true);
             }
             if max.is_none_or(|max| count < max) {
-                let ends = self
-                    .reach(item, [to].into(), Toward::End)?
-                    .into_iter()
-                    .filter(|next| viable.contains(next) && (*next > to || count < min));
+                let mut ends = common(self.reach(item, [to].into(), Toward::End)?, &viable);
+                ends.retain(|next| *next > to || count < min);
                 pending.extend(preferred(ends, item.is_greedy()).into_iter().rev().map(|next| (count + 1, to, next)));
             }
         }

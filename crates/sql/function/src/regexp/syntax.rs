@@ -3,6 +3,7 @@
 use datafusion::common::{DataFusionError, Result};
 use daybook_text::sqlstate;
 
+use super::atom::{Atom, AtomKind};
 use crate::failure;
 
 /// These limit the recursion of the parser and the matcher.
@@ -36,8 +37,7 @@ pub(super) enum Node {
 #[derive(Default)]
 pub(super) struct Syntax<'a> {
     rest: &'a str,
-    /// In the syntax of the `regex` crate.
-    pub atoms: Vec<String>,
+    pub atoms: Vec<Atom>,
     pub groups: usize,
     pub ignores_case: bool,
     closed: Vec<usize>,
@@ -77,7 +77,9 @@ impl<'a> Syntax<'a> {
         }
         if own.is_literal {
             return Ok((
-                Node::Sequence(own.rest.chars().map(|character| own.atom(&escaped(character))).collect()),
+                Node::Sequence(
+                    own.rest.chars().map(|character| own.atom(&escaped(character), AtomKind::Character)).collect(),
+                ),
                 own,
             ));
         }
@@ -141,10 +143,10 @@ impl<'a> Syntax<'a> {
         }
     }
 
-    fn atom(&mut self, text: &str) -> Node {
+    fn atom(&mut self, text: &str, kind: AtomKind) -> Node {
         let text = format!("(?{}:{text})", if self.ignores_case { "i" } else { "" });
-        Node::Atom(self.atoms.iter().position(|known| *known == text).unwrap_or_else(|| {
-            self.atoms.push(text);
+        Node::Atom(self.atoms.iter().position(|known| known.source == text).unwrap_or_else(|| {
+            self.atoms.push(Atom::new(text, kind));
             self.atoms.len() - 1
         }))
     }
@@ -203,7 +205,11 @@ impl<'a> Syntax<'a> {
             ("[[:>:]]", word_end),
         ];
         let found = all.into_iter().find(|(written, _)| self.eat(written));
-        Ok(found.map(|(_, translated)| self.atom(translated)))
+        Ok(found.map(|(_, translated)| match translated {
+            "^" => self.atom(translated, AtomKind::StartOfText),
+            "$" => self.atom(translated, AtomKind::EndOfText),
+            _ => self.atom(translated, AtomKind::Condition),
+        }))
     }
 
     fn starts_bound(&self) -> bool {
@@ -236,7 +242,7 @@ impl<'a> Syntax<'a> {
             '.' => if self.stops_at_newline { "." } else { "(?s:.)" }.to_owned(),
             other => escaped(other),
         };
-        Ok(self.atom(&set))
+        Ok(self.atom(&set, AtomKind::Character))
     }
 
     fn repeated(&mut self, item: Node) -> Result<Node> {

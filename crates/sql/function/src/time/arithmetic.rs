@@ -1,12 +1,15 @@
 //! Arithmetic on dates, times and intervals.
 
-use datafusion::arrow::datatypes::IntervalMonthDayNano;
+use std::sync::Arc;
+
+use datafusion::arrow::array::ArrayRef;
+use datafusion::arrow::datatypes::{IntervalMonthDayNano, IntervalMonthDayNanoType};
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::Zone;
-use daybook_value::calendar::{DAY_MICROS, TIMESTAMPS, civil, days_of_month, days_since_1970};
+use daybook_value::calendar::{DATES, DAY_MICROS, TIMESTAMPS, civil, days_of_month, days_since_1970};
 
-use super::{Span, date, finite, interval, micros_of, midnight, moved, out_of_range, timestamp};
-use crate::overloads::{Answer, Datum, Row, Table};
+use super::{Span, all_moved, date, finite, interval, micros_of, midnight, moved, out_of_range, timestamp};
+use crate::overloads::{Answer, Batch, Datum, Kernels, Row, Table, map_values};
 
 /// A series is built in memory.
 const SERIES_ROWS_MAX: usize = 10_000_000;
@@ -31,8 +34,7 @@ pub(super) const TABLE: Table = &[
     ("operator-(date, date) int", |row| Ok(distance(row.int(0), row.int(1))?.into())),
     ("operator-(time, time) interval", |row| interval(0, 0, distance(row.int(0), row.int(1))?)),
     ("operator-(timestamptz, timestamptz) interval; operator-(timestamp, timestamp) interval", |row| {
-        let micros = distance(row.int(0), row.int(1))?;
-        interval(0, micros / DAY_MICROS, micros % DAY_MICROS)
+        difference(row.int(0), row.int(1)).map(Datum::from)
     }),
     ("operator-(date, int) date", |row| days_later(row.int(0), -row.int(1))),
     ("operator-(timestamptz, interval) timestamptz; operator-(timestamp, interval) timestamp", |row| {
@@ -89,6 +91,37 @@ pub(super) const TABLE: Table = &[
     ("overlaps(timestamp?, timestamp?, timestamp?, timestamp?) bool", |row| Ok(overlaps(row).into())),
     ("overlaps(time?, time?, time?, time?) bool", |row| Ok(overlaps(row).into())),
 ];
+
+pub(super) const KERNELS: Kernels = &[
+    ("operator+(timestamptz, interval) timestamptz; operator+(timestamp, interval) timestamp", |batch| {
+        all_plus(batch, Span::of(batch.constant(1)?, 1))
+    }),
+    ("operator-(timestamptz, interval) timestamptz; operator-(timestamp, interval) timestamp", |batch| {
+        all_plus(batch, Span::of(batch.constant(1)?, 1).negated())
+    }),
+    ("operator-(timestamptz, timestamptz) interval; operator-(timestamp, timestamp) interval", |batch| {
+        Some(Arc::new(batch.zip_ints::<IntervalMonthDayNanoType>(|end, start| difference(end, start).ok())?))
+    }),
+    ("operator+(date, int) date", |batch| all_days_later(batch, 1)),
+    ("operator-(date, int) date", |batch| all_days_later(batch, -1)),
+    ("operator-(date, date) int", |batch| batch.of_ints(batch.zip_ints(|end, start| distance(end, start).ok())?)),
+    ("daybook_months(interval) int", |batch| all_fields(batch, |span| span.months)),
+    ("daybook_days(interval) int", |batch| all_fields(batch, |span| span.days)),
+    ("daybook_micros(interval) bigint", |batch| all_fields(batch, |span| span.micros)),
+];
+
+fn all_plus(batch: &Batch<'_>, span: Span) -> Option<ArrayRef> {
+    let zone = batch.first.zone_of(0);
+    all_moved(batch, 0, |time| later(time, span, zone).unwrap_or(i64::MAX))
+}
+
+fn all_days_later(batch: &Batch<'_>, sign: i64) -> Option<ArrayRef> {
+    batch.of_ints(batch.zip_ints(|days, more| Some(finite(days)? + sign * more).filter(|days| DATES.contains(days)))?)
+}
+
+fn all_fields(batch: &Batch<'_>, field: impl Fn(Span) -> i64) -> Option<ArrayRef> {
+    batch.of_ints(map_values(batch.intervals(0)?, |value| Some(field(Span::of_value(value))))?)
+}
 
 /// `low + (high - low) * part`, where `part` is between 0 and 1.
 pub(crate) fn interval_between(
@@ -160,6 +193,11 @@ fn later(time: i64, span: Span, zone: Zone) -> Option<i64> {
         time = days_later(time, span.days)?;
     }
     valid(time.checked_add(span.micros)?)
+}
+
+fn difference(end: i64, start: i64) -> Answer<IntervalMonthDayNano> {
+    let micros = distance(end, start)?;
+    Span { months: 0, days: micros / DAY_MICROS, micros: micros % DAY_MICROS }.value()
 }
 
 fn distance(end: i64, start: i64) -> Answer<i64> {

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use datafusion::arrow::array::{ArrayRef, AsArray};
-use datafusion::arrow::datatypes::{DataType, Date32Type, Decimal128Type};
+use datafusion::arrow::array::{ArrayRef, ArrowPrimitiveType, PrimitiveArray};
+use datafusion::arrow::datatypes::{Decimal128Type, Float64Type};
 use daybook_text::SqlError;
 use daybook_value::Unit::{self, Days, Micros, Months};
 use daybook_value::calendar::{
@@ -13,25 +13,22 @@ use daybook_value::calendar::{
 };
 use daybook_value::{Cells, Zone};
 
-use super::{Span, finite, midnight, moved, zone};
-use crate::overloads::{Answer, Datum, Row, Table};
+use super::{Span, all_moved, finite, midnight, moved, zone};
+use crate::overloads::{Answer, Batch, Datum, Kernels, Row, Table, map_values};
+
+const DATE_PART: &str = "date_part(text, timestamptz) float8; date_part(text, timestamp) float8; \
+    date_part(text, date) float8; date_part(text, time) float8; date_part(text, interval) float8";
+/// The planner chooses the name by the scale of the field.
+const EXTRACT: &str = "extract(text, timestamptz) decimal0; extract(text, timestamp) decimal0; \
+    extract(text, date) decimal0; extract(text, time) decimal0; extract(text, interval) decimal0; \
+    extract3(text, timestamptz) decimal3; extract3(text, timestamp) decimal3; \
+    extract3(text, date) decimal0; extract3(text, time) decimal3; extract3(text, interval) decimal3; \
+    extract6(text, timestamptz) decimal6; extract6(text, timestamp) decimal6; \
+    extract6(text, date) decimal0; extract6(text, time) decimal6; extract6(text, interval) decimal6";
 
 pub(super) const TABLE: Table = &[
-    ("date_part(text, timestamptz) float8; date_part(text, timestamp) float8; date_part(text, date) float8", date_part),
-    ("date_part(text, time) float8; date_part(text, interval) float8", date_part),
-    // The planner chooses the name by the scale of the field.
-    ("extract(text, timestamptz) decimal0; extract(text, timestamp) decimal0; extract(text, date) decimal0", extract),
-    ("extract(text, time) decimal0; extract(text, interval) decimal0", extract),
-    (
-        "extract3(text, timestamptz) decimal3; extract3(text, timestamp) decimal3; extract3(text, date) decimal0",
-        extract,
-    ),
-    ("extract3(text, time) decimal3; extract3(text, interval) decimal3", extract),
-    (
-        "extract6(text, timestamptz) decimal6; extract6(text, timestamp) decimal6; extract6(text, date) decimal0",
-        extract,
-    ),
-    ("extract6(text, time) decimal6; extract6(text, interval) decimal6", extract),
+    (DATE_PART, date_part),
+    (EXTRACT, extract),
     ("date_trunc(text, timestamptz) timestamptz; date_trunc(text, timestamp) timestamp", |row| {
         truncate(row, row.zone_of(1))
     }),
@@ -42,27 +39,63 @@ pub(super) const TABLE: Table = &[
     }),
 ];
 
-const OTHER_FIELDS: [&str; 9] =
-    ["epoch", "julian", "isoyear", "dow", "isodow", "doy", "timezone", "timezone_hour", "timezone_minute"];
+pub(super) const KERNELS: Kernels = &[
+    (DATE_PART, |batch| {
+        let wanted = Field::named(&name(batch.constant(0)?))?;
+        let cells = batch.first.cell(1).0;
+        Some(Arc::new(all_fields::<Float64Type>(batch, wanted, |ratio| Some(double(ratio, wanted, cells)))?))
+    }),
+    (EXTRACT, |batch| {
+        let wanted = extracted(batch.constant(0)?)?;
+        let digits = all_fields::<Decimal128Type>(batch, wanted, |(count, per)| (per != DAY_MICROS).then_some(count))?;
+        Some(Arc::new(digits.with_data_type(batch.result.clone())))
+    }),
+    ("date_trunc(text, timestamptz) timestamptz; date_trunc(text, timestamp) timestamp", |batch| {
+        truncate_all(batch, batch.first.zone_of(1))
+    }),
+    ("date_trunc(text, timestamptz, text) timestamptz", |batch| {
+        truncate_all(batch, Zone::of_text(batch.constant(2)?.text(2))?)
+    }),
+];
 
 /// A numerator and a denominator.
 type Ratio = (i128, i64);
 
-/// Computes the most frequent calls of `extract` for a whole column: the year or the month of finite dates.
-pub(crate) fn extract_from_dates(arguments: &[ArrayRef], rows: usize, result: &DataType) -> Option<ArrayRef> {
-    let [names, dates] = arguments else { return None };
-    let name = names.as_string_opt::<i32>().filter(|_| names.len() == 1)?.iter().next()??;
-    let field: fn(i64) -> i64 = match Unit::named(name)? {
-        Months(12) => |days| ordinal_period(civil(days).0, 1),
-        Months(1) => |days| civil(days).1,
-        _ => return None,
-    };
+/// What `extract` returns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Field {
+    Of(Unit),
+    Epoch,
+    Julian,
+    IsoYear,
+    DayOfWeek,
+    IsoDayOfWeek,
+    DayOfYear,
+    Timezone,
+    TimezoneHour,
+    TimezoneMinute,
+}
 
-    let dates = dates.as_primitive_opt::<Date32Type>().filter(|_| dates.len() == rows)?;
-    if dates.values().iter().any(|days| matches!(*days, i32::MIN | i32::MAX)) {
-        return None;
+impl Field {
+    fn named(name: &str) -> Option<Self> {
+        Some(match name {
+            "epoch" => Self::Epoch,
+            "julian" => Self::Julian,
+            "isoyear" => Self::IsoYear,
+            "dow" => Self::DayOfWeek,
+            "isodow" => Self::IsoDayOfWeek,
+            "doy" => Self::DayOfYear,
+            "timezone" => Self::Timezone,
+            "timezone_hour" => Self::TimezoneHour,
+            "timezone_minute" => Self::TimezoneMinute,
+            _ => Self::Of(Unit::named(name)?),
+        })
     }
-    Some(Arc::new(dates.unary::<_, Decimal128Type>(|days| field(days.into()).into()).with_data_type(result.clone())))
+
+    /// Whether this field of an infinity is infinite. Fields that repeat are NULL.
+    fn grows(self) -> bool {
+        matches!(self, Self::Epoch | Self::Julian | Self::IsoYear | Self::Of(Months(12..)))
+    }
 }
 
 fn name<'a>(row: &Row<'a>) -> Cow<'a, str> {
@@ -72,7 +105,7 @@ fn name<'a>(row: &Row<'a>) -> Cow<'a, str> {
 
 fn refusal(row: &Row<'_>) -> SqlError {
     let name = name(row);
-    if Unit::named(&name).is_some() || OTHER_FIELDS.contains(&&*name) {
+    if Field::named(&name).is_some() {
         SqlError::unsupported(format!("unit \"{name}\" is not supported for this type"))
     } else {
         SqlError::invalid_parameter(format!("unit \"{name:.80}\" is not recognized"))
@@ -80,62 +113,90 @@ fn refusal(row: &Row<'_>) -> SqlError {
 }
 
 fn date_part(row: &Row<'_>) -> Answer {
-    let name = name(row);
-    let (count, per) = field(row, &name).ok_or_else(|| refusal(row))?;
+    let wanted = Field::named(&name(row)).ok_or_else(|| refusal(row))?;
+    let ratio = field(row, wanted).ok_or_else(|| refusal(row))?;
     if is_infinite(row) {
-        return Ok(grows(&name).then(|| f64::INFINITY * row.int(1) as f64).into());
+        return Ok(wanted.grows().then(|| f64::INFINITY * row.int(1) as f64).into());
     }
-    // PostgreSQL adds the fraction to the whole seconds, except in the epoch of a time. The last digit can differ.
-    let is_sum = name != "epoch" || matches!(row.cell(1).0, Cells::Interval(_));
-    let fraction = if is_sum && per > 1 { count % i128::from(per.max(SECOND_MICROS)) } else { count };
-    Ok((((count - fraction) / i128::from(per)) as f64 + fraction as f64 / per as f64).into())
+    Ok(double(ratio, wanted, row.cell(1).0).into())
+}
+
+/// PostgreSQL adds the fraction to the whole seconds, except in the epoch of a time. The last digit can differ.
+fn double((count, per): Ratio, wanted: Field, cells: &Cells) -> f64 {
+    let is_sum = per > 1 && (wanted != Field::Epoch || matches!(cells, Cells::Interval(_)));
+    // Arithmetic in 128 bits is much slower.
+    match (i64::try_from(count), per.max(SECOND_MICROS)) {
+        (Ok(count), _) if !is_sum => count as f64 / per as f64,
+        (Ok(count), whole) => ((count - count % whole) / per) as f64 + (count % whole) as f64 / per as f64,
+        (Err(_), whole) => {
+            let fraction = if is_sum { count % i128::from(whole) } else { count };
+            ((count - fraction) / i128::from(per)) as f64 + fraction as f64 / per as f64
+        }
+    }
 }
 
 fn extract(row: &Row<'_>) -> Answer {
-    let name = name(row);
-    let lacks_field = matches!(row.cell(1).0, Cells::Date(_)) && matches!(Unit::named(&name), Some(Micros(_)));
-    let (count, per) = field(row, &name).filter(|_| !lacks_field).ok_or_else(|| refusal(row))?;
-    if per == DAY_MICROS || is_infinite(row) && grows(&name) {
-        return Err(SqlError::unsupported(format!("extract cannot return the {name} of this value as a decimal"))
-            .with_hint("use date_part"));
+    let wanted = extracted(row).ok_or_else(|| refusal(row))?;
+    let (count, per) = field(row, wanted).ok_or_else(|| refusal(row))?;
+    if per == DAY_MICROS || is_infinite(row) && wanted.grows() {
+        let message = format!("extract cannot return the {} of this value as a decimal", name(row));
+        return Err(SqlError::unsupported(message).with_hint("use date_part"));
     }
     Ok(if is_infinite(row) { Datum::Null } else { count.into() })
+}
+
+/// The field that a call of `extract` names. Unlike `date_part`, it refuses the time of a date.
+fn extracted(row: &Row<'_>) -> Option<Field> {
+    let is_date = matches!(row.cell(1).0, Cells::Date(_));
+    Field::named(&name(row)).filter(|wanted| !(is_date && matches!(wanted, Field::Of(Micros(_)))))
 }
 
 fn is_infinite(row: &Row<'_>) -> bool {
     !matches!(row.cell(1).0, Cells::Interval(_)) && finite(row.int(1)).is_none()
 }
 
-/// Whether the field of an infinity is infinite. Fields that repeat are NULL.
-fn grows(name: &str) -> bool {
-    matches!(name, "epoch" | "julian" | "isoyear") || matches!(Unit::named(name), Some(Months(12..)))
+/// `None` if the type does not have the field.
+fn field(row: &Row<'_>, wanted: Field) -> Option<Ratio> {
+    match row.cell(1).0 {
+        Cells::Interval(_) => interval_field(Span::of(row, 1), wanted),
+        cells => time_field(cells, finite(row.int(1)).unwrap_or(0), row.zone_of(1), wanted),
+    }
 }
 
-/// `None` if the type does not have the field.
-fn field(row: &Row<'_>, name: &str) -> Option<Ratio> {
-    let cells = row.cell(1).0;
-    let unit = Unit::named(name);
-    if let Cells::Interval(_) = cells {
-        return interval_field(Span::of(row, 1), name);
+/// The field in each row, if all values are finite.
+fn all_fields<T: ArrowPrimitiveType>(
+    batch: &Batch<'_>,
+    wanted: Field,
+    convert: impl Fn(Ratio) -> Option<T::Native>,
+) -> Option<PrimitiveArray<T>> {
+    let zone = batch.first.zone_of(1);
+    match batch.first.cell(1).0 {
+        Cells::Interval(_) => {
+            map_values(batch.intervals(1)?, |value| convert(interval_field(Span::of_value(value), wanted)?))
+        }
+        cells => map_values(&batch.ints(1)?, |time| convert(time_field(cells, finite(time)?, zone, wanted)?)),
     }
-    let time = finite(row.int(1)).unwrap_or(0);
-    let zone = row.zone_of(1);
-    let whole = match (cells, unit, name) {
-        (Cells::Date(_), _, "epoch") => time * 86_400,
-        (Cells::Date(_), _, "julian") => time + JULIAN_1970,
-        (Cells::Date(_), Some(Micros(_)), _) => 0,
-        (Cells::Date(_), ..) => date_field(time, name)?,
-        (_, _, "epoch") => return Some((time.into(), SECOND_MICROS)),
-        (Cells::Time(_), Some(Micros(size)), _) => return Some(clock_field(time, size)),
-        (Cells::Time(_), ..) => return None,
-        (_, Some(Micros(size)), _) => return Some(clock_field(zone.local(time).rem_euclid(DAY_MICROS), size)),
-        (_, _, "julian") => {
+}
+
+/// `time` is a finite value of `cells`.
+#[inline]
+fn time_field(cells: &Cells, time: i64, zone: Zone, wanted: Field) -> Option<Ratio> {
+    let whole = match (cells, wanted) {
+        (Cells::Date(_), Field::Epoch) => time * 86_400,
+        (Cells::Date(_), Field::Julian) => time + JULIAN_1970,
+        (Cells::Date(_), Field::Of(Micros(_))) => 0,
+        (Cells::Date(_), _) => date_field(time, wanted)?,
+        (_, Field::Epoch) => return Some((time.into(), SECOND_MICROS)),
+        (Cells::Time(_), Field::Of(Micros(size))) => return Some(clock_field(time, size)),
+        (Cells::Time(_), _) => return None,
+        (_, Field::Of(Micros(size))) => return Some(clock_field(zone.local(time).rem_euclid(DAY_MICROS), size)),
+        (_, Field::Julian) => {
             return Some((i128::from(zone.local(time)) + i128::from(midnight(JULIAN_1970)), DAY_MICROS));
         }
-        (Cells::TimestampTz(_), _, "timezone") => zone.offset_seconds(time),
-        (Cells::TimestampTz(_), _, "timezone_hour") => zone.offset_seconds(time) / 3600,
-        (Cells::TimestampTz(_), _, "timezone_minute") => zone.offset_seconds(time) / 60 % 60,
-        _ => date_field(zone.local(time).div_euclid(DAY_MICROS), name)?,
+        (Cells::TimestampTz(_), Field::Timezone) => zone.offset_seconds(time),
+        (Cells::TimestampTz(_), Field::TimezoneHour) => zone.offset_seconds(time) / 3600,
+        (Cells::TimestampTz(_), Field::TimezoneMinute) => zone.offset_seconds(time) / 60 % 60,
+        _ => date_field(zone.local(time).div_euclid(DAY_MICROS), wanted)?,
     };
     Some((whole.into(), 1))
 }
@@ -148,28 +209,29 @@ fn clock_field(micros: i64, size: i64) -> Ratio {
     }
 }
 
-fn date_field(days: i64, name: &str) -> Option<i64> {
-    let (year, month, day) = civil(days);
-    Some(match (Unit::named(name), name) {
-        (Some(Days(1)), _) => day,
-        (Some(Days(_)), _) => iso_week(days).1,
-        (Some(Months(size @ ..12)), _) => (month - 1) / size + 1,
-        (Some(Months(120)), _) => year.div_euclid(10),
-        (Some(Months(size)), _) => ordinal_period(year, size / 12),
-        (_, "isoyear") => ordinal_period(iso_week(days).0, 1),
-        (_, "dow") => iso_weekday(days) % 7,
-        (_, "isodow") => iso_weekday(days),
-        (_, "doy") => days - days_since_1970(year, 1, 1) + 1,
+fn date_field(days: i64, wanted: Field) -> Option<i64> {
+    Some(match wanted {
+        Field::Of(Days(1)) => civil(days).2,
+        Field::Of(Days(_)) => iso_week(days).1,
+        Field::Of(Months(size @ ..12)) => (civil(days).1 - 1) / size + 1,
+        Field::Of(Months(12)) => ordinal_period(civil(days).0, 1),
+        Field::Of(Months(120)) => civil(days).0.div_euclid(10),
+        Field::Of(Months(size)) => ordinal_period(civil(days).0, size / 12),
+        Field::IsoYear => ordinal_period(iso_week(days).0, 1),
+        Field::DayOfWeek => iso_weekday(days) % 7,
+        Field::IsoDayOfWeek => iso_weekday(days),
+        Field::DayOfYear => days - days_since_1970(civil(days).0, 1, 1) + 1,
         _ => return None,
     })
 }
 
-fn interval_field(span: Span, name: &str) -> Option<Ratio> {
-    if name == "epoch" {
+fn interval_field(span: Span, wanted: Field) -> Option<Ratio> {
+    if wanted == Field::Epoch {
         // A year has 5.25 days more than its months.
         return Some((span.length() + i128::from(span.months / 12) * i128::from(DAY_MICROS * 21 / 4), SECOND_MICROS));
     }
-    let whole = match Unit::named(name)? {
+    let Field::Of(unit) = wanted else { return None };
+    let whole = match unit {
         Micros(size) => return Some(clock_field(span.micros, size)),
         Days(1) => span.days,
         Days(_) => return None,
@@ -182,19 +244,28 @@ fn interval_field(span: Span, name: &str) -> Option<Ratio> {
 
 fn truncate(row: &Row<'_>, zone: Zone) -> Answer {
     let unit = Unit::named(&name(row)).ok_or_else(|| refusal(row))?;
-    moved(row.int(1), |time| {
-        let days = zone.local(time).div_euclid(DAY_MICROS);
-        zone.instant(midnight(match unit {
-            Micros(size) => return time.saturating_sub(zone.local(time).rem_euclid(size)),
-            Days(1) => days,
-            Days(_) => days - iso_weekday(days) + 1,
-            Months(size) => {
-                // Centuries and millennia begin with the year 1.
-                let origin = if size >= 1200 { 12 } else { 0 };
-                let (year, month, _) = civil(days);
-                let months = (year * 12 + month - 1 - origin).div_euclid(size) * size + origin;
-                days_since_1970(months.div_euclid(12), months.rem_euclid(12) + 1, 1)
-            }
-        }))
-    })
+    moved(row.int(1), |time| truncated(time, unit, zone))
+}
+
+fn truncate_all(batch: &Batch<'_>, zone: Zone) -> Option<ArrayRef> {
+    let unit = Unit::named(&name(batch.constant(0)?))?;
+    all_moved(batch, 1, |time| truncated(time, unit, zone))
+}
+
+#[inline]
+fn truncated(time: i64, unit: Unit, zone: Zone) -> i64 {
+    let local = zone.local(time);
+    let days = local.div_euclid(DAY_MICROS);
+    zone.instant(midnight(match unit {
+        Micros(size) => return time.saturating_sub(local.rem_euclid(size)),
+        Days(1) => days,
+        Days(_) => days - iso_weekday(days) + 1,
+        Months(size) => {
+            // Centuries and millennia begin with the year 1.
+            let origin = if size >= 1200 { 12 } else { 0 };
+            let (year, month, _) = civil(days);
+            let months = (year * 12 + month - 1 - origin).div_euclid(size) * size + origin;
+            days_since_1970(months.div_euclid(12), months.rem_euclid(12) + 1, 1)
+        }
+    }))
 }

@@ -11,7 +11,7 @@ use datafusion::functions_aggregate::count::count_udaf;
 use datafusion::functions_aggregate::min_max::{max_udaf, min_udaf};
 use datafusion::functions_aggregate::regr::{regr_slope_udaf, regr_sxx_udaf, regr_sxy_udaf, regr_syy_udaf};
 use datafusion::functions_aggregate::sum::sum_udaf;
-use datafusion::logical_expr::expr::{WindowFunction, WindowFunctionDefinition};
+use datafusion::logical_expr::expr::{AggregateFunction, WindowFunction, WindowFunctionDefinition};
 use datafusion::logical_expr::{AggregateUDF, Expr, WindowFrameBound, WindowFrameUnits, cast, lit, when};
 use daybook_function::{
     ComparedText, NUMERIC_SUM, Type, accurate, checked_operator, failure, float_of_sortable, has_sort_key,
@@ -71,7 +71,7 @@ impl<'a> Calls<'a> {
                 ));
             }
             Expr::AggregateFunction(own) => {
-                if !own.params.distinct {
+                if !own.params.distinct && !sorts_its_floats(own, schema) {
                     order_keys(&mut own.params.order_by, schema);
                 }
                 (own.func.name().to_owned(), &mut own.params.args, own.params.distinct)
@@ -170,6 +170,9 @@ impl<'a> Calls<'a> {
             ("min" | "max" | "array_agg" | "first_value" | "last_value" | "nth_value", Some(_)) if !is_distinct => {
                 args[0] = value
             }
+            ("count", _) if is_distinct && !is_window && !kind.is_integer() => {
+                call = with_function(&call, accurate(count_udaf()))
+            }
             ("count" | "grouping" | "min" | "max" | "array_agg", _) => {}
             _ => {
                 for value in args.iter_mut().filter(|value| type_of(value, schema) == NUMERIC) {
@@ -237,6 +240,13 @@ impl<'a> Calls<'a> {
         self.parts.push(named((call, column.clone())));
         Expr::Column(column.clone())
     }
+}
+
+/// Whether the call collects floats in their own order, as a percentile does. The sort key would only make 0 and -0 equal,
+/// which can be in any order. Without it, the aggregate stores and sorts only the values.
+fn sorts_its_floats(call: &AggregateFunction, schema: &DFSchema) -> bool {
+    let ([value], [order]) = (&call.params.args[..], &call.params.order_by[..]) else { return false };
+    call.func.name() == "array_agg" && *value == order.expr && type_of(value, schema).is_floating()
 }
 
 /// The name of a call from which `column` is computed.

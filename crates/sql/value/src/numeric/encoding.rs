@@ -12,7 +12,7 @@ use daybook_types::is_space;
 use num_bigint::BigInt;
 
 use super::Numeric::{self, Finite, Infinite, NaN};
-use super::{NumericError, Result, Rounding, SCALE_MAX, WHOLE_MAX, shifted};
+use super::{NumericError, Result, Rounding, SCALE_MAX, SmallNumeric, WHOLE_MAX, shifted, small_unit};
 
 const MINUS_INFINITY: u8 = 0;
 const NEGATIVE: u8 = 1;
@@ -21,6 +21,8 @@ const POSITIVE: u8 = 3;
 const INFINITY: u8 = 4;
 const NOT_A_NUMBER: u8 = 5;
 const DIGITS_AT: usize = 5;
+/// Any number with this many digits fits in a `u64`.
+const U64_DIGITS: usize = 19;
 /// The bits of the first byte of the short form. No class has the first one.
 const SHORT: u8 = 0x80;
 const SHORT_NEGATIVE: u8 = 0x40;
@@ -126,6 +128,78 @@ impl Numeric {
     }
 }
 
+impl SmallNumeric {
+    /// Reads the result of [`Numeric::encode`]. `None` if the number is not small, or is malformed.
+    #[inline]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (key, scale) = bytes.split_last_chunk()?;
+        let scale = i32::from(u16::from_be_bytes(*scale));
+        if key == [ZERO] {
+            return Self::new(0, scale);
+        }
+
+        let Magnitude { mask, digits, zeros } = Magnitude::of(key, scale)?;
+        let mut value = 0_i128;
+        for part in digits.chunks(U64_DIGITS) {
+            let digit = |byte: &u8| Some((byte ^ mask).wrapping_sub(b'0')).filter(|digit| *digit <= 9);
+            let low = part.iter().try_fold(0_u64, |sum, byte| Some(sum * 10 + u64::from(digit(byte)?)))?;
+            let high = if value == 0 { 0 } else { value.checked_mul(small_unit(part.len() as i32)?)? };
+            value = high.checked_add(low.into())?;
+        }
+        if zeros > 0 {
+            value = value.checked_mul(small_unit(zeros)?)?;
+        }
+        Self::new(if mask == 0 { value } else { -value }, scale)
+    }
+
+    /// Appends the bytes that [`Numeric::encode`] returns.
+    #[inline]
+    pub fn encode(self, out: &mut Vec<u8>) {
+        let [scale_high, scale_low] = (self.scale as u16).to_be_bytes();
+        if self.digits == 0 {
+            return out.extend_from_slice(&[ZERO, scale_high, scale_low]);
+        }
+
+        let mut buffer = itoa::Buffer::new();
+        let digits = match u64::try_from(self.digits.unsigned_abs()) {
+            Ok(short) => buffer.format(short).as_bytes(),
+            Err(_) => buffer.format(self.digits.unsigned_abs()).as_bytes(),
+        };
+        let zeros = digits.iter().rev().take_while(|digit| **digit == b'0').count();
+        let whole = digits.len() as i32 - self.scale;
+
+        let (class, mask) = if self.digits < 0 { (NEGATIVE, 0xff) } else { (POSITIVE, 0) };
+        out.push(class);
+        out.extend_from_slice(&(whole ^ i32::MIN).to_be_bytes().map(|byte| byte ^ mask));
+        out.extend(digits[..digits.len() - zeros].iter().map(|digit| digit ^ mask));
+        out.extend_from_slice(&[mask, scale_high, scale_low]);
+    }
+}
+
+/// The parts of an encoded number that is finite and not zero.
+struct Magnitude<'a> {
+    /// All bits are set if the number is negative, and its digits are inverted.
+    mask: u8,
+    digits: &'a [u8],
+    /// How many zeros follow the significant digits at the scale of the number.
+    zeros: i32,
+}
+
+impl<'a> Magnitude<'a> {
+    #[inline]
+    fn of(key: &'a [u8], scale: i32) -> Option<Self> {
+        let (mask, magnitude) = match key {
+            [NEGATIVE, magnitude @ .., 0xff] => (0xff, magnitude),
+            [POSITIVE, magnitude @ .., 0] => (0, magnitude),
+            _ => return None,
+        };
+        let (whole, digits) = magnitude.split_first_chunk()?;
+        let whole = i32::from_be_bytes(whole.map(|byte| byte ^ mask)) ^ i32::MIN;
+        let zeros = whole.checked_add(scale)?.checked_sub(digits.len() as i32)?;
+        (zeros >= 0 && whole <= WHOLE_MAX && !digits.is_empty()).then_some(Self { mask, digits, zeros })
+    }
+}
+
 /// `bytes` has the class, room for the number of whole digits, and all digits from the first that is not zero.
 fn finish_magnitude(bytes: &mut Vec<u8>, scale: i32) -> Result<()> {
     let whole = (bytes.len() - DIGITS_AT) as i32 - scale;
@@ -148,19 +222,13 @@ fn finish_magnitude(bytes: &mut Vec<u8>, scale: i32) -> Result<()> {
 fn decoded(bytes: &[u8]) -> Option<Numeric> {
     let (key, scale) = bytes.split_last_chunk()?;
     let scale = i32::from(u16::from_be_bytes(*scale));
-    let (mask, magnitude) = match key {
+    let Magnitude { mask, digits, zeros } = match key {
         [MINUS_INFINITY] => return Some(Infinite(-1)),
         [INFINITY] => return Some(Infinite(1)),
         [NOT_A_NUMBER] => return Some(NaN),
         [ZERO] => return Some(Numeric::new(0, scale)),
-        [NEGATIVE, magnitude @ .., 0xff] => (0xff, magnitude),
-        [POSITIVE, magnitude @ .., 0] => (0, magnitude),
-        _ => return None,
+        _ => Magnitude::of(key, scale)?,
     };
-    let (whole, digits) = magnitude.split_first_chunk()?;
-    let whole = i32::from_be_bytes(whole.map(|byte| byte ^ mask)) ^ i32::MIN;
-    let zeros =
-        whole.checked_add(scale)?.checked_sub(digits.len() as i32).filter(|zeros| *zeros >= 0 && whole <= WHOLE_MAX)?;
     let digits = integer(digits.iter().map(|byte| byte ^ mask))?;
     let digits = if zeros == 0 { digits } else { shifted(&digits, zeros, Rounding::Nearest) };
     Some(Finite(if mask == 0 { digits } else { -digits }, scale))

@@ -3,7 +3,7 @@
 
 use num_bigint::BigInt;
 
-use super::Numeric;
+use super::{Numeric, Result, SmallNumeric};
 
 /// The classes of the values that have no scale.
 const NOT_A_NUMBER: i32 = -2;
@@ -33,6 +33,31 @@ impl NumericSum {
             }
             Numeric::NaN => self.change(NOT_A_NUMBER, weight, &BigInt::ZERO),
         }
+    }
+
+    /// Like [`Self::add`], for the results of [`Numeric::encode`]. Fails if one of them is malformed.
+    pub fn add_encoded<'a>(&mut self, values: impl Iterator<Item = &'a [u8]>, weight: i64) -> Result<()> {
+        // The total and the count of the small values, for each scale.
+        let mut totals: Vec<(SmallNumeric, i64)> = Vec::new();
+        for bytes in values {
+            let Some(value) = SmallNumeric::decode(bytes) else {
+                self.add(&Numeric::decode(bytes)?, weight);
+                continue;
+            };
+            match totals.iter_mut().find(|(total, _)| total.scale == value.scale) {
+                Some((total, count)) if let Some(sum) = total.plus(value) => {
+                    *total = sum;
+                    *count += 1;
+                }
+                Some(_) => self.add(&value.into(), weight),
+                None => totals.push((value, 1)),
+            }
+        }
+
+        for (total, count) in totals {
+            self.change(total.scale, count * weight, &(BigInt::from(total.digits) * weight));
+        }
+        Ok(())
     }
 
     pub fn merge(&mut self, other: &Self) {

@@ -2,7 +2,7 @@
 
 use num_bigint::BigInt;
 
-use super::{Numeric, NumericSum, Rounding, divide, small_quotient};
+use super::{Numeric, NumericSum, Rounding, SmallNumeric, divide, small_quotient};
 
 const ASCENDING: &str = "-Infinity -1000 -10.5 -10 -1.01 -1.00 -0.001 0.00 0.001 0.1 1 1.01 9 10.0 \
                          123456789012345678901234567890123456789012.5 Infinity NaN";
@@ -80,4 +80,58 @@ fn small_and_large_numbers_are_rounded_alike() {
             assert_eq!(small_quotient(a, b, rounding), i128::try_from(large).ok(), "{a} / {b}");
         }
     }
+}
+
+#[test]
+fn small_numbers_give_the_results_of_large_ones() {
+    let others = "0 3 -7.50 9999 10000 0.00009999 86400 1704067200.123456 -0.5 2.5 1e-30 1e30 9007199254740993 \
+                  0.1234567890123456789012 18446744073709551616 -170141183460469231731687303715884105727 1e-101";
+    let texts = Vec::from_iter(ASCENDING.split(' ').chain(others.split(' ')));
+    let smalls = Vec::from_iter(texts.iter().filter_map(|text| Some((SmallNumeric::decode(&encoded(text))?, *text))));
+    assert_eq!(texts.len() - smalls.len(), 5);
+
+    let mut compared = 0;
+    let mut compare = |small: Option<SmallNumeric>, large: Option<Numeric>, what: &str| {
+        let Some(small) = small else { return };
+        let mut bytes = Vec::new();
+        small.encode(&mut bytes);
+        assert_eq!(Some(bytes), large.map(|large| large.encode().unwrap()), "{what}");
+        compared += 1;
+    };
+    for (small, text) in &smalls {
+        let large = number(text);
+        assert_eq!(small.to_f64(), Some(large.to_f64()), "{text}");
+        compare(small.negated(), Some(large.negated()), text);
+        compare(small.abs(), Some(large.abs()), text);
+        for rounding in [Rounding::Nearest, Rounding::TowardZero, Rounding::Down, Rounding::Up] {
+            for places in [i32::MIN, -40, -2, 0, 1, 5, 200, i32::MAX] {
+                let Some(rounded) = small.round(places, rounding) else { continue };
+                compare(Some(rounded), Some(large.round(places, rounding)), &format!("{text} to {places}"));
+            }
+        }
+
+        for (other, other_text) in &smalls {
+            let right = number(other_text);
+            let what = format!("{text} and {other_text}");
+            compare(small.plus(*other), Some(large.plus(&right)), &what);
+            compare(small.minus(*other), Some(large.minus(&right)), &what);
+            compare(small.times(*other), Some(large.times(&right)), &what);
+            compare(small.divided(*other), large.divided(&right).ok(), &what);
+            compare(small.remainder(*other), large.remainder(&right).ok(), &what);
+            let whole = large.quotient(&right, 0, Rounding::TowardZero).ok();
+            compare(small.quotient(*other, 0, Rounding::TowardZero), whole, &what);
+        }
+    }
+    assert!(compared > 4000, "{compared}");
+}
+
+#[test]
+fn a_sum_of_small_numbers_can_be_large() {
+    let values = ["1e38", "1e38", "0.5", "1e50", "-0.25", "1"].map(encoded);
+    let mut sum = NumericSum::default();
+    sum.add_encoded(values.iter().map(Vec::as_slice), 1).unwrap();
+    assert_eq!(sum.value().unwrap().to_string(), "100000000000200000000000000000000000000000000000001.25");
+
+    sum.add_encoded(values[..5].iter().map(Vec::as_slice), -1).unwrap();
+    assert_eq!(sum.value().unwrap().to_string(), "1");
 }
