@@ -56,10 +56,7 @@ def queries(duckdb):
     return {number: text.strip().rstrip(";") for number, text in duckdb.execute("FROM tpch_queries()").fetchall()}
 
 
-def define_views(duckdb, directory, is_changed=False):
+def create_tables(duckdb, directory):
     for table in TABLES:
-        columns = "*"
-        if is_changed and table in CHANGES:
-            key, column = CHANGES[table]
-            columns = f"* REPLACE ({column} + ({key} {CHANGED})::int AS {column})"
-        duckdb.execute(f"CREATE OR REPLACE VIEW {table} AS SELECT {columns} FROM '{directory / table}.parquet'")
+        duckdb.execute(f"CREATE TABLE {table} AS FROM '{directory / table}.parquet'")
+    duckdb.execute("CHECKPOINT")

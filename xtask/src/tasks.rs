@@ -67,6 +67,7 @@ pub const TASKS: &[Task] = &[
     ("suite tutorials", "tests/docs/run", "the commands of the README and the tutorials"),
 
     ("bench build", "bench/build", "the time of a build from an empty directory"),
+    ("bench analytics", "bench/analytics", "product analytics over captured events, compared with DuckDB and PostgreSQL"),
     ("bench capture", "bench/capture", "the PostgreSQL source, compared with Debezium"),
     ("bench cluster", "bench/cluster", "three members, compared with Apache Kafka"),
     ("bench compaction", "bench/compaction", "the speed of compaction, and its effect on writers"),

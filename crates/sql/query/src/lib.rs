@@ -34,6 +34,7 @@
 //! - Time windows: `parse/time_windows`. `now()` in views: `time/clock`.
 //! - Which rows are final, and `EMIT ON WINDOW CLOSE`: `time/finality` and `time/emit`.
 //! - The order of joins, and joins on disk: `physical/join_order` and `physical/spilling_join`.
+//! - What makes `ORDER BY … LIMIT` and selective joins cheap: `physical/late_columns` and `physical/scan_hints`.
 //! - The memory and the temporary files of running queries: `query_memory` and `spill_files`.
 //! - The lists of rules: `optimize` and `physical`.
 //! - For all stages: `build` creates syntax trees, `walk` traverses trees and plans, and `error` converts DataFusion's
@@ -107,6 +108,7 @@ pub use parse::operator_chains::STACK_BYTES;
 pub use parse::print::printed_query;
 pub use parse::role_name::RoleName;
 pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_list, parse_statement, parse_with};
+pub use physical::scan_hints::{FirstValues, JoinKeys, NeededValues, ScanHint};
 pub use query_memory::QueryMemory;
 pub use rewrite::{cast_parameters, column_names, output_name, print_catalog_vectors, without_marks};
 pub use row_filter::{RowFilter, over_input, with_lookup};

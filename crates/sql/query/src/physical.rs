@@ -1,6 +1,8 @@
 //! Turns an optimized plan into a physical one. A materialized view does not use this stage.
 
 mod join_order;
+mod late_columns;
+pub(crate) mod scan_hints;
 mod scans;
 mod spilling_join;
 
@@ -47,7 +49,7 @@ pub(crate) async fn plan(state: &SessionState, optimized: &LogicalPlan) -> Resul
         state.to_mut().config_mut().options_mut().optimizer.enable_round_robin_repartition = false;
     }
 
-    let mut plan = Box::pin(scans::plan(&state, plan)).await?;
+    let mut plan = Box::pin(scans::plan(&state, late_columns::after_limits(plan)?)).await?;
     let largest_scan = join_order::largest_scan(&plan);
     if largest_scan.is_some() {
         plan = join_order::order(plan)?;
@@ -58,7 +60,8 @@ pub(crate) async fn plan(state: &SessionState, optimized: &LogicalPlan) -> Resul
     }
 
     let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(SharedPlanner::default())]);
-    spilling_join::wrap(planner.create_physical_plan(&plan, &*state).await?, largest_scan.unwrap_or(0))
+    let plan = scan_hints::add(planner.create_physical_plan(&plan, &*state).await?)?;
+    spilling_join::wrap(plan, largest_scan.unwrap_or(0))
 }
 
 pub(crate) fn rules() -> Vec<PhysicalRule> {

@@ -12,8 +12,8 @@
 //! - The chunks of one relation: `set`.
 //! - Writing: `worker` is the background thread, `pacing` slows it, and `writer` encodes a chunk.
 //! - The contents of a file: `stored_types`, `summary` and `bloom`.
-//! - Reading: `scan` and `chunk`. `statistics` has the estimates for the planner.
-//! - Which chunks a scan skips: `condition`, which compares values in the form of `key`.
+//! - Reading: `scan`, `chunk` and `pages`. `statistics` has the estimates for the planner.
+//! - Which chunks and rows a scan skips: `condition`, which compares values in the form of `key`.
 
 mod bloom;
 mod cache;
@@ -24,6 +24,7 @@ mod files;
 mod key;
 mod options;
 mod pacing;
+mod pages;
 mod scan;
 mod set;
 mod statistics;

@@ -10,9 +10,11 @@
 //! Locks are taken in this order: `working`, that of the relation, `ranges`.
 
 mod change_log;
+mod load;
 mod migration;
 mod range_chunks;
 mod ranges;
+mod row_order;
 mod scan;
 mod schedule;
 mod store_ranges;

@@ -60,6 +60,7 @@ impl Live<'_> {
         if self.context.shared.requests.take_checkpoint() || self.is_checkpoint_due() {
             self.checkpoint()?;
         }
+        self.output.notice_load();
 
         // An idle view is woken once in each tick, but not always equally late.
         if self.ticked.elapsed() >= TICK.mul_f32(0.9) {

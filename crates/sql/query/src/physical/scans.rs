@@ -3,6 +3,7 @@
 //! Estimated statistics describe only a part of the rows, such as those in the column cache. DataFusion must not see them: its
 //! filters conclude from an estimated range that a column is constant.
 
+use std::any::Any;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -146,6 +147,10 @@ impl ExecutionPlan for WithoutStatistics {
 
     fn with_new_children(self: Arc<Self>, _: Vec<Plan>) -> Result<Plan> {
         Ok(self)
+    }
+
+    fn with_new_state(&self, state: Arc<dyn Any + Send + Sync>) -> Option<Plan> {
+        Some(Arc::new(Self(self.0.with_new_state(state)?)))
     }
 
     fn reset_state(self: Arc<Self>) -> Result<Plan> {

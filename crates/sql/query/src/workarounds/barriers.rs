@@ -76,7 +76,7 @@ fn barrier(input: Plan) -> Plan {
 /// Passes on the rows of its input, but not their order or equalities. No sort or limit is moved through it, because it does
 /// not declare that this is possible.
 #[derive(Debug)]
-struct BarrierExec {
+pub(crate) struct BarrierExec {
     input: Plan,
     properties: Arc<PlanProperties>,
 }

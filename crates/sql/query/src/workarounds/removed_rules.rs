@@ -9,7 +9,7 @@
 pub(crate) const AGGREGATE_STATISTICS: &str = "aggregate_statistics";
 
 /// Finds columns by their unqualified names, so it can take `x.b` for `y.b`. The logical rule has already moved the filters, and
-/// no scan accepts a physical one.
+/// [`crate::physical::scan_hints`] passes limits and join keys to the scans.
 ///
 /// ```sql
 /// SELECT y.k FROM (VALUES (1, 1), (2, 5)) x(k, b) RIGHT JOIN (VALUES (1, 5, 'a'), (2, 1, 'b')) y(k, b, s) ON x.k = y.k

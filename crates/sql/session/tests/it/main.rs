@@ -28,6 +28,7 @@ mod policies;
 mod positions;
 mod privileges;
 mod queries;
+mod recent_rows;
 mod removals;
 mod renames;
 mod requests;

@@ -1,4 +1,4 @@
-//! Reads a chunk. All pages of the wanted columns are loaded and verified before the first row is returned, so a scan can
+//! Reads a chunk. All pages of the wanted rows are loaded and verified before the first row is returned, so a scan can
 //! still take the rows from their source if the file is damaged.
 
 use std::any::Any;
@@ -8,8 +8,6 @@ use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use bytes::buf::Reader as BytesReader;
-use bytes::{Buf, Bytes};
 use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array};
 use datafusion::arrow::buffer::BooleanBuffer;
 use datafusion::arrow::compute::{cast, take};
@@ -18,15 +16,10 @@ use datafusion::arrow::error::ArrowError;
 use datafusion::common::DataFusionError;
 use daybook_types::Lsn;
 use daybook_types::codec::{Codec, Reader};
-use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{
-    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder, RowSelection,
-};
-use parquet::errors::ParquetError;
-use parquet::file::metadata::ParquetMetaDataReader;
-use parquet::file::reader::{ChunkReader, Length};
+use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 
 use crate::column_cache::files::{Files, Size};
+use crate::column_cache::pages::Footer;
 use crate::column_cache::set::{Layout, SetInner};
 use crate::column_cache::stored_types::{is_stored_as, with_type};
 use crate::column_cache::summary::{ColumnSummary, Extent, Summary};
@@ -80,9 +73,6 @@ pub(crate) struct Wanted<'a> {
     pub batch_rows: usize,
 }
 
-/// Verified pages, each with its position in the file.
-struct Pages(Vec<(u64, Bytes)>);
-
 impl Chunk {
     /// A number that identifies the chunk within this process.
     pub fn id(&self) -> u64 {
@@ -116,8 +106,13 @@ impl Chunk {
     ///
     /// Damage is found before this returns, and removes the chunk from its set.
     pub fn read(&self, columns: &[usize]) -> Result<Batches, CacheError> {
+        self.read_rows(columns, None)
+    }
+
+    /// Like [`Self::read`], for the rows whose bit is set. `None` means all.
+    pub(crate) fn read_rows(&self, columns: &[usize], rows: Option<BooleanBuffer>) -> Result<Batches, CacheError> {
         let schema = Arc::new(self.layout()?.schema.project(columns)?);
-        self.read_wanted(Wanted { columns, schema, rows: None, batch_rows: BATCH_ROWS })
+        self.read_wanted(Wanted { columns, schema, rows, batch_rows: BATCH_ROWS })
     }
 
     pub(crate) fn new(id: u64, summary: Summary, size: Size, set: &ChunkSet) -> Self {
@@ -243,29 +238,16 @@ impl Chunk {
         let footer = match files.footers.get(id) {
             Some(footer) => footer,
             None => {
-                let metadata = ParquetMetaDataReader::decode_metadata(&summary.footer.read(&file, &path)?)?;
                 let stored = match &self.0.earlier_file {
                     Some(file) => Arc::clone(&file.stored),
                     None => self.layout()?.stored,
                 };
-                let options = ArrowReaderOptions::new().with_schema(stored);
-                let footer = ArrowReaderMetadata::try_new(Arc::new(metadata), options)?;
+                let footer = Footer::load(summary, stored, &file, &path)?;
                 files.footers.insert(*id, footer.clone());
                 footer
             }
         };
-
-        let pages = columns.values().map(|pages| Ok((pages.start, pages.read(&file, &path)?)));
-        let pages = pages.collect::<Result<_, CacheError>>()?;
-
-        let projection = ProjectionMask::roots(footer.parquet_schema(), columns.keys().copied());
-        let mut reader = ParquetRecordBatchReaderBuilder::new_with_metadata(Pages(pages), footer)
-            .with_projection(projection)
-            .with_batch_size(batch_rows);
-        if let Some(rows) = rows {
-            reader = reader.with_row_selection(RowSelection::from_boolean_buffer(rows));
-        }
-        Ok(reader.build()?)
+        footer.open((&file, &path), columns, rows, batch_rows)
     }
 
     fn layout(&self) -> Result<Layout, CacheError> {
@@ -300,37 +282,5 @@ impl Drop for ChunkInner {
         if *self.is_replaced.get_mut() {
             self.files.remove(self.id);
         }
-    }
-}
-
-impl Pages {
-    /// From `position` to the end of its column.
-    fn rest(&self, position: u64) -> Result<Bytes, ParquetError> {
-        let (start, bytes) = self.0.iter().rfind(|(start, _)| *start <= position).ok_or_else(not_loaded)?;
-        let offset = (position - start) as usize;
-        (offset <= bytes.len()).then(|| bytes.slice(offset..)).ok_or_else(not_loaded)
-    }
-}
-
-fn not_loaded() -> ParquetError {
-    ParquetError::General("a page of a chunk is outside its column".to_owned())
-}
-
-impl Length for Pages {
-    fn len(&self) -> u64 {
-        self.0.last().map_or(0, |(start, bytes)| start + bytes.len() as u64)
-    }
-}
-
-impl ChunkReader for Pages {
-    type T = BytesReader<Bytes>;
-
-    fn get_read(&self, start: u64) -> Result<Self::T, ParquetError> {
-        Ok(self.rest(start)?.reader())
-    }
-
-    fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
-        let rest = self.rest(start)?;
-        (length <= rest.len()).then(|| rest.slice(..length)).ok_or_else(not_loaded)
     }
 }

@@ -4,19 +4,18 @@
 //! the plan still applies the filters. Testing it cannot fail, so it may run before a row policy.
 
 mod filters;
-
-use datafusion::arrow::array::BooleanBufferBuilder;
-use datafusion::arrow::buffer::BooleanBuffer;
+mod hints;
+mod rows;
 
 pub(crate) use self::filters::evaluate;
-use crate::column_cache::key::{Key, for_each_key};
+pub(crate) use self::hints::Hint;
+pub(crate) use self::rows::select;
+use crate::column_cache::Chunk;
+use crate::column_cache::key::Key;
 use crate::column_cache::summary::ColumnSummary;
-use crate::column_cache::{CacheError, Chunk};
 
 /// A search for more values is likely to find one in the Bloom filter of every chunk.
 const BLOOM_SEARCHES_MAX: usize = 128;
-/// Selecting rows decodes one column twice. That saves time only if whole pages of the others are then skipped.
-const SELECTED_SHARE_MAX: f64 = 0.01;
 
 /// Both limits are included.
 type KeyRange = (Key<'static>, Key<'static>);
@@ -37,6 +36,10 @@ pub(crate) struct Ranges {
     column: usize,
     /// In ascending order, without overlaps.
     ranges: Vec<KeyRange>,
+    /// Whether NULL satisfies the condition too.
+    includes_null: bool,
+    /// Whether few rows are known to match, however wide the ranges are.
+    is_rare: bool,
 }
 
 impl Condition {
@@ -46,18 +49,24 @@ impl Condition {
         self.matches_with(chunk, false) && self.matches_with(chunk, true)
     }
 
-    /// A bit for each row of the chunk that is set if the row can match. `None` if that would omit too few rows.
-    pub fn select(&self, chunk: &Chunk) -> Result<Option<BooleanBuffer>, CacheError> {
-        let Self::All(members) = self else { return Ok(None) };
-        let shares = members.iter().filter_map(|member| match member {
-            Self::Within(ranges) => Some((ranges, ranges.share(&chunk.summary().columns[ranges.column]))),
-            _ => None,
-        });
-        let best = shares.min_by(|left, right| left.1.total_cmp(&right.1));
+    /// The ranges that every matching row is in.
+    fn required_ranges(&self) -> Vec<&Ranges> {
+        match self {
+            Self::All(members) => members.iter().flat_map(Self::required_ranges).collect(),
+            Self::Within(ranges) => vec![ranges],
+            Self::Any(_) | Self::IsNull(_) | Self::IsNotNull(_) => Vec::new(),
+        }
+    }
 
-        // Small chunks occur in tests, which must cover this path too.
-        let share_max = SELECTED_SHARE_MAX.max(2.0 / chunk.rows() as f64);
-        best.filter(|(_, share)| *share <= share_max).map(|(ranges, _)| ranges.select(chunk)).transpose()
+    /// False only if no row with NULL in this column satisfies the condition.
+    fn allows_null(&self, column: usize) -> bool {
+        match self {
+            Self::All(members) => members.iter().all(|member| member.allows_null(column)),
+            Self::Any(members) => members.iter().any(|member| member.allows_null(column)),
+            Self::Within(ranges) => ranges.column != column || ranges.includes_null,
+            Self::IsNull(_) => true,
+            Self::IsNotNull(other) => *other != column,
+        }
     }
 
     fn matches_with(&self, chunk: &Chunk, uses_bloom_filters: bool) -> bool {
@@ -67,6 +76,7 @@ impl Condition {
             Self::Any(members) => members.iter().any(|member| member.matches_with(chunk, uses_bloom_filters)),
             Self::IsNull(column) => columns[*column].nulls > 0,
             Self::IsNotNull(column) => columns[*column].nulls < chunk.rows(),
+            Self::Within(ranges) if ranges.includes_null && columns[ranges.column].nulls > 0 => true,
             Self::Within(ranges) => match ranges.overlapping(&columns[ranges.column]) {
                 [] => false,
                 found if uses_bloom_filters && found.len() <= BLOOM_SEARCHES_MAX && found.iter().all(is_point) => {
@@ -88,7 +98,7 @@ impl Ranges {
             }
             overlaps
         });
-        Self { column, ranges }
+        Self { column, ranges, includes_null: false, is_rare: false }
     }
 
     /// Keeps only what is between these limits. A range that would be empty is kept as a point, because NaN can be in it.
@@ -101,39 +111,13 @@ impl Ranges {
     }
 
     fn overlapping(&self, column: &ColumnSummary) -> &[KeyRange] {
-        let Some((min, max)) = &column.range else { return &[] };
+        column.range.as_ref().map_or(&[], |(min, max)| self.between(min, max))
+    }
+
+    /// The ranges that can have a key from `min` to `max`.
+    fn between(&self, min: &Key<'static>, max: &Key<'static>) -> &[KeyRange] {
         let rest = &self.ranges[self.ranges.partition_point(|(_, to)| to < min)..];
         &rest[..rest.partition_point(|(from, _)| from <= max)]
-    }
-
-    /// The estimated share of the rows that are in the ranges.
-    fn share(&self, column: &ColumnSummary) -> f64 {
-        let of_range = |range: &KeyRange| match &column.range {
-            _ if is_point(range) => 1.0 / column.distinct.max(1) as f64,
-            Some((min @ Key::Number(first), max @ Key::Number(last))) => match (min.max(&range.0), max.min(&range.1)) {
-                (Key::Number(from), Key::Number(to)) => {
-                    (to.abs_diff(*from) as f64 + 1.0) / (last.abs_diff(*first) as f64 + 1.0)
-                }
-                _ => 1.0,
-            },
-            _ => 1.0,
-        };
-        self.overlapping(column).iter().map(of_range).sum()
-    }
-
-    fn select(&self, chunk: &Chunk) -> Result<BooleanBuffer, CacheError> {
-        let contains = |key: Key<'_>| match &self.ranges[..] {
-            _ if key == Key::NaN => true,
-            [(from, to)] => *from <= key && key <= *to,
-            ranges => ranges.get(ranges.partition_point(|(_, to)| *to < key)).is_some_and(|(from, _)| *from <= key),
-        };
-
-        let mut selected = BooleanBufferBuilder::new(chunk.rows());
-        for batch in chunk.read(&[self.column])? {
-            let has_keys = for_each_key(batch?.column(0).as_ref(), |key| selected.append(key.is_some_and(contains)));
-            assert!(has_keys, "ranges are made only for columns with keys");
-        }
-        Ok(selected.finish())
     }
 }
 

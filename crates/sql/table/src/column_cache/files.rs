@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
+use crate::column_cache::pages::Footer;
 use crate::column_cache::summary::{Membership, Summary};
 use crate::column_cache::{CacheError, NewChunk, SetIdentity};
 
 const EXTENSION: &str = "chunk";
-/// The memory for parsed Parquet metadata. That of a chunk needs about 1 KB for each column.
+/// The memory for parsed Parquet metadata. That of a chunk needs 2 to 7 KB for each column.
 const FOOTER_BYTES_MAX: u64 = 32 << 20;
 /// A file occupies whole blocks.
 const BLOCK_BYTES: u64 = 4096;
@@ -34,7 +34,7 @@ pub(crate) struct Files {
     next_id: AtomicU64,
     /// No other lock is taken while this one is held.
     known: Mutex<Known>,
-    pub footers: Cache<u64, ArrowReaderMetadata, FooterBytes>,
+    pub footers: Cache<u64, Footer, FooterBytes>,
 }
 
 #[derive(Default)]
@@ -68,9 +68,9 @@ pub(crate) struct DiskRoom {
 #[derive(Clone)]
 pub(crate) struct FooterBytes;
 
-impl Weighter<u64, ArrowReaderMetadata> for FooterBytes {
-    fn weight(&self, _: &u64, footer: &ArrowReaderMetadata) -> u64 {
-        2 * footer.metadata().memory_size() as u64
+impl Weighter<u64, Footer> for FooterBytes {
+    fn weight(&self, _: &u64, footer: &Footer) -> u64 {
+        footer.memory_bytes() as u64
     }
 }
 

@@ -1,7 +1,9 @@
 //! The operator that scans chunks, and the rows beside them.
 //!
 //! Chunks are skipped during planning, so that the statistics describe the remaining ones, and the threads get equal shares.
+//! While the query runs, the hints of its sorts and joins skip further chunks and rows.
 
+use std::any::Any;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -21,10 +23,11 @@ use datafusion::physical_plan::stream::{RecordBatchReceiverStream, RecordBatchSt
 use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, StatisticsArgs,
 };
+use daybook_query::ScanHint;
 use futures::stream::{self, BoxStream, Fuse, StreamExt};
 
 use crate::column_cache::chunk::{BATCH_ROWS, Wanted};
-use crate::column_cache::condition::{Condition, evaluate};
+use crate::column_cache::condition::{Condition, Hint, evaluate, select};
 use crate::column_cache::statistics::estimate;
 use crate::column_cache::{Batches, CacheError, Chunk};
 
@@ -96,6 +99,7 @@ pub struct ChunkScan<'a> {
     pub shows_counts: bool,
 }
 
+#[derive(Clone)]
 struct ChunkScanExec {
     name: String,
     reader: Arc<PartReader>,
@@ -106,12 +110,18 @@ struct ChunkScanExec {
     metrics: Option<ExecutionPlanMetricsSet>,
 }
 
+#[derive(Clone)]
 struct PartReader {
     columns: Vec<usize>,
     /// The schema of these columns.
     schema: SchemaRef,
-    condition: Condition,
+    condition: Arc<Condition>,
+    hints: Vec<Arc<Hint>>,
+    /// Whether a sort needs the largest values. Later parts usually have them, so they are read first.
+    is_reversed: bool,
     chunks_read: Count,
+    chunks_skipped: Count,
+    chunk_rows: Count,
     source_rows: Count,
     additional_rows: Count,
 }
@@ -146,8 +156,10 @@ impl ChunkScan<'_> {
         let metrics = ExecutionPlanMetricsSet::new();
         let count = |name: &'static str| MetricBuilder::new(&metrics).counter(name, 0);
         let chunks_read = count("chunks_read");
-        count("chunks_skipped").add(skipped.len());
+        let chunks_skipped = count("chunks_skipped");
+        chunks_skipped.add(skipped.len());
         metrics::counter!("daybook_column_cache_skipped_chunks_total").increment(skipped.len() as u64);
+        let chunk_rows = count("rows_from_chunks");
         let source_rows = count(self.source_metric);
 
         let changed = skipped.into_iter().filter(|part| part.additional_rows() > 0);
@@ -162,9 +174,21 @@ impl ChunkScan<'_> {
             EmissionType::Incremental,
             Boundedness::Bounded,
         );
+        let reader = PartReader {
+            columns,
+            schema,
+            condition: Arc::new(condition),
+            hints: Vec::new(),
+            is_reversed: false,
+            chunks_read,
+            chunks_skipped,
+            chunk_rows,
+            source_rows,
+            additional_rows,
+        };
         Ok(Arc::new(ChunkScanExec {
             name: self.name,
-            reader: Arc::new(PartReader { columns, schema, condition, chunks_read, source_rows, additional_rows }),
+            reader: Arc::new(reader),
             partitions,
             properties: Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative)),
             statistics,
@@ -262,6 +286,11 @@ fn combined(rows: Rows, schema: SchemaRef) -> Rows {
     stream::try_unfold((rows.fuse(), schema), next).boxed()
 }
 
+/// `None` means all rows.
+fn in_both(left: Option<BooleanBuffer>, right: Option<BooleanBuffer>) -> Option<BooleanBuffer> {
+    left.into_iter().chain(right).reduce(|left, right| &left & &right)
+}
+
 impl PartReader {
     fn open(self: &Arc<Self>, part: Arc<dyn Part>, batch_rows: usize) -> Rows {
         if let Ok(Some(batches)) = self.read_cached(&*part, batch_rows) {
@@ -289,10 +318,6 @@ impl PartReader {
     fn read_cached(&self, part: &dyn Part, batch_rows: usize) -> Result<Option<Batches>, CacheError> {
         let additional = (part.additional_rows() > 0).then(|| part.read_additional(&self.columns)).transpose()?;
         let of_chunk = part.chunk().map(|chunk| self.read_chunk(part, chunk, batch_rows)).transpose()?;
-        if of_chunk.is_some() {
-            self.chunks_read.add(1);
-            metrics::counter!("daybook_column_cache_read_chunks_total").increment(1);
-        }
 
         let Some(additional) = additional else { return Ok(of_chunk) };
         let count = self.additional_rows.clone();
@@ -301,12 +326,31 @@ impl PartReader {
     }
 
     fn read_chunk(&self, part: &dyn Part, chunk: &Chunk, batch_rows: usize) -> Result<Batches, CacheError> {
-        let rows = match self.condition.select(chunk)? {
-            Some(matching) if matching.count_set_bits() == 0 => Some(matching),
-            Some(matching) => Some(part.selection()?.map_or_else(|| matching.clone(), |own| &own & &matching)),
-            None => part.selection()?,
-        };
-        chunk.read_wanted(Wanted { columns: &self.columns, schema: Arc::clone(&self.schema), rows, batch_rows })
+        let hinted = Vec::from_iter(self.hints.iter().filter_map(|hint| hint.condition()));
+        if !hinted.iter().all(|condition| condition.may_match(chunk)) {
+            self.chunks_skipped.add(1);
+            metrics::counter!("daybook_column_cache_skipped_chunks_total").increment(1);
+            return Ok(Box::new(std::iter::empty()));
+        }
+
+        let conditions = Vec::from_iter(hinted.iter().chain([&self.condition]).map(Arc::as_ref));
+        let mut rows = select(&conditions, chunk)?;
+        if rows.as_ref().is_none_or(|rows| rows.count_set_bits() > 0) {
+            rows = in_both(rows, part.selection()?);
+        }
+        for hint in &self.hints {
+            if let Some(condition) = hint.within_chunk(chunk, rows.as_ref())? {
+                rows = in_both(rows, select(&[&condition], chunk)?);
+            }
+        }
+
+        let count = rows.as_ref().map_or(chunk.rows(), BooleanBuffer::count_set_bits);
+        let batches =
+            chunk.read_wanted(Wanted { columns: &self.columns, schema: Arc::clone(&self.schema), rows, batch_rows })?;
+        self.chunks_read.add(1);
+        self.chunk_rows.add(count);
+        metrics::counter!("daybook_column_cache_read_chunks_total").increment(1);
+        Ok(batches)
     }
 }
 
@@ -354,6 +398,18 @@ impl ExecutionPlan for ChunkScanExec {
         Ok(self)
     }
 
+    fn with_new_state(&self, state: Arc<dyn Any + Send + Sync>) -> Option<Arc<dyn ExecutionPlan>> {
+        let parts = || self.partitions.iter().flatten();
+        let hint = state.downcast_ref::<ScanHint>().filter(|_| parts().any(|part| part.chunk().is_some()))?;
+        let rows = parts().map(|part| part.rows()).fold(0, usize::saturating_add);
+
+        let mut reader = PartReader::clone(&self.reader);
+        let hint = Hint::new(hint, (&reader.columns, &reader.schema), &reader.condition, rows)?;
+        reader.is_reversed |= hint.is_descending();
+        reader.hints.push(Arc::new(hint));
+        Some(Arc::new(Self { reader: Arc::new(reader), ..self.clone() }))
+    }
+
     fn apply_expressions(
         &self,
         _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
@@ -362,7 +418,7 @@ impl ExecutionPlan for ChunkScanExec {
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let Some(parts) = self.partitions.get(partition).cloned() else {
+        let Some(mut parts) = self.partitions.get(partition).cloned() else {
             return internal_err!("the scan of {} has no partition {partition}", self.name);
         };
 
@@ -370,6 +426,9 @@ impl ExecutionPlan for ChunkScanExec {
         let batch_rows = context.session_config().batch_size().max(1);
         let is_small = parts.iter().map(|part| part.rows()).fold(0, usize::saturating_add) <= batch_rows;
         let is_divided = parts.len() > 1 && parts.iter().any(|part| part.chunk().is_some());
+        if reader.is_reversed && !is_small {
+            parts.reverse();
+        }
 
         let rows = stream::iter(parts).flat_map(move |part| reader.open(part, batch_rows)).boxed();
         let rows = if is_small && is_divided { combined(rows, Arc::clone(&self.reader.schema)) } else { rows };

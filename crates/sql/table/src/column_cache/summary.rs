@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::column_cache::key::{Key, for_each_key};
 use crate::column_cache::{CacheError, SetIdentity};
 
-const FORMAT_VERSION: u8 = 1;
+const FORMAT_VERSION: u8 = 2;
 /// The length and the checksum of the encoded summary follow it.
 const TRAILER_BYTES: u64 = 16;
 const SUMMARY_BYTES_MAX: u64 = 64 << 20;
@@ -37,8 +37,12 @@ pub(crate) struct Summary {
     pub covers: Bytes,
     pub lsn: Lsn,
     pub rows: usize,
-    /// Parquet's metadata.
+    /// The rows of each of [`ColumnSummary::blocks`] except the last. A page has about as many.
+    pub block_rows: usize,
+    /// Parquet's index of pages and its metadata.
     pub footer: Extent,
+    /// The checksums of the pages.
+    pub page_list: Extent,
     pub columns: Vec<ColumnSummary>,
 }
 
@@ -58,6 +62,8 @@ pub(crate) struct ColumnSummary {
     pub nulls: usize,
     /// No value is outside these limits. `None` if the type has no keys, or if all values are NULL.
     pub range: Option<(Key<'static>, Key<'static>)>,
+    /// The smallest and the largest key in each block of rows. It is empty unless the column has numbers that are ordered.
+    pub blocks: Vec<(i64, i64)>,
     pub distinct: usize,
     /// The upper halves of the smallest hashes, in ascending order. They tell how many values several chunks share.
     pub smallest_hashes: Vec<u32>,
@@ -94,13 +100,18 @@ impl Summary {
 
     /// An estimate.
     pub fn memory_bytes(&self) -> u64 {
-        (512 + 2 * self.covers.len() + self.columns.len() * (size_of::<ColumnSummary>() + 192)) as u64
+        let of_column = |column: &ColumnSummary| size_of::<ColumnSummary>() + 192 + size_of_val(&column.blocks[..]);
+        (512 + 2 * self.covers.len() + self.columns.iter().map(of_column).sum::<usize>()) as u64
     }
 }
 
 impl Extent {
     pub fn of(file: &[u8], start: usize, end: usize) -> Self {
         Self { start: start as u64, length: end - start, checksum: xxh3_64(&file[start..end]) }
+    }
+
+    pub fn end(&self) -> u64 {
+        self.start + self.length as u64
     }
 
     /// If the bytes are not in the page cache, this can pause for writers.
@@ -145,6 +156,33 @@ impl ColumnSummary {
             ..Self::default()
         };
         (summary, hashes)
+    }
+
+    /// Adds the limits of the blocks, if a block has on average at most half of the range of all values.
+    pub fn add_blocks(&mut self, arrays: &[&ArrayRef], block_rows: usize) {
+        let Some((Key::Number(min), Key::Number(max))) = self.range else { return };
+        if min == max || i64::try_from(min).is_err() || i64::try_from(max).is_err() {
+            return;
+        }
+
+        // A block that has only NULL keeps these limits.
+        let rows: usize = arrays.iter().map(|values| values.len()).sum();
+        let mut blocks = vec![(i64::MAX, i64::MIN); rows.div_ceil(block_rows)];
+        let mut row = 0;
+        for values in arrays {
+            for_each_key(values.as_ref(), |key| {
+                if let Some(Key::Number(number)) = key {
+                    let block = &mut blocks[row / block_rows];
+                    *block = (block.0.min(number as i64), block.1.max(number as i64));
+                }
+                row += 1;
+            });
+        }
+
+        let widths: i128 = blocks.iter().map(|(min, max)| (i128::from(*max) - i128::from(*min)).max(0)).sum();
+        if 2 * widths <= (max - min) * blocks.len() as i128 {
+            self.blocks = blocks;
+        }
     }
 
     /// Describes `rows` copies of the only element of `value`.

@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, RecordBatch};
+use datafusion::arrow::array::{Array, ArrayRef, RecordBatch};
+use datafusion::arrow::compute::{concat, interleave_record_batch, sort_to_indices};
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::arrow::error::ArrowError;
 use daybook_types::Lsn;
@@ -15,7 +16,9 @@ use parquet::basic::{Compression, Encoding};
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::ColumnPath;
 
+use crate::column_cache::chunk::BATCH_ROWS;
 use crate::column_cache::key::Key;
+use crate::column_cache::pages::list_pages;
 use crate::column_cache::set::Layout;
 use crate::column_cache::stored_types::{check_precision, is_stored_as, with_type};
 use crate::column_cache::summary::{ColumnSummary, Extent, Membership, Summary, decoded_bytes};
@@ -23,12 +26,14 @@ use crate::column_cache::{CacheError, CacheOptions, bloom};
 
 /// A chunk with this many bytes of Arrow arrays is full. A writer needs about twice as much memory.
 const CHUNK_BYTES: usize = 32 << 20;
-/// A scan that selects few rows decodes only their pages.
-const PAGE_ROWS: usize = 8192;
+/// A scan that selects few rows reads only their pages. A column of a full chunk has this many.
+const PAGES: usize = 16;
+/// A scan of a short period reads at least one page of each sorted chunk, so these pages are smaller.
+const SORTED_PAGES: usize = 64;
+/// Parquet can end a page after each group of this many rows.
+const GROUP_ROWS: usize = 1024;
 /// A column gets a dictionary if its values occur this often on average.
 const DICTIONARY_REPEATS_MIN: usize = 8;
-/// The length of Parquet's metadata and its magic number.
-const PARQUET_END_BYTES: usize = 8;
 
 /// Collects rows and encodes them as one chunk.
 pub struct ChunkWriter {
@@ -36,6 +41,7 @@ pub struct ChunkWriter {
     schema: SchemaRef,
     stored: SchemaRef,
     rows_max: usize,
+    page_rows: usize,
     compression: Compression,
     batches: Vec<RecordBatch>,
     rows: usize,
@@ -57,6 +63,7 @@ impl ChunkWriter {
             schema,
             stored,
             rows_max: options.chunk_rows,
+            page_rows: options.chunk_rows.div_ceil(PAGES),
             compression,
             batches: Vec::new(),
             rows: 0,
@@ -93,6 +100,39 @@ impl ChunkWriter {
         self.rows >= self.rows_max || self.bytes >= CHUNK_BYTES
     }
 
+    /// The number of rows so far that have NULL in this column.
+    pub fn nulls(&self, column: usize) -> usize {
+        self.column(column).iter().map(|values| values.null_count()).sum()
+    }
+
+    /// The difference between the largest and the smallest value so far in a column of integers.
+    pub fn spread(&self, column: usize) -> u128 {
+        match ColumnSummary::of(&self.column(column)).0.range {
+            Some((Key::Number(min), Key::Number(max))) => max.abs_diff(min),
+            _ => 0,
+        }
+    }
+
+    /// Sorts the rows so far by a column, so that a condition on it reads few pages.
+    pub fn sort_by(&mut self, column: usize) -> Result<(), CacheError> {
+        if self.rows == 0 {
+            return Ok(());
+        }
+
+        let values = concat(&Vec::from_iter(self.column(column).into_iter().map(AsRef::as_ref)))?;
+        let batches = Vec::from_iter(&self.batches);
+        let places = batches.iter().enumerate().flat_map(|(at, rows)| (0..rows.num_rows()).map(move |row| (at, row)));
+        let places = Vec::from_iter(places);
+
+        let order = sort_to_indices(&values, None, None)?;
+        let sorted = order.values().chunks(BATCH_ROWS).map(|rows| {
+            interleave_record_batch(&batches, &Vec::from_iter(rows.iter().map(|row| places[*row as usize])))
+        });
+        self.batches = sorted.collect::<Result<_, _>>()?;
+        self.page_rows = self.rows_max.div_ceil(SORTED_PAGES);
+        Ok(())
+    }
+
     /// Completes the chunk. `covers` describes the rows for [`crate::column_cache::Chunk::covers`]. They were read from the log up to
     /// `lsn`. A chunk can be empty.
     pub fn finish<T: Codec>(self, covers: &T, lsn: Lsn) -> Result<NewChunk, CacheError> {
@@ -102,15 +142,22 @@ impl ChunkWriter {
             covers: encoded.into_bytes().to_vec().into(),
             lsn,
             rows: self.rows,
+            block_rows: self.page_rows,
             footer: Extent::default(),
+            page_list: Extent::default(),
             columns: Vec::new(),
         })
+    }
+
+    fn column(&self, column: usize) -> Vec<&ArrayRef> {
+        self.batches.iter().map(|rows| rows.column(column)).collect()
     }
 
     fn encode(&self, mut summary: Summary) -> Result<NewChunk, CacheError> {
         let mut filtered = Vec::new();
         for (at, field) in self.stored.fields().iter().enumerate() {
-            let (column, hashes) = ColumnSummary::of(&Vec::from_iter(self.batches.iter().map(|rows| rows.column(at))));
+            let (mut column, hashes) = ColumnSummary::of(&self.column(at));
+            column.add_blocks(&self.column(at), self.page_rows);
             // No query can search a column that the owner of the set has added for itself.
             if !self.schema.field(at).name().starts_with('\0') && needs_bloom_filter(field.data_type(), &column) {
                 filtered.push((at, hashes));
@@ -131,7 +178,7 @@ impl ChunkWriter {
         Ok(NewChunk { membership: Arc::clone(&self.membership), summary, file })
     }
 
-    /// Returns the Parquet file, and enters the byte ranges of its parts in `summary`.
+    /// Returns the Parquet file with the list of its pages, and enters the byte ranges of its parts in `summary`.
     fn encode_rows(&self, summary: &mut Summary) -> Result<Vec<u8>, CacheError> {
         let options =
             ArrowWriterOptions::new().with_properties(self.properties(summary)).with_skip_arrow_metadata(true);
@@ -152,9 +199,13 @@ impl ChunkWriter {
             column.pages = Extent::of(&file, start, end);
         }
 
-        let end = file.len() - PARQUET_END_BYTES;
-        let length = u32::from_le_bytes([file[end], file[end + 1], file[end + 2], file[end + 3]]);
-        summary.footer = Extent::of(&file, end - length as usize, end);
+        let pages_end = summary.columns.iter().map(|column| column.pages.end()).max().unwrap_or(0);
+        summary.footer = Extent::of(&file, pages_end as usize, file.len());
+
+        let mut list = Writer::default();
+        list.put(&list_pages(&file, &summary.footer, self.rows)?);
+        file.extend_from_slice(&list.into_bytes());
+        summary.page_list = Extent::of(&file, summary.footer.end() as usize, file.len());
         Ok(file)
     }
 
@@ -162,9 +213,9 @@ impl ChunkWriter {
         let mut properties = WriterProperties::builder()
             .set_compression(self.compression)
             .set_max_row_group_row_count(None)
-            .set_data_page_row_count_limit(PAGE_ROWS)
-            .set_statistics_enabled(EnabledStatistics::None)
-            .set_offset_index_disabled(true);
+            .set_data_page_row_count_limit(self.page_rows)
+            .set_write_batch_size(self.page_rows.min(GROUP_ROWS))
+            .set_statistics_enabled(EnabledStatistics::None);
 
         for (field, column) in self.stored.fields().iter().zip(&summary.columns) {
             if column.distinct * DICTIONARY_REPEATS_MIN > self.rows - column.nulls {

@@ -29,6 +29,8 @@ pub(super) struct ChunkIds {
 #[derive(Codec)]
 pub(super) struct ChunkLabel {
     pub id: u128,
+    /// Whether its rows are in the order of their storage keys.
+    is_in_key_order: bool,
     /// In a patch: how many rows of its base are removed, and a bit for each row of the base that is 1 if it remains.
     removed_rows: usize,
     remaining: Bytes,
@@ -63,13 +65,13 @@ impl ChunkIds {
 }
 
 impl ChunkLabel {
-    pub fn of_base() -> Self {
-        Self { id: uuid::Uuid::new_v4().as_u128(), removed_rows: 0, remaining: Bytes::new() }
+    pub fn of_base(is_in_key_order: bool) -> Self {
+        Self { id: uuid::Uuid::new_v4().as_u128(), is_in_key_order, removed_rows: 0, remaining: Bytes::new() }
     }
 
     pub fn of_patch(base: &BooleanBuffer) -> Self {
         let remaining = Bytes::copy_from_slice(base.sliced().as_slice());
-        Self { removed_rows: base.len() - base.count_set_bits(), remaining, ..Self::of_base() }
+        Self { removed_rows: base.len() - base.count_set_bits(), remaining, ..Self::of_base(false) }
     }
 }
 
@@ -90,6 +92,10 @@ impl ChunksById {
 }
 
 impl RangeChunks {
+    pub fn has_base_in_key_order(&self) -> bool {
+        self.base.covers::<ChunkLabel>().is_some_and(|label| label.is_in_key_order)
+    }
+
     pub fn added_rows(&self) -> usize {
         self.patch.as_ref().map_or(0, Chunk::rows)
     }

@@ -8,6 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::change_log::{ChangeLog, LogEntry, entries};
+use super::load::Load;
 use super::range_chunks::{ChunkIds, ChunksById};
 use crate::row_codec::{EncodedRows, STORAGE_KEY_BYTES_MAX};
 
@@ -29,6 +30,7 @@ pub(super) type KeyBounds = Range<Bytes>;
 
 pub(super) struct ChunkRanges {
     pub all: Vec<ChunkRange>,
+    pub load: Load,
     log_bytes: usize,
     bitmap_bytes: usize,
     /// The last limit for [`Self::memory_bytes`].
@@ -43,7 +45,7 @@ pub(super) struct ChunkRange {
     pub chunks: Option<ChunkIds>,
     /// Also exists while the first chunk is written.
     pub log: Option<ChangeLog>,
-    /// Whether a query has read it since its base was written. Otherwise a new base is not worth its cost.
+    /// Whether a query has read it since its base was written, or a load has ended. Otherwise a new base is not worth its cost.
     pub is_scanned: bool,
     /// The entries of the log that scans have read.
     pub scan_cost: usize,
@@ -68,9 +70,14 @@ impl ChunkRanges {
     }
 
     pub fn new(all: Vec<ChunkRange>) -> Self {
-        let mut ranges = Self { all, log_bytes: 0, bitmap_bytes: 0, bytes_max: usize::MAX };
+        let load = Load::new(all.iter().map(ChunkRange::row_count).sum());
+        let mut ranges = Self { all, load, log_bytes: 0, bitmap_bytes: 0, bytes_max: usize::MAX };
         ranges.recount();
         ranges
+    }
+
+    pub fn rows(&self) -> usize {
+        self.all.iter().map(ChunkRange::row_count).sum()
     }
 
     pub fn bounds(&self, index: usize) -> KeyBounds {

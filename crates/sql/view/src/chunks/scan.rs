@@ -73,6 +73,13 @@ struct RangeRows {
     source: Source,
 }
 
+/// The order in which a reader needs the rows of a base. If a base has another order, the store is read instead.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Order {
+    Any,
+    ByKey,
+}
+
 enum Source {
     /// The first read takes the snapshot.
     Store(Box<Mutex<Option<Snapshot>>>),
@@ -118,7 +125,7 @@ impl ViewHandle {
         let set = chunks.set(&view);
         set.iter().for_each(|set| chunks.note_scan(&view, set));
 
-        let parts = view.scan_ranges(at, set.as_ref(), &view.dividing_keys(at, threads))?;
+        let parts = view.scan_ranges(at, set.as_ref(), &view.dividing_keys(at, threads), Order::Any)?;
         self.needed.check(&view, at, None).map(|()| ScanParts(parts))
     }
 
@@ -132,7 +139,7 @@ impl ViewHandle {
 
         // Only an undivided relation is read from memory, where its rows have no order.
         let division = Bytes::copy_from_slice(if from.is_empty() { &[0] } else { from });
-        let mut ranges = view.scan_ranges(at, set.as_ref(), &[division])?;
+        let mut ranges = view.scan_ranges(at, set.as_ref(), &[division], Order::ByKey)?;
         ranges.retain(|range| range.bounds.end[..] > *from);
 
         let batches = ranges.into_iter().flat_map(move |range| range.read_with_cursors(rows_max));
@@ -161,7 +168,7 @@ impl SharedView {
     /// The ascending `columns` of the rows at `at`, from the chunks that exist.
     pub(crate) fn scan_columns(self: &Arc<Self>, at: Lsn, columns: Vec<usize>) -> Result<ColumnRows, SnapshotError> {
         let chunks = self.readable(self.kept.read().as_ref(), at).map(|kept| Arc::clone(&kept.chunks))?;
-        let ranges = self.scan_ranges(at, chunks.set(self).as_ref(), &[])?;
+        let ranges = self.scan_ranges(at, chunks.set(self).as_ref(), &[], Order::Any)?;
         Ok(ColumnRows { lsn: at, batches: Box::new(ranges.into_iter().flat_map(move |range| range.read(&columns))) })
     }
 
@@ -171,6 +178,7 @@ impl SharedView {
         at: Lsn,
         set: Option<&ChunkSet>,
         keys: &[Bytes],
+        order: Order,
     ) -> Result<Vec<RangeRows>, SnapshotError> {
         let kept = &*self.read_at(at)?;
         let part = |bounds, rows, source| RangeRows {
@@ -182,7 +190,7 @@ impl SharedView {
             source,
         };
 
-        let planned = plan_ranges(&kept.chunks, set, keys);
+        let planned = plan_ranges(&kept.chunks, set, keys, order);
         // A small result is read from memory.
         if let [Planned { bounds, rows, cached: None }] = &planned[..] {
             let whole = Box::new(Mutex::new(Some(self.snapshot_of(kept, at)?)));
@@ -265,7 +273,7 @@ impl SharedView {
 }
 
 /// The caller must hold the lock of the relation.
-fn plan_ranges(relation: &super::RelationChunks, set: Option<&ChunkSet>, keys: &[Bytes]) -> Vec<Planned> {
+fn plan_ranges(relation: &super::RelationChunks, set: Option<&ChunkSet>, keys: &[Bytes], order: Order) -> Vec<Planned> {
     let mut ranges = relation.ranges.lock();
     let chunks = set.map(ChunksById::of).unwrap_or_default();
 
@@ -274,7 +282,9 @@ fn plan_ranges(relation: &super::RelationChunks, set: Option<&ChunkSet>, keys: &
         let bounds = ranges.bounds(index);
         let range = &mut ranges.all[index];
         let rows = range.row_count();
-        if let Some((chunks, log)) = range.chunks.and_then(|ids| chunks.find(ids)).zip(range.log.as_mut()) {
+        let own = range.chunks.and_then(|ids| chunks.find(ids));
+        let own = own.filter(|own| order == Order::Any || own.has_base_in_key_order());
+        if let Some((chunks, log)) = own.zip(range.log.as_mut()) {
             planned.push(Planned { bounds, rows, cached: Some((chunks, log.share())) });
             continue;
         }
@@ -318,7 +328,7 @@ impl RangeRows {
         Box::new(self.read_parts(columns).into_iter().flatten())
     }
 
-    /// The rows of the store or of the base, in the order of their keys, and the rows that were added to that base.
+    /// The rows of the store or of the base, and the rows that were added to that base.
     fn read_parts(&self, columns: &[usize]) -> [RowBatches; 2] {
         let Some(parts) = self.cached().and_then(|cached| self.read_chunks(cached, columns).ok()) else {
             let stored = self.read_store(columns).unwrap_or_else(|error| Box::new(std::iter::once(Err(error))));

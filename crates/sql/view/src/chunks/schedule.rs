@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use bytes::Bytes;
 use daybook_table::column_cache::{CachedRelation, ChunkSet, Progress, SetIdentity};
@@ -10,6 +11,9 @@ use super::RelationChunks;
 use super::range_chunks::ChunksById;
 use crate::links::Role;
 use crate::shared::SharedView;
+
+/// A load adds at least this fraction of a full chunk. A smaller table is scanned quickly without chunks.
+const LOAD_CHUNK_DIVISOR: usize = 2;
 
 impl RelationChunks {
     /// Gives up chunks until the logs fit into `bytes_max`, and requests the work that does not wait for a scan. The
@@ -35,6 +39,25 @@ impl RelationChunks {
             Some(set) => self.request(shared, &set),
             None if has_large_logs => _ = self.ranges.lock().limit_memory(0),
             None => {}
+        }
+    }
+
+    /// If a table has gained many rows, requests the work that writes its chunks when that load has ended. The caller must
+    /// hold no lock.
+    pub fn notice_load(self: &Arc<Self>, shared: &Arc<SharedView>) {
+        let options = self.cache.options();
+        if !shared.is_table || options.is_immediate {
+            return;
+        }
+
+        let mut ranges = self.ranges.lock();
+        let rows = ranges.rows();
+        let has_begun = ranges.load.has_begun(rows, options.chunk_rows.div_ceil(LOAD_CHUNK_DIVISOR));
+        drop(ranges);
+
+        if has_begun && let Some(set) = self.set(shared) {
+            self.ranges.lock().load.observe(rows, Instant::now());
+            self.request(shared, &set);
         }
     }
 

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use datafusion::arrow::array::{Int32Array, RecordBatch};
@@ -14,8 +14,10 @@ use hashbrown::HashSet;
 
 use super::RelationChunks;
 use super::change_log::{LaterChanges, NetChanges};
+use super::load::LoadState;
 use super::range_chunks::{ChunkIds, ChunkLabel, ChunksById, RangeChunks, hash_of, in_batches, selected};
 use super::ranges::Task;
+use super::row_order::time_column;
 use super::store_ranges::open_ranges;
 use crate::row_codec::{BATCH_BYTES, BATCH_ROWS};
 use crate::shared::{SharedView, Stop};
@@ -45,6 +47,12 @@ impl RelationChunks {
         }
 
         let mut ranges = self.ranges.lock();
+        let rows = ranges.rows();
+        let load = ranges.load.state(rows, Instant::now());
+        if load == LoadState::Ended {
+            ranges.note_scan();
+        }
+
         let chunks = ChunksById::of(set);
         ranges.forget_useless(&chunks, set.rows_min());
         let next = ranges.next_task(&chunks, set.rows_min());
@@ -54,7 +62,9 @@ impl RelationChunks {
         drop((ranges, chunks));
         delete_others(set, &used)?;
 
-        let Some((task, index, chunks)) = next else { return Ok(Progress::Done) };
+        let Some((task, index, chunks)) = next else {
+            return Ok(if let LoadState::Running(pause) = load { Progress::After(pause) } else { Progress::Done });
+        };
         let progress = match (task, &chunks) {
             (Task::WriteBase, _) => self.write_base(shared, set, index),
             (Task::WritePatch, Some(chunks)) => self.write_patch(shared, set, index, chunks).map(|()| Progress::More),
@@ -83,7 +93,12 @@ impl RelationChunks {
             return Ok(Progress::More);
         }
 
-        let label = ChunkLabel::of_base();
+        let time = shared.key.as_deref().and_then(|key| time_column(self.codec.schema(), key, &writer));
+        if let Some(column) = time {
+            writer.sort_by(column)?;
+        }
+
+        let label = ChunkLabel::of_base(time.is_none());
         let rows = writer.rows();
         let lsn = *shared.lsn.borrow();
         set.replace(&[], vec![writer.finish(&label, lsn)?])?;

@@ -344,6 +344,11 @@ impl<'a> LiveOutput<'a> {
         self.chunks.maintain(&self.context.shared, bytes_max);
     }
 
+    /// Has the chunks of a table written when a load has ended.
+    pub fn notice_load(&self) {
+        self.chunks.notice_load(&self.context.shared);
+    }
+
     /// Frees the memory of the changes that are stored.
     pub fn evict_history(&self) {
         self.write().window.evict();

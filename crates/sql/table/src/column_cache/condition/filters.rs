@@ -89,7 +89,7 @@ fn of_filter(filter: &Expr, schema: &Schema) -> Condition {
 fn all(members: impl Iterator<Item = Condition>) -> Condition {
     let mut kept: Vec<Condition> = Vec::new();
     for member in members.flat_map(|member| if let Condition::All(inner) = member { inner } else { vec![member] }) {
-        if let Condition::Within(Ranges { column, ranges }) = &member
+        if let Condition::Within(Ranges { column, ranges, .. }) = &member
             && let [range] = &ranges[..]
             && let Some(earlier) = ranges_of(&mut kept, *column).filter(|earlier| earlier.ranges.len() == 1)
         {
@@ -105,7 +105,7 @@ fn all(members: impl Iterator<Item = Condition>) -> Condition {
 fn any(members: impl Iterator<Item = Condition>) -> Condition {
     let mut kept: Vec<Condition> = Vec::new();
     for member in members {
-        if let Condition::Within(Ranges { column, ranges }) = &member
+        if let Condition::Within(Ranges { column, ranges, .. }) = &member
             && let Some(earlier) = ranges_of(&mut kept, *column)
         {
             earlier.ranges.extend_from_slice(ranges);
@@ -115,7 +115,7 @@ fn any(members: impl Iterator<Item = Condition>) -> Condition {
     }
 
     let sorted = kept.into_iter().map(|member| match member {
-        Condition::Within(Ranges { column, ranges }) => Condition::Within(Ranges::new(column, ranges)),
+        Condition::Within(Ranges { column, ranges, .. }) => Condition::Within(Ranges::new(column, ranges)),
         other => other,
     });
     <[Condition; 1]>::try_from(Vec::from_iter(sorted)).map_or_else(Condition::Any, |[only]| only)

@@ -1,0 +1,104 @@
+//! Turns what a running sort or join has learned into a condition (decision 304).
+
+use std::sync::{Arc, OnceLock};
+
+use datafusion::arrow::array::{ArrayRef, new_empty_array};
+use datafusion::arrow::buffer::BooleanBuffer;
+use datafusion::arrow::datatypes::{DataType, Schema};
+use daybook_query::{FirstValues, NeededValues, ScanHint};
+
+use super::{Condition, Ranges};
+use crate::column_cache::key::{Key, for_each_key};
+use crate::column_cache::{CacheError, Chunk};
+
+/// Preparing one key of a join takes about as long as reading this many rows.
+const ROWS_PER_KEY: usize = 16;
+
+/// A hint that a scan has accepted.
+pub(crate) struct Hint {
+    /// The position in the relation.
+    column: usize,
+    needed: NeededValues,
+    is_unfiltered: bool,
+    /// Whether the filters of the scan let a row pass that has NULL in the column.
+    allows_null: bool,
+    keys_max: usize,
+    of_keys: OnceLock<Option<Arc<Condition>>>,
+}
+
+impl Hint {
+    /// For a scan of about `rows` rows, which returns `columns` with the types of `output`. `None` unless the keys of the
+    /// hint's column have exactly the order and the equality of its values.
+    pub fn new(
+        hint: &ScanHint,
+        (columns, output): (&[usize], &Schema),
+        filters: &Condition,
+        rows: usize,
+    ) -> Option<Self> {
+        let data_type = output.field(hint.column).data_type();
+        let has_keys = for_each_key(new_empty_array(data_type).as_ref(), |_| {});
+        let column = columns[hint.column];
+        (has_keys && !data_type.is_floating() && *data_type != DataType::LargeBinary).then(|| Self {
+            column,
+            needed: hint.needed.clone(),
+            is_unfiltered: hint.is_unfiltered,
+            allows_null: filters.allows_null(column),
+            keys_max: rows / ROWS_PER_KEY,
+            of_keys: OnceLock::new(),
+        })
+    }
+
+    /// Whether the query needs the largest values.
+    pub fn is_descending(&self) -> bool {
+        matches!(&self.needed, NeededValues::First(first) if first.options.descending)
+    }
+
+    /// What the needed rows satisfy, as far as that is known now.
+    pub fn condition(&self) -> Option<Arc<Condition>> {
+        match &self.needed {
+            NeededValues::First(first) => self.up_to_limit(first).map(Arc::new),
+            NeededValues::Keys(keys) => {
+                let keys = keys.all()?;
+                self.of_keys.get_or_init(|| self.one_of(keys).map(Arc::new)).clone()
+            }
+        }
+    }
+
+    /// Before a sort has seen enough rows, it has no limit. If it gets all `rows` of the chunk, their own first values give
+    /// one, and the other columns need not be read for all of them.
+    pub fn within_chunk(&self, chunk: &Chunk, rows: Option<&BooleanBuffer>) -> Result<Option<Condition>, CacheError> {
+        let NeededValues::First(first) = &self.needed else { return Ok(None) };
+        if !self.is_unfiltered || first.limit().is_some() || chunk.rows() < 2 * first.count {
+            return Ok(None);
+        }
+
+        let own = FirstValues::new(first.count, first.options);
+        for batch in chunk.read_rows(&[self.column], rows.cloned())? {
+            own.add(batch?.column(0))?;
+        }
+        Ok(self.up_to_limit(&own))
+    }
+
+    fn up_to_limit(&self, first: &FirstValues) -> Option<Condition> {
+        let limit = keys_of(&[first.limit()?]).pop()?;
+        let range = if first.options.descending { (limit, Key::Highest) } else { (Key::Lowest, limit) };
+        let includes_null = first.options.nulls_first && self.allows_null;
+        Some(Condition::Within(Ranges { includes_null, is_rare: true, ..Ranges::new(self.column, vec![range]) }))
+    }
+
+    fn one_of(&self, keys: &[ArrayRef]) -> Option<Condition> {
+        let is_few = keys.iter().map(|keys| keys.len()).sum::<usize>() <= self.keys_max;
+        let points = || keys_of(keys).into_iter().map(|key| (key.clone(), key)).collect();
+        is_few.then(|| Condition::Within(Ranges::new(self.column, points())))
+    }
+}
+
+/// Omits NULL.
+fn keys_of(arrays: &[ArrayRef]) -> Vec<Key<'static>> {
+    let mut keys = Vec::new();
+    for values in arrays {
+        let has_keys = for_each_key(values.as_ref(), |key| keys.extend(key.map(|key| key.to_static())));
+        assert!(has_keys, "a hint has the type of its column");
+    }
+    keys
+}

@@ -1,0 +1,113 @@
+//! Selects the rows of a chunk that can satisfy conditions, so that a scan reads only the pages of these rows.
+//!
+//! If a column is ordered, the limits of its blocks exclude rows without any read. After that, one rare condition is tested
+//! for each remaining row.
+
+use datafusion::arrow::array::BooleanBufferBuilder;
+use datafusion::arrow::buffer::BooleanBuffer;
+
+use super::{Condition, KeyRange, Ranges, is_point};
+use crate::column_cache::key::{Key, for_each_key};
+use crate::column_cache::summary::ColumnSummary;
+use crate::column_cache::{CacheError, Chunk};
+
+/// Testing each row decodes one column twice. That saves time only if few rows remain.
+const SELECTED_SHARE_MAX: f64 = 0.01;
+/// With this many bits for each value, a [`PointFilter`] passes about 2 % of the other values.
+const FILTER_BITS_PER_POINT: usize = 64;
+
+/// Spares most rows the search in a long list of values.
+struct PointFilter(BooleanBuffer);
+
+/// A bit for each row of the chunk that is set if the row can satisfy all `conditions`. `None` if that omits too few rows.
+pub(crate) fn select(conditions: &[&Condition], chunk: &Chunk) -> Result<Option<BooleanBuffer>, CacheError> {
+    let required = Vec::from_iter(conditions.iter().flat_map(|condition| condition.required_ranges()));
+    let in_blocks = required.iter().filter_map(|ranges| ranges.in_blocks(chunk)).reduce(|left, right| &left & &right);
+
+    // Small chunks occur in tests, which must cover this path too.
+    let share_max = SELECTED_SHARE_MAX.max(2.0 / chunk.rows() as f64);
+    let shares = required.iter().map(|ranges| (ranges, ranges.share(&chunk.summary().columns[ranges.column])));
+    match shares.min_by(|left, right| left.1.total_cmp(&right.1)) {
+        Some((ranges, share)) if share <= share_max => ranges.test_rows(chunk, in_blocks).map(Some),
+        _ => Ok(in_blocks),
+    }
+}
+
+impl Ranges {
+    /// The rows of the blocks whose limits overlap a range. `None` if the column has no such limits.
+    fn in_blocks(&self, chunk: &Chunk) -> Option<BooleanBuffer> {
+        let summary = chunk.summary();
+        let column = &summary.columns[self.column];
+        if column.blocks.is_empty() || self.includes_null && column.nulls > 0 {
+            return None;
+        }
+
+        let mut rows = BooleanBufferBuilder::new(summary.rows);
+        for (min, max) in &column.blocks {
+            let overlaps = !self.between(&Key::Number((*min).into()), &Key::Number((*max).into())).is_empty();
+            rows.append_n(summary.block_rows.min(summary.rows - rows.len()), overlaps);
+        }
+        Some(rows.finish())
+    }
+
+    /// The estimated share of the rows that are in the ranges.
+    fn share(&self, column: &ColumnSummary) -> f64 {
+        let of_range = |range: &KeyRange| match &column.range {
+            _ if self.is_rare => 0.0,
+            _ if is_point(range) => 1.0 / column.distinct.max(1) as f64,
+            Some((min @ Key::Number(first), max @ Key::Number(last))) => match (min.max(&range.0), max.min(&range.1)) {
+                (Key::Number(from), Key::Number(to)) => {
+                    (to.abs_diff(*from) as f64 + 1.0) / (last.abs_diff(*first) as f64 + 1.0)
+                }
+                _ => 1.0,
+            },
+            _ => 1.0,
+        };
+        self.overlapping(column).iter().map(of_range).sum()
+    }
+
+    /// Those of `rows`, or of all rows, whose value is in a range.
+    fn test_rows(&self, chunk: &Chunk, rows: Option<BooleanBuffer>) -> Result<BooleanBuffer, CacheError> {
+        let ranges = self.overlapping(&chunk.summary().columns[self.column]);
+        let filter = PointFilter::of(ranges);
+        let contains = |key: Key<'_>| match (ranges, &filter) {
+            _ if matches!(key, Key::NaN) => true,
+            ([(from, to)], _) => *from <= key && key <= *to,
+            (_, Some(filter)) if !filter.may_contain(&key) => false,
+            _ => ranges.get(ranges.partition_point(|(_, to)| *to < key)).is_some_and(|(from, _)| *from <= key),
+        };
+
+        let mut passing = BooleanBufferBuilder::new(chunk.rows());
+        for batch in chunk.read_rows(&[self.column], rows.clone())? {
+            let test = |key: Option<Key<'_>>| passing.append(key.map_or(self.includes_null, contains));
+            let has_keys = for_each_key(batch?.column(0).as_ref(), test);
+            assert!(has_keys, "ranges are made only for columns with keys");
+        }
+        let passing = passing.finish();
+        let Some(rows) = rows else { return Ok(passing) };
+
+        let mut selected = BooleanBufferBuilder::new(rows.len());
+        selected.append_n(rows.len(), false);
+        rows.set_indices().zip(&passing).for_each(|(row, passes)| selected.set_bit(row, passes));
+        Ok(selected.finish())
+    }
+}
+
+impl PointFilter {
+    /// `None` unless all ranges are single values.
+    fn of(ranges: &[KeyRange]) -> Option<Self> {
+        if !ranges.iter().all(is_point) {
+            return None;
+        }
+
+        let length = (ranges.len() * FILTER_BITS_PER_POINT).next_power_of_two();
+        let mut bits = BooleanBufferBuilder::new(length);
+        bits.append_n(length, false);
+        ranges.iter().for_each(|(key, _)| bits.set_bit(key.hash() as usize & (length - 1), true));
+        Some(Self(bits.finish()))
+    }
+
+    fn may_contain(&self, key: &Key<'_>) -> bool {
+        self.0.value(key.hash() as usize & (self.0.len() - 1))
+    }
+}
