@@ -104,6 +104,13 @@ VIEWS = {
     "visits": """
         SELECT c.{customers.label} AS label, count(*) AS clicks
         FROM {counted_clicks} k JOIN {customers} c ON c.{customers.id} = k.visitor WHERE k.id >= {minimum} GROUP BY 1""",
+    # Daybook chooses another order for these joins, because the first one would multiply rows.
+    "offers": """
+        SELECT c.{customers.id} AS customer, p.{products.id} AS product, o.amount FROM {customers} c, {products} p, {orders} o
+        WHERE c.{customers.tenant} = p.{products.tenant} AND o.customer = c.{customers.id} AND o.{orders.id} = p.{products.id}
+        AND o.{orders.score} >= {minimum}""",
+    "large_orders": """
+        SELECT {orders.id} AS id FROM {orders} WHERE amount > (SELECT avg(amount) FROM {orders} WHERE {orders.score} >= {minimum})""",
 }
 # The view `ratios` has failing rows most of the time, so only single groups of it are read.
 RATIOS = "SELECT {payments.tenant} AS tenant, {payments.id} % 2 AS parity, sum(100 / ({payments.score} % 7)) AS total FROM {payments} GROUP BY 1, 2"

@@ -33,6 +33,9 @@ pub struct Binding {
     /// The view's option of this name. It decides at which LSNs a recursive query fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recursion_limit: Option<String>,
+    /// The order of the joins of `select`, which was chosen for this state (decision 306). Empty for the written order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub join_order: Vec<u32>,
     /// By the stored name that each had when the view was bound.
     pub inputs: BTreeMap<String, BoundInput>,
     /// The topics that it reads directly. They are known here even if the query can no longer be planned.

@@ -7,6 +7,7 @@ mod fold;
 mod join;
 mod order;
 mod recursive;
+mod scalar_comparison;
 mod scan;
 mod time;
 pub(crate) mod unique_keys;
@@ -150,6 +151,9 @@ impl Compiler<'_> {
             LogicalPlan::TableScan(scan) if recursive::work_table_name(scan).is_some() => self.work_table(scan),
             LogicalPlan::TableScan(scan) => self.scan(scan),
             LogicalPlan::Projection(projection) => {
+                if let Some(compared) = self.compared_scalar(projection) {
+                    return self.scalar_comparison(compared);
+                }
                 let input = match &*projection.input {
                     LogicalPlan::Window(window) => self.timed_window(window, Some(projection))?,
                     other => self.plan(other)?,

@@ -18,6 +18,8 @@ use crate::codec::RowCodec;
 use crate::compile::unique_keys::unique_keys;
 use crate::compile::{CompiledOperators, Node, NodeOperator, compile_plan};
 use crate::deferred_input::{DeferredInput, OutputLimit, Piece, deferring_nodes};
+use crate::join_order::with_join_order;
+use crate::lineage::Digest;
 use crate::operator::StepContext;
 use crate::operator::source::SourceKind;
 use crate::state::{OperatorState, Size};
@@ -40,6 +42,8 @@ pub struct Dataflow {
     about: Option<Table>,
     operator_tables: Vec<Table>,
     layout: StateLayout,
+    /// The fingerprint that it would have with the written order of joins.
+    meaning: Digest,
     times: Times,
     /// The present clock, with the watermarks of the last step that has left no backlog.
     completed_times: Times,
@@ -101,8 +105,19 @@ pub fn compile(
     let stored = kept.map(StateLayout::decode).transpose()?;
 
     let table_numbers = stored.as_ref().map_or(&[][..], |stored| &stored.table_numbers);
-    let CompiledOperators { nodes, root, layout, tables } =
-        compile_plan(plan, session, sources, &state, table_numbers)?;
+    let ordered = with_join_order(plan, &state.join_order)?;
+    let CompiledOperators { mut nodes, root, mut layout, tables } =
+        compile_plan(ordered.as_ref().unwrap_or(plan), session, sources, &state, table_numbers)?;
+
+    // The order of joins is not a part of the meaning, so the readers of the result get the key of the written plan.
+    let mut meaning = layout.fingerprint;
+    if ordered.is_some() {
+        let in_memory = StateTables::in_memory().with_recursion_limit(state.recursion_limit);
+        let written = compile_plan(plan, session, sources, &in_memory, &[])?;
+        nodes[root].key.clone_from(&written.nodes[written.root].key);
+        meaning = written.layout.fingerprint;
+        layout.fingerprint = Digest::new("ordered", [layout.fingerprint, meaning]);
+    }
     if stored.as_ref().is_some_and(|stored| *stored != layout) {
         return Err(CompileError::StateOfAnotherPlan);
     }
@@ -124,6 +139,7 @@ pub fn compile(
         about,
         operator_tables: tables,
         layout,
+        meaning,
         times: Times::default(),
         completed_times: Times::default(),
         has_backlog: !deferred.is_empty(),
@@ -172,6 +188,11 @@ impl Dataflow {
     /// Identifies the meaning and the encoding of the state and the result. Equal fingerprints have interchangeable state.
     pub fn fingerprint(&self) -> u128 {
         self.layout.fingerprint.0
+    }
+
+    /// Like [`Self::fingerprint`], but the same for each chosen order of joins. It identifies the result, and not the state.
+    pub fn meaning(&self) -> u128 {
+        self.meaning.0
     }
 
     /// The times of the next step. Raise a watermark only for the step that has the last rows before it.

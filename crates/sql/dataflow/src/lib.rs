@@ -10,10 +10,12 @@
 //! Where to look:
 //!
 //! - From a plan to operators: `optimize`, then `compile`. `compile/unique_keys` finds the keys of a result.
+//! - The order of joins: `join_order`.
 //! - Running a step: `dataflow`, with its `input`, `batch` and `time`.
 //! - A step with too much output: `deferred_input` divides it, and `step_memory` fails it if that is not possible.
 //! - The operators: `operator`, one file each. Interval joins are in `operator/join/sorted`, user-defined aggregates in
 //!   `operator/aggregate/fold`, and conditions on `now()` in `operator/time_filter`.
+//! - Comparisons with a scalar subquery: `compile/scalar_comparison` and `operator/join/scalar_comparison`.
 //! - Recursive views: `compile/recursive`, `operator/recursive_result_and_limits`, `dataflow/run_recursive_term` and `recursion_limit_option`.
 //! - Rows over which an expression fails: `failure` and `dataflow/failing_rows`.
 //! - The rows of the result that such a row affects: `affected_rows`, `affected_counts` and `dataflow/affected_result`.
@@ -37,6 +39,7 @@ mod exact_sum;
 mod failure;
 mod growth;
 mod input;
+mod join_order;
 mod key_reader;
 mod last_rows;
 mod lineage;
@@ -64,6 +67,7 @@ pub use error::{CompileError, DataflowError};
 pub use failure::{Failure, Origin, evaluate_rows, row_expressions};
 pub use growth::Growth;
 pub use input::{Input, KeyedChange, Placeholders, Source, SourceId};
+pub use join_order::{InputSample, choose_join_order};
 pub use key_reader::KeyReader;
 pub use last_rows::{Keys, LastRows, RowChanges};
 pub use lineage::type_digest;

@@ -12,6 +12,10 @@ pub(crate) fn encode(sort_keys: &Encoded, columns: &Encoded, rows: usize) -> Are
     encoded
 }
 
+pub(crate) fn encode_one(sort_key: &[u8], columns: &[u8]) -> Vec<u8> {
+    [sort_key, columns, &(sort_key.len() as u32).to_be_bytes()].concat()
+}
+
 pub(crate) fn sort_key(row: &[u8]) -> &[u8] {
     split(row).0
 }

@@ -11,6 +11,7 @@ pub struct StateTables {
     pub(crate) memory_bytes_max: usize,
     pub(crate) due_rows_max: usize,
     pub(crate) recursion_limit: RecursionLimit,
+    pub(crate) join_order: Vec<u32>,
 }
 
 impl StateTables {
@@ -26,12 +27,18 @@ impl StateTables {
             memory_bytes_max: usize::MAX,
             due_rows_max: usize::MAX,
             recursion_limit: RecursionLimit::default(),
+            join_order: Vec::new(),
         }
     }
 
     /// Limits the state of each recursive query. Stored state can only be used with the limit that it was built with.
     pub fn with_recursion_limit(self, recursion_limit: RecursionLimit) -> Self {
         Self { recursion_limit, ..self }
+    }
+
+    /// Gives the joins an order from [`crate::choose_join_order`]. Stored state can only be used with its own order.
+    pub fn with_join_order(self, join_order: Vec<u32>) -> Self {
+        Self { join_order, ..self }
     }
 
     /// Limits the rows that one operator outputs in a step because their time has come. See `Dataflow::has_backlog`.

@@ -7,5 +7,6 @@ mod operators;
 mod property;
 mod query;
 mod recursion;
+mod scalar_comparison;
 mod stored_state;
 mod traps;

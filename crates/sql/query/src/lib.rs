@@ -108,6 +108,7 @@ pub use parse::operator_chains::STACK_BYTES;
 pub use parse::print::printed_query;
 pub use parse::role_name::RoleName;
 pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_list, parse_statement, parse_with};
+pub use physical::join_order::{JoinChooser, JoinStep, order_joins, rows_into_joins};
 pub use physical::scan_hints::{FirstValues, JoinKeys, NeededValues, ScanHint};
 pub use query_memory::QueryMemory;
 pub use rewrite::{cast_parameters, column_names, output_name, print_catalog_vectors, without_marks};

@@ -1,6 +1,6 @@
-//! Turns an optimized plan into a physical one. A materialized view does not use this stage.
+//! Turns an optimized plan into a physical one. Of this stage, a materialized view uses only `join_order`.
 
-mod join_order;
+pub(crate) mod join_order;
 mod late_columns;
 pub(crate) mod scan_hints;
 mod scans;

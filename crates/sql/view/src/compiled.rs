@@ -33,7 +33,10 @@ pub(crate) type Restrict<'a> = &'a dyn Fn(Arc<dyn Names>) -> Arc<dyn Names>;
 
 /// A planned query.
 pub(crate) struct Compiled {
+    /// Its joins have the written order.
     pub plan: LogicalPlan,
+    /// See [`Binding::join_order`].
+    pub join_order: Vec<u32>,
     /// The columns of the plan before it was optimized.
     planned_columns: SchemaRef,
     context: QueryContext,
@@ -80,7 +83,8 @@ pub(crate) struct Shape {
     pub combines_rows: bool,
     /// Members can copy the state of a view from each other if this is equal.
     pub fingerprint: u64,
-    /// The part of the fingerprint that describes the computation, and does not depend on how it is written.
+    /// The part of the fingerprint that describes the computation, and depends neither on how it is written nor on
+    /// the chosen order of joins.
     lineage: u128,
     /// Which rows of the result its readers may treat as final.
     pub finality: Finality,
@@ -184,6 +188,7 @@ impl Compiled {
             watermarks,
             finality,
             recursion_limit: RecursionLimit::default(),
+            join_order: Vec::new(),
         })
     }
 
@@ -213,6 +218,7 @@ impl Compiled {
             watermarks: BTreeSet::new(),
             finality: relation.finality(),
             recursion_limit: RecursionLimit::default(),
+            join_order: Vec::new(),
         })
     }
 
@@ -331,7 +337,7 @@ impl Compiled {
             operators: dataflow.operators(),
             combines_rows: dataflow.combines_rows(),
             fingerprint,
-            lineage: dataflow.fingerprint(),
+            lineage: dataflow.meaning(),
             finality: self.finality.clone(),
             change_cause: self.change_cause(),
             all_inputs: self.all_inputs.clone(),
@@ -340,24 +346,27 @@ impl Compiled {
 
     /// Creates the dataflow, resuming from the state in `tables`.
     pub fn dataflow(&self, tables: StateTables) -> Result<Dataflow, CompileError> {
-        let source = |scan: &TableScan| {
-            if let Some(number) = self.views.iter().position(|view| view.is_read_by(scan)) {
-                return Some(self.views[number].source(SourceId(self.inputs.len() + number)));
-            }
+        let tables = tables.with_recursion_limit(self.recursion_limit).with_join_order(self.join_order.clone());
+        compile(&self.plan, self.context.state(), &|scan| self.source(scan), tables)
+    }
 
-            let relation = Input::of(scan)?;
-            let id = self.inputs.iter().position(|input| input.id() == relation.id())?;
-            let key = relation.key_columns().filter(|_| relation.is_keyed()).map(<[usize]>::to_vec);
-            let is_event_topic = matches!(*relation, Relation::Events { topic: Some(_), .. });
-            Some(Source {
-                id: SourceId(id),
-                keyed: relation.is_keyed() && !self.is_table,
-                finality: finality_of(&relation, self.keeps_events),
-                is_event_topic,
-                key,
-            })
-        };
-        compile(&self.plan, self.context.state(), &source, tables.with_recursion_limit(self.recursion_limit))
+    /// The input that a scan of its plan reads.
+    pub fn source(&self, scan: &TableScan) -> Option<Source> {
+        if let Some(number) = self.views.iter().position(|view| view.is_read_by(scan)) {
+            return Some(self.views[number].source(SourceId(self.inputs.len() + number)));
+        }
+
+        let relation = Input::of(scan)?;
+        let id = self.inputs.iter().position(|input| input.id() == relation.id())?;
+        let key = relation.key_columns().filter(|_| relation.is_keyed()).map(<[usize]>::to_vec);
+        let is_event_topic = matches!(*relation, Relation::Events { topic: Some(_), .. });
+        Some(Source {
+            id: SourceId(id),
+            keyed: relation.is_keyed() && !self.is_table,
+            finality: finality_of(&relation, self.keeps_events),
+            is_event_topic,
+            key,
+        })
     }
 }
 

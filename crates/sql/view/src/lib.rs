@@ -18,7 +18,7 @@
 //! |---|---|
 //! | **The set of views** | `views.rs`; start and stop in `views/lifecycle.rs`; limits in `options.rs` |
 //! | What a changed definition does | `draft/` before it is in the log, `views/follow.rs` afterwards, `links.rs` for a switch |
-//! | Planning a view | `views/check.rs`, `planner.rs`, `names.rs`, `compiled.rs`, `view_input.rs` |
+//! | Planning a view | `views/check.rs`, `views/join_order.rs`, `planner.rs`, `names.rs`, `compiled.rs`, `view_input.rs` |
 //! | What a migration of a table does to its views | `read_columns.rs`, `live/recompute.rs`, `live/input/migrated.rs` |
 //! | Which members keep a relation, and how it moves | `placement.rs`, `views/presence.rs`, `views/moves.rs` |
 //! | Which member runs a sink or a watermark | `views/leases.rs` |

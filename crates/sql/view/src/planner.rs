@@ -82,6 +82,7 @@ impl Planner {
             let names = Arc::new(DefinedNames::bound(self.clone(), binding).with_present_types(present_types));
             let mut compiled = Compiled::plan(&binding.query(), binding.time_zone(), &names)?;
             compiled.hiding_cuts.clone_from(&binding.hiding_cuts);
+            compiled.join_order.clone_from(&binding.join_order);
             compiled.with_recursion_limit(binding)
         };
 

@@ -6,6 +6,7 @@ mod directories;
 mod erasure;
 mod follow;
 mod jobs;
+mod join_order;
 mod leases;
 mod lifecycle;
 mod location;

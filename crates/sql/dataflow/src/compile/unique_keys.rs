@@ -13,12 +13,17 @@ const KEYS_MAX: usize = 8;
 
 /// Expressions over the output of a node. No two rows have the same values for all of them.
 type Key = Vec<Expr>;
-type Sources<'a> = &'a dyn Fn(&TableScan) -> Option<Source>;
+pub(crate) type Sources<'a> = &'a dyn Fn(&TableScan) -> Option<Source>;
 
 /// Sets of columns that are unique in the result of `plan`. The first is the one that the query expresses most directly.
 pub(crate) fn unique_keys(plan: &LogicalPlan, sources: Sources<'_>) -> Vec<Vec<usize>> {
     let index_of = |part: &Expr| plan.schema().maybe_index_of_column(part.try_as_col()?);
     keys(plan, sources).iter().filter_map(|key| key.iter().map(index_of).collect()).collect()
+}
+
+/// Whether `values` are known to identify a row of `plan`. Without values, whether it has at most one row.
+pub(crate) fn is_unique(plan: &LogicalPlan, values: &[&Expr], sources: Sources<'_>) -> bool {
+    keys(plan, sources).iter().any(|key| key.iter().all(|part| values.contains(&part)))
 }
 
 fn keys(plan: &LogicalPlan, sources: Sources<'_>) -> Vec<Key> {

@@ -7,6 +7,7 @@
 
 mod effect;
 mod output;
+pub(crate) mod scalar_comparison;
 pub(crate) mod sorted;
 
 use std::sync::Arc;

@@ -123,22 +123,20 @@ fn action(nullable: [bool; 2], keyed: [bool; 2]) -> impl Strategy<Value = Action
     ]
 }
 
-fn case() -> impl Strategy<Value = Case> {
+fn case(queries: impl Strategy<Value = String>) -> impl Strategy<Value = Case> {
     let nullable = prop::array::uniform2(prop::bool::weighted(0.8));
     let keyed = prop::array::uniform2(prop::bool::weighted(0.4));
     let memory = prop::option::weighted(0.5, prop::sample::select(vec![0usize, 2048, usize::MAX]));
-    (query::query(), nullable, keyed, memory, any::<bool>()).prop_flat_map(
-        |(query, nullable, keyed, memory, defers)| {
-            prop::collection::vec(action(nullable, keyed), 1..40).prop_map(move |actions| Case {
-                query: query.clone(),
-                nullable,
-                keyed,
-                memory,
-                defers,
-                actions,
-            })
-        },
-    )
+    (queries, nullable, keyed, memory, any::<bool>()).prop_flat_map(|(query, nullable, keyed, memory, defers)| {
+        prop::collection::vec(action(nullable, keyed), 1..40).prop_map(move |actions| Case {
+            query: query.clone(),
+            nullable,
+            keyed,
+            memory,
+            defers,
+            actions,
+        })
+    })
 }
 
 fn run(case: &Case) -> Result<(), TestCaseError> {
@@ -221,12 +219,17 @@ fn check_affected_rows(harness: &mut Harness, case: &Case) -> Result<(), TestCas
     Ok(())
 }
 
-#[test]
-fn a_kept_answer_is_the_batch_answer_after_every_step() {
+/// Runs a random history for each of some random `queries`. `test_name` identifies the failures that proptest stores.
+pub(super) fn check_histories(test_name: &'static str, queries: impl Strategy<Value = String>) {
     let cases = env::var("DAYBOOK_DATAFLOW_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(CASES);
     let mut config = ProptestConfig::with_cases(cases);
     config.max_shrink_time = 60_000;
     config.source_file = Some(file!());
-    config.test_name = Some(concat!(module_path!(), "::a_kept_answer_is_the_batch_answer_after_every_step"));
-    proptest!(config, |(case in case())| run(&case)?);
+    config.test_name = Some(test_name);
+    proptest!(config, |(case in case(queries))| run(&case)?);
+}
+
+#[test]
+fn a_kept_answer_is_the_batch_answer_after_every_step() {
+    check_histories(concat!(module_path!(), "::a_kept_answer_is_the_batch_answer_after_every_step"), query::query());
 }

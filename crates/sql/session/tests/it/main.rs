@@ -47,5 +47,6 @@ mod temporary;
 mod time_zones;
 mod unique;
 mod updates;
+mod view_plans;
 mod view_results;
 mod writes;

@@ -60,7 +60,8 @@ impl Views {
         let hiding_cuts = compiled.present_hiding_cuts(&self.inner.shard)?;
         let binding =
             Binding { recursion_limit: create.options.get("recursion_limit").cloned(), hiding_cuts, ..binding };
-        let compiled = compiled.with_recursion_limit(&binding)?;
+        let compiled = self.with_ordered_joins(compiled.with_recursion_limit(&binding)?, &definitions)?;
+        let binding = Binding { join_order: compiled.join_order.clone(), ..binding };
         let shape = compiled.shape()?;
         self.check_options(create, &shape, &definitions)?;
 

@@ -45,6 +45,7 @@ impl Views {
             return Err(SqlError::unsupported(message).with_hint("create a materialized view, and subscribe to it"));
         }
         compiled.hiding_cuts = compiled.present_hiding_cuts(&self.inner.shard)?;
+        let compiled = self.with_ordered_joins(compiled, &definitions)?;
 
         let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
         let name = format!("{TEMPORARY} {number}");

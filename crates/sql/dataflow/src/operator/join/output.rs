@@ -17,9 +17,9 @@ use crate::step_memory::{self, ROW_BYTES};
 use crate::{DataflowError, ZBatch};
 
 /// Pairs are decoded and tested in batches of about this size.
-const BATCH_BYTES: usize = 2 * 1024 * 1024;
+pub(super) const BATCH_BYTES: usize = 2 * 1024 * 1024;
 /// A step encodes its whole piece of deferred input, even if it then processes only a few of the rows.
-const PIECE_ROWS: usize = 1024;
+pub(super) const PIECE_ROWS: usize = 1024;
 
 pub(super) struct Output<'a> {
     which: Which,
@@ -95,12 +95,7 @@ impl<'a> Output<'a> {
             return Ok(false);
         }
 
-        // A join that may not defer its input can compare pairs for hours.
-        if daybook_account::current_interruption().is_some() {
-            let error = SqlError::new(sqlstate::QUERY_CANCELED, "the computation was canceled");
-            return Err(DataFusionError::External(Box::new(error)).into());
-        }
-        step_memory::reserve(std::mem::take(&mut self.batch_bytes))?;
+        reserve_batch(std::mem::take(&mut self.batch_bytes))?;
         Ok(true)
     }
 
@@ -211,4 +206,14 @@ impl<'a> Output<'a> {
         }
         Ok(ZBatch { rows: batch_of(self.schema, columns, weights.len())?, weights })
     }
+}
+
+/// Fails unless the step may continue with a batch of pairs of this size.
+pub(super) fn reserve_batch(bytes: usize) -> Result<(), DataflowError> {
+    // A join that may not defer its input can compare pairs for hours.
+    if daybook_account::current_interruption().is_some() {
+        let error = SqlError::new(sqlstate::QUERY_CANCELED, "the computation was canceled");
+        return Err(DataFusionError::External(Box::new(error)).into());
+    }
+    Ok(step_memory::reserve(bytes)?)
 }

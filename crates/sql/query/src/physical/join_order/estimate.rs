@@ -7,7 +7,7 @@ use datafusion::common::{Column, ColumnStatistics, JoinType, ScalarValue};
 use datafusion::logical_expr::utils::{split_binary, split_conjunction};
 use datafusion::logical_expr::{BinaryExpr, Expr, FetchType, Join, LogicalPlan, Operator, TableScan};
 
-use crate::physical::scans;
+use super::JoinChooser;
 
 /// The share of rows that pass an equality or a pattern, if the statistics do not help.
 const EQUAL_SHARE: f64 = 0.05;
@@ -46,13 +46,13 @@ pub(super) struct Matches {
 
 impl Estimate {
     /// Estimates the result of a node other than a join, from the estimates of its inputs.
-    pub fn of(plan: &LogicalPlan, inputs: &[Self]) -> Self {
+    pub fn of(plan: &LogicalPlan, inputs: &[Self], chooser: &dyn JoinChooser) -> Self {
         let limited = |input: &Self, rows_max: Option<usize>| Self {
             rows: rows_max.map_or(input.rows, |rows| input.rows.min(rows as f64)),
             ..input.clone()
         };
         let estimate = match (plan, inputs) {
-            (LogicalPlan::TableScan(scan), _) => Self::of_scan(scan).unwrap_or_default(),
+            (LogicalPlan::TableScan(scan), _) => Self::of_scan(scan, chooser).unwrap_or_default(),
             (LogicalPlan::Values(own), _) => Self { rows: own.values.len() as f64, ..Self::default() },
             (LogicalPlan::Filter(own), [input]) => input.filtered(&own.predicate),
             (LogicalPlan::Projection(own), [input]) => input.computed(plan, &own.expr),
@@ -84,8 +84,8 @@ impl Estimate {
         Self { rows: Matches::of_join(join, left, right).rows(join.join_type), columns }
     }
 
-    fn of_scan(scan: &TableScan) -> Option<Self> {
-        let statistics = scans::statistics(scan)?;
+    fn of_scan(scan: &TableScan, chooser: &dyn JoinChooser) -> Option<Self> {
+        let statistics = chooser.statistics(scan)?;
         let rows = bounded(*statistics.num_rows.get_value()? as f64);
         let values = statistics.column_statistics.iter().map(|column| Values::new(column, rows));
         Some(Self { rows, columns: scan.projected_schema.columns().into_iter().zip(values).collect() })

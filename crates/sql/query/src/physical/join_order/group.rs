@@ -1,7 +1,6 @@
-//! Orders a group of adjacent inner, semi and anti joins. Each step performs the join with the smallest estimated result.
+//! Orders a group of adjacent inner, semi and anti joins. Each step performs one of the joins that are possible then.
 //!
-//! A join without keys is chosen only if no other remains. A join whose condition can fail is not part of a group, so that this
-//! condition sees the same rows as in the written order.
+//! A join whose condition can fail is not part of a group, so that this condition sees the same rows as in the written order.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use datafusion::logical_expr::utils::{conjunction, merge_schema, split_conjuncti
 use datafusion::logical_expr::{Expr, Join, LogicalPlan};
 
 use super::estimate::Matches;
-use super::{Ordered, swapped, with_smaller_left};
+use super::{JoinChooser, JoinStep, Ordered, swapped, with_chosen_sides};
 use crate::needs_guard;
 use crate::walk::plan::subquery;
 
@@ -57,6 +56,8 @@ struct Condition {
 /// A semi or anti join. It can be applied to any part that has `inputs`.
 struct Restriction {
     inputs: Inputs,
+    /// The bit of its right side. These bits follow those of the inputs.
+    own_bit: Inputs,
     join: Join,
     right: Ordered,
 }
@@ -67,16 +68,16 @@ enum Step {
 }
 
 /// `None` if `plan` is not the last join of a group with a choice of orders.
-pub(super) fn ordered(plan: &LogicalPlan) -> Result<Option<Ordered>> {
+pub(super) fn ordered(plan: &LogicalPlan, chooser: &mut dyn JoinChooser) -> Result<Option<Ordered>> {
     if !matches!(plan, LogicalPlan::Join(_)) {
         return Ok(None);
     }
     let mut written = Written::default();
     written.add(plan)?;
-    let Some(mut group) = Group::new(written, plan.schema().columns())? else { return Ok(None) };
+    let Some(mut group) = Group::new(written, plan.schema().columns(), chooser)? else { return Ok(None) };
 
-    while let Some(step) = group.best_step() {
-        group.perform(step)?;
+    while let Some(step) = group.next_step(chooser) {
+        group.perform(step, chooser)?;
     }
     assert!(group.parts.len() == 1 && group.conditions.is_empty() && group.restrictions.is_empty());
     group.parts.swap_remove(0).rows.with_columns(group.result).map(Some)
@@ -154,7 +155,7 @@ fn expressions(join: &Join) -> impl Iterator<Item = &Expr> {
 }
 
 impl Group {
-    fn new(written: Written, result: Vec<Column>) -> Result<Option<Self>> {
+    fn new(written: Written, result: Vec<Column>, chooser: &mut dyn JoinChooser) -> Result<Option<Self>> {
         if !(3..=INPUTS_MAX).contains(&(written.inputs.len() + written.restrictions.len())) {
             return Ok(None);
         }
@@ -173,35 +174,47 @@ impl Group {
         for test in written.filters {
             group.conditions.push(Condition { inputs: inputs_of(&test), test, operands: None });
         }
-        for join in written.restrictions {
+        for (at, join) in written.restrictions.into_iter().enumerate() {
             let inputs = expressions(&join).fold(0, |all, value| all | inputs_of(value));
-            let right = super::ordered(LogicalPlan::clone(&join.right))?;
-            group.restrictions.push(Restriction { inputs, join, right });
+            let right = super::ordered(LogicalPlan::clone(&join.right), chooser)?;
+            group.restrictions.push(Restriction { inputs, own_bit: 1 << (written.inputs.len() + at), join, right });
         }
         for (at, input) in written.inputs.into_iter().enumerate() {
-            group.parts.push(Part { inputs: 1 << at, rows: super::ordered(input)? });
+            group.parts.push(Part { inputs: 1 << at, rows: super::ordered(input, chooser)? });
         }
         Ok(Some(group))
     }
 
-    fn best_step(&self) -> Option<Step> {
+    fn next_step(&self, chooser: &mut dyn JoinChooser) -> Option<Step> {
         let mut steps = Vec::new();
+        let mut descriptions = Vec::new();
         for (first, part) in self.parts.iter().enumerate() {
             let own = &part.rows.estimate;
             for (second, other) in self.parts.iter().enumerate().skip(first + 1) {
                 let (keys, filters) = self.between(part, other);
-                let matches = Matches::new(own, &other.rows.estimate, &keys, filters.len());
-                steps.push((keys.is_empty(), matches.rows(JoinType::Inner), Step::Join { first, second }));
+                steps.push(Step::Join { first, second });
+                descriptions.push(JoinStep {
+                    inputs: part.inputs | other.inputs,
+                    sides: [&part.rows.plan, &other.rows.plan],
+                    rows: Matches::new(own, &other.rows.estimate, &keys, filters.len()).rows(JoinType::Inner),
+                    keys,
+                    join_type: JoinType::Inner,
+                });
             }
-            for (restriction, Restriction { inputs, join, right }) in self.restrictions.iter().enumerate() {
+            for (restriction, Restriction { inputs, own_bit, join, right }) in self.restrictions.iter().enumerate() {
                 if inputs & !part.inputs == 0 {
-                    let rows = Matches::of_join(join, own, &right.estimate).rows(join.join_type);
-                    steps.push((join.on.is_empty(), rows, Step::Restrict { part: first, restriction }));
+                    steps.push(Step::Restrict { part: first, restriction });
+                    descriptions.push(JoinStep {
+                        inputs: part.inputs | own_bit,
+                        sides: [&part.rows.plan, &right.plan],
+                        rows: Matches::of_join(join, own, &right.estimate).rows(join.join_type),
+                        keys: join.on.iter().map(|(left, right)| (left, right)).collect(),
+                        join_type: join.join_type,
+                    });
                 }
             }
         }
-        let best = steps.into_iter().min_by(|one, other| one.0.cmp(&other.0).then(one.1.total_cmp(&other.1)));
-        best.map(|(_, _, step)| step)
+        (!steps.is_empty()).then(|| steps.swap_remove(chooser.choose(&descriptions)))
     }
 
     /// The keys and the other conditions of a join of two parts.
@@ -219,7 +232,7 @@ impl Group {
         (keys, filters)
     }
 
-    fn perform(&mut self, step: Step) -> Result<()> {
+    fn perform(&mut self, step: Step, chooser: &dyn JoinChooser) -> Result<()> {
         let (inputs, rows) = match step {
             Step::Join { first, second } => {
                 let right = self.parts.remove(second);
@@ -230,12 +243,14 @@ impl Group {
 
                 let inputs = left.inputs | right.inputs;
                 self.conditions.retain(|condition| condition.inputs & !inputs != 0);
-                (inputs, joined(left.rows, right.rows, on, filter, (JoinType::Inner, NullEquality::NullEqualsNothing))?)
+                let kind = (JoinType::Inner, NullEquality::NullEqualsNothing);
+                (inputs, joined(left.rows, right.rows, on, filter, kind, chooser)?)
             }
             Step::Restrict { part, restriction } => {
                 let left = self.parts.remove(part);
                 let Restriction { join, right, .. } = self.restrictions.remove(restriction);
-                (left.inputs, joined(left.rows, right, join.on, join.filter, (join.join_type, join.null_equality))?)
+                let kind = (join.join_type, join.null_equality);
+                (left.inputs, joined(left.rows, right, join.on, join.filter, kind, chooser)?)
             }
         };
 
@@ -262,9 +277,10 @@ fn joined(
     on: Vec<(Expr, Expr)>,
     filter: Option<Expr>,
     (join_type, nulls): (JoinType, NullEquality),
+    chooser: &dyn JoinChooser,
 ) -> Result<Ordered> {
     let left_plan = Arc::new(left.plan);
     let right_plan = Arc::new(right.plan);
     let join = Join::try_new(left_plan, right_plan, on, filter, join_type, JoinConstraint::On, nulls, false)?;
-    with_smaller_left(join, &left.estimate, &right.estimate)
+    with_chosen_sides(join, &left.estimate, &right.estimate, chooser)
 }
