@@ -113,7 +113,9 @@ impl SharedView {
         let parts = parts.into_iter().flatten();
         let is_descending = range.first.as_ref().is_some_and(|first| first.is_descending);
         let entries: Entries<'_> = if let Some(index) = kept.indexes.prefix_of(range.key).filter(|_| !is_key) {
-            Box::new(parts.flat_map(|part| of_index(kept, index, part, is_descending)))
+            let entries = parts.flat_map(|part| of_index(kept, index, part, is_descending));
+            let Some(entries) = with_rows(kept, entries, range) else { return Ok(None) };
+            entries
         } else if range.equal.len() == range.key.parts.len() {
             Box::new(parts.map(|part| kept.result.get(&part.start).map(|rows| (Bytes::new(), rows.into_owned()))))
         } else {
@@ -280,17 +282,41 @@ fn of_key(kept: &Published, parts: Vec<Keys>, is_descending: bool) -> Entries<'_
     }))
 }
 
-fn of_index<'k>(kept: &'k Published, prefix: &'k [u8], keys: Keys, is_descending: bool) -> Entries<'k> {
+/// The keys and values of an index, without its prefix.
+fn of_index<'k>(
+    kept: &'k Published,
+    prefix: &'k [u8],
+    keys: Keys,
+    is_descending: bool,
+) -> impl Iterator<Item = Result<(Bytes, Bytes), TablesError>> + 'k {
     let [from, to] = [keys.start, keys.end].map(|key| [prefix, &key].concat());
     let stored = kept.indexes.entries.range(&from, &to).map(|entry| entry.map(|(key, value)| (key, Some(value))));
     let changed = kept.indexes.changed.range(from.clone()..to.max(from));
     let changed = changed.map(|(key, value)| (Bytes::copy_from_slice(key), value.clone()));
 
-    Box::new(merged(stored, changed, is_descending).map(move |entry| {
+    let present = move |(key, value): (Bytes, Option<Bytes>)| Some((key.slice(prefix.len()..), value?));
+    merged(stored, changed, is_descending).filter_map(move |entry| entry.map(present).transpose())
+}
+
+/// Gives the `entries` of an index their rows. `None` if they are too many for `range`.
+///
+/// The entry of a large row has only its key, and looking that up costs far more than reading the entry. So if all entries
+/// are needed, they are counted first.
+fn with_rows<'k>(
+    kept: &'k Published,
+    entries: impl Iterator<Item = Result<(Bytes, Bytes), TablesError>> + 'k,
+    range: &KeyRange<'_>,
+) -> Option<Entries<'k>> {
+    let look_up = move |entry: Result<(Bytes, Bytes), TablesError>| -> Entry {
         let (key, value) = entry?;
-        let rows = value.map(|value| entry::rows(&value, &kept.result)).transpose()?;
-        Ok((key.slice(prefix.len()..), rows.unwrap_or_default()))
-    }))
+        Ok((key, entry::rows(&value, &kept.result)?))
+    };
+    if range.first.is_some() {
+        return Some(Box::new(entries.map(look_up)));
+    }
+
+    let all = Vec::from_iter(entries.take(range.rows_max.saturating_add(1)));
+    (all.len() <= range.rows_max).then(|| Box::new(all.into_iter().map(look_up)) as Entries<'k>)
 }
 
 /// The entries of two ascending lists in one direction. One in `changed` replaces a stored one with the same key.
