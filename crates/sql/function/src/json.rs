@@ -36,7 +36,7 @@ const AT_PATH: &str = "jsonb_get_path(jsonb, text[]) jsonb; jsonb_get_path_text(
 const TABLE: Table = &[
     ("jsonb_in(text) jsonb", |row| stored(&parse(row.text(0))?)),
     ("json_in(text) json", |row| parse(row.text(0)).map(|_| row.text(0).into())),
-    (FIELD, |row| get(row, |value| value.field(JsonKey::new(row.text(1))))),
+    (FIELD, |row| get(row, |value| value.field(&JsonKey::new(row.text(1))))),
     ("jsonb_get(jsonb, int) jsonb; jsonb_get_text(jsonb, int) text", |row| {
         // A scalar is stored as an array of one element.
         get(row, |value| match value.kind() {
@@ -46,7 +46,7 @@ const TABLE: Table = &[
     }),
     ("json_get(json, int) json; json_get_text(json, int) text", |row| get(row, |value| value.element(row.int(1)))),
     (AT_PATH, |row| get(row, |value| at_path(value, &steps(row)?))),
-    ("jsonb_subscript(jsonb, int) jsonb", |row| get(row, |value| value.step(JsonKey::new(&row.int(1).to_string())))),
+    ("jsonb_subscript(jsonb, int) jsonb", |row| get(row, |value| value.step(&JsonKey::new(&row.int(1).to_string())))),
     ("jsonb_contains(jsonb, jsonb) bool", |row| contains(row, 0, 1)),
     ("jsonb_contained(jsonb, jsonb) bool", |row| contains(row, 1, 0)),
     ("jsonb_exists(jsonb, text) bool; jsonb_exists_any(jsonb, text[]) bool", |row| has_keys(row, false)),
@@ -83,7 +83,7 @@ const TABLE: Table = &[
 pub(super) const KERNELS: Kernels = &[
     (FIELD, |batch| {
         let key = JsonKey::new(batch.constant(1)?.text(1));
-        get_all(batch, |value| value.field(key))
+        get_all(batch, |value| value.field(&key))
     }),
     (AT_PATH, |batch| {
         (1..batch.first.given.len()).try_for_each(|at| batch.constant(at).map(drop))?;
@@ -92,7 +92,7 @@ pub(super) const KERNELS: Kernels = &[
     }),
     ("jsonb_exists(jsonb, text) bool", |batch| {
         let key = JsonKey::new(batch.constant(1)?.text(1));
-        let results = documents(batch)?.map(|value| Some(has(value?, key)));
+        let results = documents(batch)?.map(|value| Some(has(value?, &key)));
         Some(Arc::new(results.collect::<BooleanArray>()))
     }),
     ("jsonb_scalar(jsonb, text) text", |batch| {
@@ -211,7 +211,7 @@ fn at_path<'a>(value: JsonText<'a>, steps: &[JsonKey<'_>]) -> Option<JsonText<'a
     if steps.len() > JSON_NESTING_MAX {
         return None;
     }
-    steps.iter().try_fold(value, |value, step| value.step(*step))
+    steps.iter().try_fold(value, |value, step| value.step(step))
 }
 
 /// Computes a result from the document, which must be of this kind. A `jsonb` function sees its normalized text.
@@ -243,7 +243,7 @@ fn contains(row: &Row<'_>, whole: usize, part: usize) -> Answer {
 fn has_keys(row: &Row<'_>, needs_all: bool) -> Answer {
     let Some(value) = document(row) else { return Ok(Datum::Null) };
     for key in row.texts(1).into_iter().flatten() {
-        if has(value, JsonKey::new(key)) != needs_all {
+        if has(value, &JsonKey::new(key)) != needs_all {
             return Ok((!needs_all).into());
         }
         check_interruption()?;
@@ -251,7 +251,7 @@ fn has_keys(row: &Row<'_>, needs_all: bool) -> Answer {
     Ok(needs_all.into())
 }
 
-fn has(value: JsonText<'_>, key: JsonKey<'_>) -> bool {
+fn has(value: JsonText<'_>, key: &JsonKey<'_>) -> bool {
     let is_key = |value: JsonText<'_>| value.string().is_some_and(|text| text == key.name());
     match value.kind() {
         "object" => value.field(key).is_some(),

@@ -58,7 +58,7 @@ fn a_text_has_the_same_parts_as_its_tree() {
                     }),
                     _ => tree.field(step),
                 };
-                let found = text.step(JsonKey::new(step)).map(|found| found.normalized().unwrap().into_owned());
+                let found = text.step(&JsonKey::new(step)).map(|found| found.normalized().unwrap().into_owned());
                 assert_eq!(found, expected.map(Json::to_string), "{step} in {text:?}");
             }
         }
@@ -67,7 +67,7 @@ fn a_text_has_the_same_parts_as_its_tree() {
 
 #[test]
 fn a_search_does_not_read_the_rest_of_the_document() {
-    let found = JsonText::of_jsonb(r#"{"a": not JSON, "b": "x", "c": ["#).field(JsonKey::new("b"));
+    let found = JsonText::of_jsonb(r#"{"a": not JSON, "b": "x", "c": ["#).field(&JsonKey::new("b"));
     assert_eq!(found.unwrap().string().unwrap(), "x");
 }
 
@@ -79,7 +79,7 @@ fn a_damaged_text_causes_no_panic() {
             for text in [&document[..at], &without].map(JsonText::of_jsonb) {
                 text.members().for_each(|(_, value)| drop(value.string()));
                 for step in ["plan", "z", "é", "", "-1"] {
-                    text.step(JsonKey::new(step));
+                    text.step(&JsonKey::new(step));
                 }
             }
         }

@@ -11,10 +11,10 @@
 
 use std::borrow::Cow;
 
-use super::Json;
+use memchr::memmem::Finder;
+use memchr::memrchr;
 
-/// The search compares this many positions at once, which the compiler does with vector instructions.
-const BLOCK_BYTES: usize = 16;
+use super::Json;
 
 /// The text of one valid JSON value, without spaces around it.
 #[derive(Clone, Copy, Debug)]
@@ -24,11 +24,11 @@ pub struct JsonText<'a> {
 }
 
 /// A key that is prepared for searches in many documents.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub struct JsonKey<'a> {
     name: &'a str,
-    /// In a normalized text, the name between two quotes is always a whole string or the end of one.
-    is_searchable: bool,
+    /// Set if, in a normalized text, the name between two quotes is always a whole string or the end of one.
+    finder: Option<Finder<'a>>,
 }
 
 impl<'a> JsonKey<'a> {
@@ -36,10 +36,10 @@ impl<'a> JsonKey<'a> {
         let needs_escapes = name.bytes().any(|byte| matches!(byte, 0..0x20 | b'"' | b'\\'));
         // Such a name could also be the text between two strings.
         let can_follow_a_string = name.is_empty() || name.starts_with([',', ':', ']', '}']);
-        Self { name, is_searchable: !needs_escapes && !can_follow_a_string }
+        Self { name, finder: (!needs_escapes && !can_follow_a_string).then(|| Finder::new(name)) }
     }
 
-    pub fn name(self) -> &'a str {
+    pub fn name(&self) -> &'a str {
         self.name
     }
 }
@@ -96,12 +96,12 @@ impl<'a> JsonText<'a> {
     }
 
     /// The value of a key. `None` if this is not an object.
-    pub fn field(self, key: JsonKey<'_>) -> Option<Self> {
+    pub fn field(self, key: &JsonKey<'_>) -> Option<Self> {
         if !self.text.starts_with('{') {
             return None;
         }
-        if self.is_normalized && key.is_searchable {
-            return self.search(key.name.as_bytes());
+        if let Some(finder) = key.finder.as_ref().filter(|_| self.is_normalized) {
+            return self.search(finder);
         }
         let has_key = |(own, _): &(Option<Self>, Self)| own.and_then(Self::string).is_some_and(|own| own == key.name);
         self.members().filter(has_key).last().map(|(_, value)| value)
@@ -117,7 +117,7 @@ impl<'a> JsonText<'a> {
     }
 
     /// Follows one step of a path: a key or an index.
-    pub fn step(self, step: JsonKey<'_>) -> Option<Self> {
+    pub fn step(self, step: &JsonKey<'_>) -> Option<Self> {
         if self.text.starts_with('[') { self.element(step.name.parse().ok()?) } else { self.field(step) }
     }
 
@@ -133,7 +133,7 @@ impl<'a> JsonText<'a> {
             if at > 0 {
                 check()?;
             }
-            let Some(found) = self.field(JsonKey::new(key)) else { return Ok(Some(false)) };
+            let Some(found) = self.field(&JsonKey::new(key)) else { return Ok(Some(false)) };
             let Some(found) = Json::parse(found.text) else { return Ok(None) };
             if !found.contains_nested(wanted, check)? {
                 return Ok(Some(false));
@@ -142,15 +142,14 @@ impl<'a> JsonText<'a> {
         Ok(Some(true))
     }
 
-    fn search(self, name: &[u8]) -> Option<Self> {
+    fn search(self, name: &Finder<'_>) -> Option<Self> {
         let bytes = self.text.as_bytes();
         let mut members = Members::of(self);
         loop {
             let start = find_key(bytes, members.at, name)?;
 
-            let before = &bytes[members.at..start];
-            if has_brace(before) {
-                let last_brace = members.at + before.iter().rposition(|byte| *byte == b'{')?;
+            if let Some(brace) = memrchr(b'{', &bytes[members.at..start]) {
+                let last_brace = members.at + brace;
                 while members.at <= last_brace {
                     members.next()?;
                 }
@@ -158,7 +157,7 @@ impl<'a> JsonText<'a> {
 
             // If the key belongs to a nested object, it has been skipped with that object.
             if members.at <= start {
-                members.at = start + name.len() + "\"\":".len();
+                members.at = start + name.needle().len() + "\"\":".len();
                 return members.value();
             }
         }
@@ -204,42 +203,15 @@ impl<'a> Iterator for Members<'a> {
     }
 }
 
-/// The position of the first `"name":` from `from` on, at any depth. `name` is not empty.
-fn find_key(bytes: &[u8], from: usize, name: &[u8]) -> Option<usize> {
-    let last = *name.last()?;
-    let is_key = |start: &usize| {
-        bytes[*start] == b'"'
-            && bytes[start + name.len()] == last
-            && bytes[start + 1..].strip_prefix(name).is_some_and(|rest| rest.starts_with(b"\":"))
-            && bytes[start - 1] != b'\\'
-    };
-
-    // A key can start only before this position.
-    let end = bytes.len().checked_sub(name.len() + 2)?;
-    let block = |at: usize| bytes.get(at..)?.first_chunk::<BLOCK_BYTES>();
-    for start in (from..end).step_by(BLOCK_BYTES) {
-        // The last block overlaps the one before it, so that it is whole.
-        let at = start.min(end.saturating_sub(BLOCK_BYTES));
-        if let (Some(quotes), Some(lasts), Some(colons)) =
-            (block(at), block(at + name.len()), block(at + name.len() + 2))
-        {
-            let is_candidate = |at: usize| (quotes[at] == b'"') & (lasts[at] == last) & (colons[at] == b':');
-            if !(0..BLOCK_BYTES).fold(false, |any, at| any | is_candidate(at)) {
-                continue;
-            }
+/// The position of the first `"name":` from `from` on, at any depth. `from` is at least 1.
+fn find_key(bytes: &[u8], from: usize, name: &Finder<'_>) -> Option<usize> {
+    let mut at = from + 1;
+    loop {
+        let start = at + name.find(bytes.get(at..)?)?;
+        at = start + name.needle().len();
+        if bytes[start - 1] == b'"' && bytes[start - 2] != b'\\' && bytes[at..].starts_with(b"\":") {
+            return Some(start - 1);
         }
-        if let Some(found) = (start..end.min(start + BLOCK_BYTES)).find(is_key) {
-            return Some(found);
-        }
-    }
-    None
-}
-
-fn has_brace(bytes: &[u8]) -> bool {
-    let in_block = |block: &[u8; BLOCK_BYTES]| block.iter().fold(false, |any, byte| any | (*byte == b'{'));
-    match bytes.last_chunk() {
-        Some(last) => bytes.as_chunks().0.iter().any(in_block) || in_block(last),
-        None => bytes.contains(&b'{'),
     }
 }
 
