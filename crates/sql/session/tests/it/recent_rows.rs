@@ -15,7 +15,7 @@ const PERSONS: &str =
     "CREATE TABLE persons AS SELECT i::bigint AS id, 'person ' || i AS name FROM generate_series(0, 999) i";
 
 /// Each of these reads less than a quarter of the rows of `{}`.
-const CHEAP: [&str; 10] = [
+const CHEAP: [&str; 12] = [
     "SELECT n, at FROM {} ORDER BY at DESC LIMIT 3",
     "SELECT n FROM {} ORDER BY at LIMIT 3 OFFSET 2",
     "SELECT n FROM {} WHERE kind = 'kind 1' ORDER BY at DESC LIMIT 3",
@@ -24,6 +24,8 @@ const CHEAP: [&str; 10] = [
     "SELECT n FROM {} WHERE score IS NOT NULL ORDER BY score DESC, n LIMIT 3",
     "SELECT id::text, n FROM {} e ORDER BY e.id LIMIT 3",
     "SELECT count(*), sum(n), max(tags[1]) FROM {} WHERE at >= '2026-01-07 00:00Z'",
+    "SELECT count(*), sum(n) FROM {} WHERE page = 'page 0'",
+    "SELECT count(*), sum(n) FROM {} WHERE page IN ('page 3', 'page 17') AND at >= '2026-01-03 00:00Z'",
     "SELECT n FROM {} e JOIN persons p ON p.id = e.person WHERE p.name = 'person 7' ORDER BY n + 0",
     "SELECT c FROM (SELECT person, count(*) AS c FROM {} GROUP BY 1) e JOIN persons p ON p.id = e.person WHERE p.name = 'person 7'",
 ];
@@ -48,9 +50,9 @@ async fn filled(node: &Node) -> Client {
     let mut client = node.client();
     client.done(PERSONS).await;
     for (table, id) in TABLES {
-        let columns = "n int, at timestamptz, person int, kind text, score int, tags int[]";
+        let columns = "n int, at timestamptz, person int, kind text, score int, tags int[], page text";
         let values = "md5(i::text)::uuid, i, timestamptz '2026-01-01 00:00Z' + i * interval '1 minute', i % 1000, \
-            'kind ' || i % 3, CASE WHEN i % 5 > 0 THEN i * 7919 % 9001 END, ARRAY[i, NULL]";
+            'kind ' || i % 3, CASE WHEN i % 5 > 0 THEN i * 7919 % 9001 END, ARRAY[i, NULL], 'page ' || nullif(i % 30, 1)";
         client.done(&format!("CREATE TABLE {table} ({id}, {columns})")).await;
         client.done(&format!("INSERT INTO {table} SELECT {values} FROM generate_series(1, {ROWS}) i")).await;
     }

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array};
 use datafusion::arrow::buffer::BooleanBuffer;
 use datafusion::arrow::compute::{cast, take};
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::arrow::error::ArrowError;
 use datafusion::common::DataFusionError;
 use daybook_types::Lsn;
@@ -201,11 +201,29 @@ impl Chunk {
         }
 
         let rows = rows.filter(|_| count < self.rows());
-        let batches = self.open(&pages, rows, batch_rows).inspect_err(|error| self.discard(error))?;
+        let batches = self.open(&pages, rows, batch_rows, Ok).inspect_err(|error| self.discard(error))?;
         Ok(Box::new(batches.map(move |batch| {
             let batch = batch?;
             assemble(batch.columns(), batch.num_rows())
         })))
+    }
+
+    /// Reads `rows` of a column of texts, or all rows, as one array of the type `Dictionary(Int32, Utf8)` for each batch.
+    /// `None` if the file has no such column.
+    pub(crate) fn read_as_dictionary(
+        &self,
+        column: usize,
+        rows: Option<BooleanBuffer>,
+    ) -> Result<Option<ParquetRecordBatchReader>, CacheError> {
+        let ColumnSource::Stored(in_file) = self.source_of(column) else { return Ok(None) };
+        let is_text = |schema: &SchemaRef, at: usize| *schema.field(at).data_type() == DataType::Utf8;
+        if !is_text(&self.layout()?.stored, column) || !is_text(&self.types_in_file()?, in_file) {
+            return Ok(None);
+        }
+
+        let pages = BTreeMap::from([(in_file, self.0.summary.columns[column].pages)]);
+        let batches = self.open(&pages, rows, BATCH_ROWS, |footer| footer.with_dictionary(in_file));
+        batches.inspect_err(|error| self.discard(error)).map(Some)
     }
 
     /// False only if the Bloom filter of the column has none of the hashes.
@@ -231,6 +249,7 @@ impl Chunk {
         columns: &BTreeMap<usize, Extent>,
         rows: Option<BooleanBuffer>,
         batch_rows: usize,
+        adapt: impl FnOnce(Footer) -> Result<Footer, CacheError>,
     ) -> Result<ParquetRecordBatchReader, CacheError> {
         let ChunkInner { id, summary, files, .. } = &*self.0;
         let file = files.open(*id)?;
@@ -238,16 +257,19 @@ impl Chunk {
         let footer = match files.footers.get(id) {
             Some(footer) => footer,
             None => {
-                let stored = match &self.0.earlier_file {
-                    Some(file) => Arc::clone(&file.stored),
-                    None => self.layout()?.stored,
-                };
-                let footer = Footer::load(summary, stored, &file, &path)?;
+                let footer = Footer::load(summary, self.types_in_file()?, &file, &path)?;
                 files.footers.insert(*id, footer.clone());
                 footer
             }
         };
-        footer.open((&file, &path), columns, rows, batch_rows)
+        adapt(footer)?.open((&file, &path), columns, rows, batch_rows)
+    }
+
+    fn types_in_file(&self) -> Result<SchemaRef, CacheError> {
+        match &self.0.earlier_file {
+            Some(file) => Ok(Arc::clone(&file.stored)),
+            None => Ok(self.layout()?.stored),
+        }
     }
 
     fn layout(&self) -> Result<Layout, CacheError> {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::buf::Reader as BytesReader;
 use bytes::{Buf, Bytes};
 use datafusion::arrow::buffer::BooleanBuffer;
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use daybook_types::codec::{Codec, Reader};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
@@ -25,6 +25,9 @@ use parquet::file::reader::{ChunkReader, Length};
 
 use crate::column_cache::CacheError;
 use crate::column_cache::summary::{Extent, Summary};
+
+/// If at most one of this many rows is selected, skipping the others is faster than decoding and filtering them.
+pub(crate) const ROWS_PER_SELECTED_MIN: usize = 10;
 
 /// Parquet's metadata of a chunk, and its pages.
 #[derive(Clone)]
@@ -59,6 +62,16 @@ impl Footer {
         2 * self.metadata.metadata().memory_size() + size_of_val(&*self.pages)
     }
 
+    /// The same file, read so that a column of texts becomes a dictionary and the positions of its rows in it.
+    pub fn with_dictionary(self, column: usize) -> Result<Self, CacheError> {
+        let mut fields = self.metadata.schema().fields().to_vec();
+        let values = fields[column].data_type().clone();
+        fields[column] = Arc::new(Field::new_dictionary(fields[column].name(), DataType::Int32, values, true));
+
+        let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
+        Ok(Self { metadata: ArrowReaderMetadata::try_new(Arc::clone(self.metadata.metadata()), options)?, ..self })
+    }
+
     /// Starts to read `rows`, or all rows. `columns` has the bytes of each wanted column by its position in the file.
     pub fn open(
         self,
@@ -68,7 +81,8 @@ impl Footer {
         batch_rows: usize,
     ) -> Result<ParquetRecordBatchReader, CacheError> {
         let mut loaded = Vec::new();
-        let mut policy = RowSelectionPolicy::default();
+        let is_sparse = rows.as_ref().is_some_and(|rows| rows.count_set_bits() * ROWS_PER_SELECTED_MIN <= rows.len());
+        let mut policy = if is_sparse { RowSelectionPolicy::Selectors } else { RowSelectionPolicy::default() };
         for column in columns.values() {
             let pages = rows.as_ref().and_then(|rows| self.few_pages(column, rows));
             if pages.is_some() {

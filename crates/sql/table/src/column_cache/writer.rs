@@ -10,6 +10,7 @@ use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::arrow::error::ArrowError;
 use daybook_types::Lsn;
 use daybook_types::codec::{Codec, Writer};
+use daybook_value::PG_TYPE_KEY;
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::basic::{Compression, Encoding};
@@ -217,13 +218,20 @@ impl ChunkWriter {
             .set_write_batch_size(self.page_rows.min(GROUP_ROWS))
             .set_statistics_enabled(EnabledStatistics::None);
 
-        for (field, column) in self.stored.fields().iter().zip(&summary.columns) {
-            if column.distinct * DICTIONARY_REPEATS_MIN > self.rows - column.nulls {
-                let path = ColumnPath::from(field.name().as_str());
-                properties = properties
-                    .set_column_dictionary_enabled(path.clone(), false)
-                    .set_column_encoding(path, encoding_without_dictionary(field.data_type()));
+        for (at, (field, column)) in self.stored.fields().iter().zip(&summary.columns).enumerate() {
+            if column.distinct * DICTIONARY_REPEATS_MIN <= self.rows - column.nulls {
+                continue;
             }
+
+            let path = ColumnPath::from(field.name().as_str());
+            let encoding = encoding_without_dictionary(field.data_type());
+            // Packed differences and uuids hardly become smaller, but every scan would decompress them.
+            let is_uuid = self.schema.field(at).metadata().get(PG_TYPE_KEY).is_some_and(|name| name == "uuid");
+            if is_uuid || encoding == Encoding::DELTA_BINARY_PACKED {
+                properties = properties.set_column_compression(path.clone(), Compression::UNCOMPRESSED);
+            }
+            properties =
+                properties.set_column_dictionary_enabled(path.clone(), false).set_column_encoding(path, encoding);
         }
         properties.build()
     }

@@ -1,18 +1,23 @@
 //! Selects the rows of a chunk that can satisfy conditions, so that a scan reads only the pages of these rows.
 //!
-//! If a column is ordered, the limits of its blocks exclude rows without any read. After that, one rare condition is tested
-//! for each remaining row.
+//! If a column is ordered, the limits of its blocks exclude rows without any read. A condition on a text with few
+//! values, such as `name = 'purchase'`, is then tested once for each value of its dictionary. After that, one rare condition is
+//! tested for each remaining row.
 
-use datafusion::arrow::array::BooleanBufferBuilder;
+use datafusion::arrow::array::{Array, AsArray, BooleanBufferBuilder};
 use datafusion::arrow::buffer::BooleanBuffer;
+use datafusion::arrow::datatypes::Int32Type;
 
 use super::{Condition, KeyRange, Ranges, is_point};
 use crate::column_cache::key::{Key, for_each_key};
+use crate::column_cache::pages::ROWS_PER_SELECTED_MIN;
 use crate::column_cache::summary::ColumnSummary;
 use crate::column_cache::{CacheError, Chunk};
 
 /// Testing each row decodes one column twice. That saves time only if few rows remain.
 const SELECTED_SHARE_MAX: f64 = 0.01;
+/// The dictionary is tested again for each batch, so it must be much shorter than one.
+const DICTIONARY_VALUES_MAX: usize = 512;
 /// With this many bits for each value, a [`PointFilter`] passes about 2 % of the other values.
 const FILTER_BITS_PER_POINT: usize = 64;
 
@@ -22,15 +27,42 @@ struct PointFilter(BooleanBuffer);
 /// A bit for each row of the chunk that is set if the row can satisfy all `conditions`. `None` if that omits too few rows.
 pub(crate) fn select(conditions: &[&Condition], chunk: &Chunk) -> Result<Option<BooleanBuffer>, CacheError> {
     let required = Vec::from_iter(conditions.iter().flat_map(|condition| condition.required_ranges()));
-    let in_blocks = required.iter().filter_map(|ranges| ranges.in_blocks(chunk)).reduce(|left, right| &left & &right);
+    let mut rows = required.iter().filter_map(|ranges| ranges.in_blocks(chunk)).reduce(|left, right| &left & &right);
+
+    let mut untested = Vec::new();
+    for ranges in required {
+        match ranges.test_dictionary(chunk, rows.as_ref())? {
+            Some(passing) if passing.count_set_bits() * ROWS_PER_SELECTED_MIN <= passing.len() => {
+                rows = Some(among(rows, passing));
+            }
+            Some(_) => {}
+            None => untested.push(ranges),
+        }
+    }
 
     // Small chunks occur in tests, which must cover this path too.
     let share_max = SELECTED_SHARE_MAX.max(2.0 / chunk.rows() as f64);
-    let shares = required.iter().map(|ranges| (ranges, ranges.share(&chunk.summary().columns[ranges.column])));
+    let shares = untested.iter().map(|ranges| (ranges, ranges.share(&chunk.summary().columns[ranges.column])));
     match shares.min_by(|left, right| left.1.total_cmp(&right.1)) {
-        Some((ranges, share)) if share <= share_max => ranges.test_rows(chunk, in_blocks).map(Some),
-        _ => Ok(in_blocks),
+        Some((ranges, share)) if share <= share_max => ranges.test_rows(chunk, rows).map(Some),
+        _ => Ok(rows),
     }
+}
+
+/// Keeps those of `rows`, or of all rows, that pass. `passing` has one bit for each of them.
+fn among(rows: Option<BooleanBuffer>, passing: BooleanBuffer) -> BooleanBuffer {
+    let Some(rows) = rows else { return passing };
+    assert_eq!(rows.count_set_bits(), passing.len(), "each selected row has been tested");
+
+    let mut selected = BooleanBufferBuilder::new(rows.len());
+    let mut tested = 0;
+    for (start, end) in rows.set_slices() {
+        selected.append_n(start - selected.len(), false);
+        selected.append_buffer(&passing.slice(tested, end - start));
+        tested += end - start;
+    }
+    selected.append_n(rows.len() - selected.len(), false);
+    selected.finish()
 }
 
 impl Ranges {
@@ -70,27 +102,56 @@ impl Ranges {
     fn test_rows(&self, chunk: &Chunk, rows: Option<BooleanBuffer>) -> Result<BooleanBuffer, CacheError> {
         let ranges = self.overlapping(&chunk.summary().columns[self.column]);
         let filter = PointFilter::of(ranges);
-        let contains = |key: Key<'_>| match (ranges, &filter) {
+        let passes = |key: Key<'_>| match (ranges, &filter) {
             _ if matches!(key, Key::NaN) => true,
             ([(from, to)], _) => *from <= key && key <= *to,
             (_, Some(filter)) if !filter.may_contain(&key) => false,
-            _ => ranges.get(ranges.partition_point(|(_, to)| *to < key)).is_some_and(|(from, _)| *from <= key),
+            _ => contains(ranges, &key),
         };
 
         let mut passing = BooleanBufferBuilder::new(chunk.rows());
         for batch in chunk.read_rows(&[self.column], rows.clone())? {
-            let test = |key: Option<Key<'_>>| passing.append(key.map_or(self.includes_null, contains));
+            let test = |key: Option<Key<'_>>| passing.append(key.map_or(self.includes_null, passes));
             let has_keys = for_each_key(batch?.column(0).as_ref(), test);
             assert!(has_keys, "ranges are made only for columns with keys");
         }
-        let passing = passing.finish();
-        let Some(rows) = rows else { return Ok(passing) };
-
-        let mut selected = BooleanBufferBuilder::new(rows.len());
-        selected.append_n(rows.len(), false);
-        rows.set_indices().zip(&passing).for_each(|(row, passes)| selected.set_bit(row, passes));
-        Ok(selected.finish())
+        Ok(among(rows, passing.finish()))
     }
+
+    /// For each of `rows`, or of all rows, whether its value is in a range. `None` unless the column has only a few texts.
+    fn test_dictionary(
+        &self,
+        chunk: &Chunk,
+        rows: Option<&BooleanBuffer>,
+    ) -> Result<Option<BooleanBuffer>, CacheError> {
+        let column = &chunk.summary().columns[self.column];
+        let has_rows = rows.is_none_or(|rows| rows.count_set_bits() > 0);
+        let has_few_values = (2..=DICTIONARY_VALUES_MAX).contains(&column.distinct);
+        if !has_rows || !has_few_values || self.includes_null || self.share(column) > 0.5 {
+            return Ok(None);
+        }
+        let Some(batches) = chunk.read_as_dictionary(self.column, rows.cloned())? else { return Ok(None) };
+
+        let mut passing = BooleanBufferBuilder::new(chunk.rows());
+        for batch in batches {
+            let batch = batch?;
+            let texts = batch.column(0).as_dictionary::<Int32Type>();
+            let mut is_wanted = Vec::new();
+            for_each_key(texts.values().as_ref(), |key| {
+                is_wanted.push(key.is_some_and(|key| contains(&self.ranges, &key)))
+            });
+
+            let positions = texts.keys().values();
+            let passes =
+                BooleanBuffer::collect_bool(texts.len(), |row| is_wanted.get(positions[row] as usize) == Some(&true));
+            passing.append_buffer(&texts.nulls().map_or_else(|| passes.clone(), |known| &passes & known.inner()));
+        }
+        Ok(Some(passing.finish()))
+    }
+}
+
+fn contains(ranges: &[KeyRange], key: &Key<'_>) -> bool {
+    ranges.get(ranges.partition_point(|(_, to)| to < key)).is_some_and(|(from, _)| from <= key)
 }
 
 impl PointFilter {
