@@ -99,6 +99,11 @@ pub(crate) async fn select(
     }
 
     let (kind, query) = shaped.written()?;
+    // If a shared plan has described the statement, the session has no plan of its own with those types yet. A plan for
+    // the types of the values could have other columns.
+    if shaped.described_with.get().is_some() && matches!(found, Some(Found::Plan(_))) {
+        plan_query(session, kind, query, given)?;
+    }
     let planned = planned_for_client(session, kind, query, parameters).await?;
     if let (Some(candidate), Some(Found::Missing)) = (&candidate, found)
         && let Some(shared) = candidate.share(session, query, &planned)

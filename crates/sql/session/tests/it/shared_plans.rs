@@ -211,6 +211,21 @@ async fn writes_by_key_share_a_plan_and_see_their_transaction() {
 }
 
 #[tokio::test]
+async fn a_statement_has_its_described_columns_also_if_the_shared_plan_gives_no_result() {
+    let (node, _) = shop().await;
+    for _ in 0..3 {
+        let mut session = node.client().session;
+        let statement = session.parse("SELECT $1 FROM (SELECT id FROM customers WHERE id = $1) c").unwrap().remove(0);
+        let described = session.describe(&statement, &[None]).await.unwrap();
+
+        let executed = session.execute(&statement, vec![ScalarValue::from(2_i32)]).await;
+        let Ok(Answer::Rows { schema, rows, .. }) = executed else { panic!() };
+        assert_eq!(Some(schema), described.schema);
+        assert_eq!(lines(&rows.try_collect::<Vec<_>>().await.unwrap()), ["2"]);
+    }
+}
+
+#[tokio::test]
 async fn an_unnamed_statement_is_described_with_the_types_that_its_client_has_given() {
     let (node, _) = shop().await;
     let before = node.sql.shared_plan_counts();
