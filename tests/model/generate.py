@@ -27,6 +27,8 @@ def generate(seed, is_enough):
     """Yields steps until `is_enough()`, and then each reader. A longer sequence with the same seed begins with the same steps."""
     rng = random.Random(seed)
     yield from itertools.takewhile(lambda _: not is_enough(), with_costly_operations(episodes(rng), random.Random(seed)))
+    # A short run seldom reaches these two by chance. A view reads that column, so the change must be refused.
+    yield Step("change_type", {"table": "products", "column": "score"})
     yield Step("outrun_sql_process")
     for reader in actions("reader"):
         yield reader.random_step(rng)
