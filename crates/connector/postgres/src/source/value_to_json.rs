@@ -30,6 +30,8 @@ pub(crate) struct Types {
     known: HashMap<u32, Type>,
     /// The labels that rows have had although `known` lacks them, each with the oid of its enum.
     new_labels: BTreeSet<(u32, Vec<u8>)>,
+    /// Whether `known` was read after the last report. It can then have labels that the captured tables do not have yet.
+    has_unreported_labels: bool,
 }
 
 #[derive(Debug)]
@@ -81,6 +83,7 @@ impl Types {
             let length = text(7).parse().ok();
             self.known.insert(number(0), Type { schema: text(8), name: text(1), kind, delimiter, length });
         }
+        self.has_unreported_labels = true;
         Ok(())
     }
 
@@ -168,13 +171,15 @@ impl Types {
         self.labels(column).iter().map(|(label, _, order)| (label.clone(), rank(*order))).collect()
     }
 
-    /// Whether `value` belongs to an enum, and is a label that was added since the types were read. Each is reported once.
+    /// Whether `value` belongs to an enum, and can be a label that its table does not have yet. Each is reported once.
     pub fn notice_label(&mut self, oid: u32, value: &[u8]) -> bool {
         if oid < FIRST_USER_OID {
             return false;
         }
         let Some(Type { kind: Kind::Enum(labels), .. }) = self.known.get(&oid) else { return false };
-        labels.iter().all(|(label, ..)| label.as_bytes() != value) && self.new_labels.insert((oid, value.to_vec()))
+        let is_unknown = labels.iter().all(|(label, ..)| label.as_bytes() != value);
+        let is_new = is_unknown && self.new_labels.insert((oid, value.to_vec()));
+        std::mem::take(&mut self.has_unreported_labels) || is_new
     }
 
     fn labels(&self, column: &CatalogColumn) -> &[(String, u32, f32)] {
