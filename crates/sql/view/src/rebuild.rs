@@ -9,7 +9,7 @@
 use crate::checkpoint::stored_input;
 use crate::run_context::RunContext;
 use crate::run_error::{RunError, USE_REMAINING_RECORDS};
-use crate::state_dir::FIRST_BUILD_FILE;
+use crate::state_dir::{FIRST_BUILD_FILE, set_aside};
 use crate::status::ViewState;
 
 /// The same for a table.
@@ -55,7 +55,7 @@ impl RunContext {
         *self.shared.kept.write() = None;
 
         let is_first_build = self.is_first_build();
-        if let Err(error) = std::fs::remove_dir_all(&self.dir)
+        if let Err(error) = std::fs::remove_dir_all(set_aside(&self.dir))
             && error.kind() != std::io::ErrorKind::NotFound
         {
             return Err(RunError::Stalled(format!(

@@ -1,6 +1,6 @@
 //! The directory that has the stored state of one relation: its names, its marker files and its removal.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 /// The directory of temporary views and of incomplete copies, emptied at startup.
@@ -37,10 +37,17 @@ pub(crate) fn finish_interrupted_rewrites(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Renames the state first, so that a crash cannot leave a part of it under a name that is used again.
 pub(crate) fn remove_state(dir: &Path) {
+    remove_dir(&set_aside(dir));
+}
+
+/// Renames a state that is about to be removed, if that is possible. Returns its path.
+///
+/// Otherwise, a crash could leave a part of it under a name that is used again. And a backup could open the half-removed
+/// directory, which creates a new journal in it.
+pub(crate) fn set_aside(dir: &Path) -> PathBuf {
     let removed = dir.with_extension("removed");
-    remove_dir(if fs::rename(dir, &removed).is_ok() { &removed } else { dir });
+    if fs::rename(dir, &removed).is_ok() { removed } else { dir.to_owned() }
 }
 
 pub(crate) fn remove_dir(dir: &Path) {
