@@ -21,7 +21,6 @@ use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CastKind, DataType as SqlType, Expr, GroupByExpr, JoinConstraint, JoinOperator, LimitClause, Query,
     Select, SelectItem, TimezoneInfo, UnaryOperator, Value,
 };
-use datafusion::sql::sqlparser::tokenizer::Location;
 use daybook_function::NOW_FUNCTIONS;
 use daybook_text::byte_of;
 use daybook_value::{COMPARISON_KEY, PG_TYPE_KEY};
@@ -56,7 +55,7 @@ pub fn replace_constants(mut query: Query, text: &str, replace: Replace<'_>) -> 
 
     let mut has_copy = false;
     visit_expressions(&mut query, &mut |part| {
-        has_copy |= matches!(part, Expr::Value(value) if constants.replaced.contains(&value.span.start));
+        has_copy |= matches!(part, Expr::Value(value) if constants.replaced.contains(&(value.span.start.line, value.span.start.column)));
     });
     (!has_copy).then_some(query)
 }
@@ -110,7 +109,8 @@ pub fn with_session_parameters(plan: LogicalPlan, clock: usize) -> Result<Logica
 struct Constants<'a> {
     text: &'a str,
     replace: Replace<'a>,
-    replaced: Vec<Location>,
+    /// The line and the column of each replaced constant.
+    replaced: Vec<(u64, u64)>,
 }
 
 impl Pass for Constants<'_> {
@@ -208,7 +208,7 @@ impl Constants<'_> {
         // A constant that the parser has added has no line.
         let byte = (start.line > 0).then(|| byte_of(self.text, start.line, start.column));
         if let Some(new) = byte.and_then(|byte| (self.replace)(byte, &own.value, place)) {
-            self.replaced.push(start);
+            self.replaced.push((start.line, start.column));
             *constant = new;
         }
     }

@@ -1,6 +1,6 @@
 //! Runs a SELECT, or the query of a write, with a shared plan, so that it is not planned again (decision 302).
 //!
-//! If there is no such plan or it gives no result, the query continues as it is written. So every error that depends on the
+//! If that plan is missing or gives no result, the query continues as it is written. So every error that depends on the
 //! text, on a value or on a right comes from the session's own plan.
 
 use std::sync::Arc;

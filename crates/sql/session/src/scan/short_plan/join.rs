@@ -118,7 +118,8 @@ impl LookupJoin {
         let (left, right) = self.sides.order(outer, inner);
         let (preserved, other) = self.preserved.order(left, right);
         let equal = pairs((&preserved.keys, preserved.rows.num_rows()), (&other.keys, other.rows.num_rows()))?;
-        let (preserved, other) = (preserved.rows, other.rows);
+        let preserved = preserved.rows;
+        let other = other.rows;
         let mut partners = Vec::from_iter(equal.into_iter().map(|(row, partner)| (row, Some(partner))));
 
         if let Some((filter, schema)) = &self.filter {
