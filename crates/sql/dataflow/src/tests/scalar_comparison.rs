@@ -23,7 +23,8 @@ const QUERIES: &[&str] = &[
 /// The rows that the operator has output so far.
 fn compared_rows(harness: &Harness) -> u64 {
     let mut operators = harness.dataflow().operators().into_iter();
-    operators.find(|operator| operator.name == "ScalarComparison").expect("the query has the operator").rows_out
+    let found = operators.find(|operator| operator.name == "ScalarComparison");
+    found.unwrap_or_else(|| panic!("{:#?}", harness.dataflow().operators())).rows_out
 }
 
 #[test]
@@ -39,9 +40,9 @@ fn only_the_rows_between_the_old_and_the_new_scalar_are_read() {
         ("SELECT id FROM a WHERE n > (SELECT max(n) FROM b)", 3),
         ("SELECT id FROM a WHERE n = (SELECT max(n) FROM b) OR k = 7", 2),
         ("SELECT id, n <= (SELECT max(n) FROM b) FROM a", 3),
-        ("SELECT id FROM a WHERE n < (SELECT max(n) FROM b WHERE b.k = a.k)", 3),
+        ("SELECT id FROM a WHERE n < (SELECT max(n) FROM b WHERE b.k = a.k) OR id = -1", 3),
         ("SELECT id FROM a GROUP BY id HAVING sum(n) >= (SELECT max(n) FROM b)", 3),
-        ("SELECT id FROM (SELECT max(n - 10) AS low, max(n + 10) AS high FROM b) s, a WHERE n BETWEEN low AND high", 6),
+        ("SELECT id, n BETWEEN low AND high FROM (SELECT max(n - 10) AS low, max(n + 10) AS high FROM b) s, a", 6),
     ] {
         let mut harness = Harness::new(query);
         for id in 0..300 {

@@ -5,10 +5,13 @@ use crate::harness::{Client, Node};
 const SALES: &str = "SELECT o.id, c.id AS buyer, s.id AS seller FROM customers c, shops s, orders o \
     WHERE o.customer = c.id AND o.shop = s.id AND c.country = s.country";
 
+/// `key` is the column that becomes the primary key of each table.
 async fn create_tables(client: &mut Client, key: &str) {
-    client.done(&format!("CREATE TABLE customers (id int {key}, country int)")).await;
-    client.done(&format!("CREATE TABLE shops (id int {key}, country int)")).await;
-    client.done(&format!("CREATE TABLE orders (id int {key}, customer int, shop int)")).await;
+    client.done(&format!("CREATE TABLE customers (id int, country int, code serial, PRIMARY KEY ({key}))")).await;
+    client.done(&format!("CREATE TABLE shops (id int, country int, code serial, PRIMARY KEY ({key}))")).await;
+    client
+        .done(&format!("CREATE TABLE orders (id int, customer int, shop int, code serial, PRIMARY KEY ({key}))"))
+        .await;
 }
 
 async fn fill_tables(client: &mut Client) {
@@ -37,7 +40,7 @@ fn state_and_order(node: &Node) -> (String, Vec<u32>) {
 async fn without_rows_joins_on_keys_come_first() {
     let node = Node::start().await;
     let mut client = node.client();
-    create_tables(&mut client, "PRIMARY KEY").await;
+    create_tables(&mut client, "id").await;
 
     assert_eq!(first_join(&mut client, SALES).await, "c.id = o.customer");
     let shops_first = SALES.replace("customers c, shops s, orders o", "shops s, orders o, customers c");
@@ -45,10 +48,10 @@ async fn without_rows_joins_on_keys_come_first() {
 }
 
 #[tokio::test]
-async fn without_keys_the_rows_decide() {
+async fn if_no_join_uses_a_key_the_rows_decide() {
     let node = Node::start().await;
     let mut client = node.client();
-    create_tables(&mut client, "").await;
+    create_tables(&mut client, "code").await;
     assert_eq!(first_join(&mut client, SALES).await, "c.country = s.country");
 
     fill_tables(&mut client).await;
@@ -59,7 +62,7 @@ async fn without_keys_the_rows_decide() {
 async fn an_unchanged_statement_keeps_the_order_and_the_state() {
     let node = Node::start().await;
     let mut client = node.client();
-    create_tables(&mut client, "PRIMARY KEY").await;
+    create_tables(&mut client, "id").await;
     let query = format!("{SALES} AND s.id < 50 AND c.id < 800 AND o.id > 0");
     let create = format!("CREATE OR REPLACE MATERIALIZED VIEW sales AS {query}");
     client.done(&create).await;
