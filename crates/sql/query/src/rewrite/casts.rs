@@ -39,12 +39,26 @@ pub(super) fn checked(expr: &mut Expr) -> Result<(), SqlError> {
     {
         *expr = call(function, vec![expr.clone()]);
     }
+    refuse_byte_as_char(expr)?;
     if let Expr::TypedString(typed) = expr
         && let Some(function) = input(&typed.data_type)
     {
         *expr = call(function, vec![Expr::Value(typed.value.clone())]);
     }
     rewrite(expr);
+    Ok(())
+}
+
+/// The type `"char"` of the catalog is one byte, which a text can give as an octal escape. Here it is the first character.
+fn refuse_byte_as_char(cast: &Expr) -> Result<(), SqlError> {
+    let Expr::Cast { expr: inner, data_type: DataType::Custom(name, _), .. } = cast else { return Ok(()) };
+    let is_letter = |text: &str| text.bytes().next().is_none_or(|first| first.is_ascii() && first != b'\\');
+    let is_char = super::result_names::last(name).as_deref() == Some("char");
+    let is_null = matches!(&**inner, Expr::Value(ValueWithSpan { value: Value::Null, .. }));
+    if is_char && !is_null && !super::literals::string(inner).is_some_and(is_letter) {
+        return Err(SqlError::unsupported("only a constant ASCII character can be cast to \"char\"")
+            .with_hint("cast to char(1) or text instead"));
+    }
     Ok(())
 }
 
