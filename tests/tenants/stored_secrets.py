@@ -129,26 +129,6 @@ def test_the_value_of_an_unknown_broker_config_is_not_stored():
 
 
 @long_tier
-def test_the_secrets_of_the_configuration_file_are_encrypted_and_need_no_saved_key():
-    with temporary_directory() as directory:
-        shop = Shop(directory)
-        (directory / "daybook.toml").write_text(f"""
-            source.shop = {{ connection = "{shop.url}", tables = "orders" }}
-            sink.copied = {{ from = "orders", into = "postgres", connection = "{shop.url}" }}""")
-        server = Daybook(directory / "data", arguments=["--config", directory / "daybook.toml"]).start()
-        sql(server, "ALTER SOURCE shop CREATE TABLES")
-        shop.check_delivery("copied")
-
-        server.stop()
-        delete_keys(server)
-        server.start()
-        shop.check_delivery("copied")
-        server.stop()
-        shop.postgres.stop()
-        check_hidden(contents(server.data), [SECRET])
-
-
-@long_tier
 def test_founding_members_and_a_replaced_disk_get_one_key():
     with temporary_directory() as directory:
         members = [Daybook(directory / name) for name in "abc"]

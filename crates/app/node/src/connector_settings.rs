@@ -1,4 +1,4 @@
-//! The kinds of sources, and what the configuration says about sources and sinks.
+//! The kinds of sources and sinks, and the settings for their secrets and files.
 
 use std::path::PathBuf;
 
@@ -7,10 +7,10 @@ use daybook::SECRET_KEYS_FILE;
 use daybook_connector_api::sink::TargetKind;
 use daybook_connector_api::source::UpstreamKind;
 use daybook_connector_statements::options::SecretKeys;
-use daybook_connector_statements::sink::{ConnectionKind, ConnectorPolicy, SinkDefinition};
-use daybook_connector_statements::source::{SourceDefinition, SourceKind};
+use daybook_connector_statements::sink::{ConnectionKind, ConnectorPolicy};
+use daybook_connector_statements::source::SourceKind;
 use daybook_session::FileOptions;
-use daybook_settings::{ConnectorSettings, Settings};
+use daybook_settings::Settings;
 
 /// All targets of sinks outside this node.
 pub(crate) const TARGET_KINDS: &[TargetKind] = &[
@@ -24,7 +24,7 @@ pub(crate) const TARGET_KINDS: &[TargetKind] = &[
     daybook_connector_others::clickhouse::KIND,
 ];
 
-/// All kinds of sources. The first is the default in the configuration file.
+/// All kinds of sources.
 pub(crate) const UPSTREAM_KINDS: &[UpstreamKind] = &[
     daybook_postgres::source::KIND,
     daybook_mysql::KIND,
@@ -85,25 +85,4 @@ pub(crate) fn file_options(settings: &Settings, own_bucket: Option<String>) -> F
         own_bucket,
         connect_bucket: Some(daybook_lake::connect_bucket),
     }
-}
-
-/// The sources defined in the configuration file.
-pub(crate) fn defined_sources(settings: &Settings) -> anyhow::Result<Vec<SourceDefinition>> {
-    let define = |source: &ConnectorSettings| {
-        let options = source.options.iter().map(|option| (option.name.as_str(), option.value.clone()));
-        SourceDefinition::from_options(&source.name, options, &source_kinds()).map_err(|error| {
-            anyhow::Error::new(error).context(format!("[source.{}] in the configuration", source.name))
-        })
-    };
-    settings.sources.iter().map(define).collect()
-}
-
-/// The sinks defined in the configuration file.
-pub(crate) fn defined_sinks(settings: &Settings) -> anyhow::Result<Vec<SinkDefinition>> {
-    let define = |sink: &ConnectorSettings| {
-        let options = sink.options.iter().map(|option| (option.name.clone(), option.value.clone()));
-        SinkDefinition::from_options(&sink.name, options.collect())
-            .with_context(|| format!("[sink.{}] in the configuration", sink.name))
-    };
-    settings.defined_sinks.iter().map(define).collect()
 }

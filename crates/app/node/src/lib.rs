@@ -4,9 +4,8 @@
 //! Files:
 //! - Start and stop: `node` starts the services and listeners; `serve` has the signals and the ready line, and
 //!   `systemd` reports the state to systemd.
-//! - Applying the settings: `engine_options`, `kafka_listeners`, `issuer_settings`, `access_at_startup` (the first administrator),
-//!   `connector_settings` (the list of the kinds of sources) and `declare_connectors` (sources and sinks of the
-//!   configuration file).
+//! - Applying the settings: `engine_options`, `kafka_listeners`, `issuer_settings`, `access_at_startup` (the first administrator)
+//!   and `connector_settings` (the lists of the kinds of sources and sinks).
 //! - SQL in a child process: `sql_process`. Its `supervisor` restarts the child, and `child` is the child's main
 //!   function.
 //! - HTTP: `backup_routes`, `erasure_routes`, `event_routes` and `console`.
@@ -23,7 +22,6 @@ mod access_at_startup;
 mod backup_routes;
 mod connector_settings;
 mod console;
-mod declare_connectors;
 mod distances;
 mod engine_options;
 mod erasure_routes;

@@ -26,8 +26,7 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::connector_settings::{UPSTREAM_KINDS, connector_policy, defined_sinks, defined_sources, source_kinds};
-use crate::declare_connectors::{declare_sinks, declare_sources};
+use crate::connector_settings::{UPSTREAM_KINDS, connector_policy};
 use crate::distances::{Figures, sampler_options};
 use crate::engine_options::engine_options;
 use crate::erasure_routes::ErasureApi;
@@ -110,13 +109,6 @@ impl Node {
         let end_users = bind_for_end_users(settings, &access, &mut http, &mut tls_tasks).await?;
         let subscriptions = services.add(SubscriptionService(store.clone()));
         let policy = connector_policy(settings);
-        let sinks = defined_sinks(settings)?;
-        let defined = defined_sources(settings)?;
-        if store.shard().members().len() == 1 {
-            Sources::declare(shards.of_metadata(), defined, &source_kinds(), &policy.keys, None).await?;
-        } else {
-            declare_sources(&mut services, defined, &policy.keys);
-        }
         let temporary_files = daybook_account::TemporaryFiles::new(settings.data.clone());
         let parts = NodeParts { subscriptions: subscriptions.clone(), temporary_files };
         let owner_loss = Box::new(daybook_session::source_loss(access.clone()));
@@ -136,9 +128,6 @@ impl Node {
         )
         .await?;
         kafka.set_constraint_checker(sql_process.constraint_checker());
-        if settings.node.run_sinks {
-            declare_sinks(&mut services, &sql_process, sinks);
-        }
 
         let follower = Follower::start(settings, &member, &sql_process, &mut services).await?;
         let holds: Arc<dyn daybook_upkeep::Holds> = Arc::new(ClusterHolds {

@@ -55,15 +55,9 @@ pub fn serve(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
         .thread_stack_size(STACK_BYTES)
         .build()?;
 
-    // A restart in place only installs a snapshot. It must not bring back a source or sink that was dropped since the start.
-    let mut settings = settings.clone();
-    if options.is_announced {
-        settings.sources.clear();
-        settings.defined_sinks.clear();
-    }
-
     let notifier = if options.is_supervised { Notifier::default() } else { Notifier::from_environment()? };
     notifier.status("recovering its data, or waiting for other members; the log has details");
+    let mut settings = settings.clone();
     crate::follow_bucket::prepare(&mut settings)?;
     runtime.block_on(run(&settings, options, &notifier))
 }

@@ -25,6 +25,12 @@ pub enum SettingsError {
     Conflict { key: &'static str, value: String, from: Source, problem: String },
     #[error("the section [issuer.{name}] {problem}")]
     Issuer { name: String, problem: String },
+    #[error(
+        "the section [{kind}.{name}] ({from}) is no longer supported; remove it, write a CREATE {} statement in a \
+         folder of SQL files, and run `daybook apply FOLDER`",
+        kind.to_uppercase()
+    )]
+    Connector { kind: String, name: String, from: Source },
 }
 
 impl SettingsError {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{ConnectorOption, ConnectorSettings, SettingValue, SettingsError};
+use crate::{SettingValue, SettingsError, Source};
 
 const OPTIONS: [&str; 8] =
     ["jwks", "issuer", "audience", "scope", "user_claim", "groups_claim", "roles", "stored_users"];
@@ -12,8 +12,7 @@ const RESERVED_NAMES: [&str; 2] = ["jwt", "oidc"];
 /// The fields mean the same as `security.jwks` and the keys that begin with `security.jwt_`.
 #[derive(Clone, Debug)]
 pub struct IssuerSettings {
-    /// The name, and the options as they were written.
-    pub section: ConnectorSettings,
+    pub section: IssuerSection,
     pub jwks: String,
     pub issuer: String,
     pub audience: String,
@@ -24,33 +23,48 @@ pub struct IssuerSettings {
     pub stored_users: bool,
 }
 
+/// The name of an issuer, and its options as they were written.
+#[derive(Clone, Debug)]
+pub struct IssuerSection {
+    pub name: String,
+    pub options: Vec<IssuerOption>,
+}
+
+#[derive(Clone, Debug)]
+pub struct IssuerOption {
+    pub name: String,
+    pub value: String,
+    /// Its location.
+    pub source: Source,
+}
+
 /// The options that were found so far, by the name of the issuer.
 #[derive(Default)]
-pub(crate) struct IssuerSections(BTreeMap<String, Vec<ConnectorOption>>);
+pub(crate) struct IssuerSections(BTreeMap<String, Vec<IssuerOption>>);
 
 impl IssuerSections {
     /// Replaces an earlier value of the option.
-    pub fn set(&mut self, issuer: &str, option: ConnectorOption) {
+    pub fn set(&mut self, issuer: &str, option: IssuerOption) {
         let options = self.0.entry(issuer.to_owned()).or_default();
         options.retain(|earlier| earlier.name != option.name);
         options.push(option);
     }
 
     pub fn finish(self) -> Result<Vec<IssuerSettings>, SettingsError> {
-        let sections = self.0.into_iter().map(|(name, options)| ConnectorSettings { name, options });
+        let sections = self.0.into_iter().map(|(name, options)| IssuerSection { name, options });
         sections
             .map(|section| read(&section).map_err(|problem| SettingsError::Issuer { name: section.name, problem }))
             .collect()
     }
 }
 
-fn read(section: &ConnectorSettings) -> Result<IssuerSettings, String> {
+fn read(section: &IssuerSection) -> Result<IssuerSettings, String> {
     let name = section.name.as_str();
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
     if name.is_empty() || !name.bytes().all(is_allowed) || RESERVED_NAMES.contains(&name) {
         return Err("needs another name; use lowercase letters, digits and _, and neither jwt nor oidc".to_owned());
     }
-    for ConnectorOption { name, value, source } in &section.options {
+    for IssuerOption { name, value, source } in &section.options {
         if !OPTIONS.contains(&name.as_str()) {
             return Err(format!("has the unknown key {name:?} ({source}); its keys are {}", OPTIONS.join(", ")));
         }

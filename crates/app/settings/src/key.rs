@@ -63,21 +63,6 @@ pub struct Entry {
     pub source: Source,
 }
 
-/// A section with a name. `[source.NAME]` and `[sink.NAME]` have the same options as the `CREATE` statement.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ConnectorSettings {
-    pub name: String,
-    pub options: Vec<ConnectorOption>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConnectorOption {
-    pub name: String,
-    pub value: String,
-    /// Its location.
-    pub source: Source,
-}
-
 /// Both ends included.
 type Range = Option<(u64, u64)>;
 

@@ -1,13 +1,12 @@
 //! Merges the sources of configuration values by priority.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use crate::error::SettingsError;
 use crate::file::{self, Form};
-use crate::issuers::IssuerSections;
-use crate::key::{ConnectorOption, ConnectorSettings, ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
+use crate::issuers::{IssuerOption, IssuerSections};
+use crate::key::{ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
 use crate::keys::{KEYS, Settings};
 use crate::kubernetes::is_service_link;
 use crate::secret::without_secret;
@@ -75,20 +74,19 @@ impl Layers {
     /// The effective settings.
     pub fn resolve_settings(&self) -> Result<Settings, SettingsError> {
         let mut entries: Vec<Entry> = KEYS.iter().map(default_entry).collect();
-        let mut sources = BTreeMap::new();
-        let mut sinks = BTreeMap::new();
         let mut issuers = IssuerSections::default();
         if let Some((path, text)) = &self.file {
             for found in file::read(path, text)? {
                 let source = Source::File { path: path.clone(), line: found.line };
-                if let Some((kind @ ("source" | "sink"), name, option)) = connector_option(&found.key) {
-                    let sections = if kind == "source" { &mut sources } else { &mut sinks };
-                    let options: &mut Vec<_> = sections.entry(name.to_owned()).or_default();
-                    options.push(ConnectorOption { name: option.to_owned(), value: found.value, source });
-                    continue;
+                if let Some((kind @ ("source" | "sink"), name, _)) = named_section_option(&found.key) {
+                    return Err(SettingsError::Connector {
+                        kind: kind.to_owned(),
+                        name: name.to_owned(),
+                        from: source,
+                    });
                 }
-                if let Some(("issuer", name, option)) = connector_option(&found.key) {
-                    issuers.set(name, ConnectorOption { name: option.to_owned(), value: found.value, source });
+                if let Some(("issuer", name, option)) = named_section_option(&found.key) {
+                    issuers.set(name, IssuerOption { name: option.to_owned(), value: found.value, source });
                     continue;
                 }
                 set(&mut entries, &found.key, &found.value, found.form, source)?;
@@ -105,16 +103,14 @@ impl Layers {
         }
         for Flag { key, value, flag } in &self.flags {
             let source = Source::Flag { flag: flag.clone() };
-            if let Some(("issuer", name, option)) = connector_option(key) {
-                issuers.set(name, ConnectorOption { name: option.to_owned(), value: value.clone(), source });
+            if let Some(("issuer", name, option)) = named_section_option(key) {
+                issuers.set(name, IssuerOption { name: option.to_owned(), value: value.clone(), source });
                 continue;
             }
             set(&mut entries, key, value, Form::Quoted, source)?;
         }
         let mut settings =
             Settings::from_entries(entries).expect("every entry was accepted by its key when it was set");
-        settings.sources = sources.into_iter().map(|(name, options)| ConnectorSettings { name, options }).collect();
-        settings.defined_sinks = sinks.into_iter().map(|(name, options)| ConnectorSettings { name, options }).collect();
         settings.issuers = issuers.finish()?;
         settings.entries.iter_mut().for_each(|entry| entry.value = without_secret(entry.key, &entry.value));
         check_together(&settings)?;
@@ -130,7 +126,7 @@ impl Layers {
 }
 
 /// The parts of a key `KIND.NAME.OPTION`. A name may have dots, an option has none.
-fn connector_option(key: &str) -> Option<(&str, &str, &str)> {
+fn named_section_option(key: &str) -> Option<(&str, &str, &str)> {
     let (kind, rest) = key.split_once('.')?;
     rest.rsplit_once('.').map(|(name, option)| (kind, name, option))
 }

@@ -31,8 +31,8 @@ mod value;
 pub use bucket::{BucketUrl, Endpoint, SigningText};
 pub use error::SettingsError;
 pub use extra_listeners::ExtraListener;
-pub use issuers::IssuerSettings;
-pub use key::{ConnectorOption, ConnectorSettings, ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
+pub use issuers::{IssuerOption, IssuerSection, IssuerSettings};
+pub use key::{ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
 pub use keys::{
     CheckpointSettings, GroupSettings, HttpSettings, KafkaSettings, LogSettings, NodeSettings, ScrubSettings, Settings,
     ShardSettings, SqlSettings, TierSettings, WalSettings,

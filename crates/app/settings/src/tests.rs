@@ -23,17 +23,15 @@ fn message(result: Result<Settings, SettingsError>) -> String {
 }
 
 #[test]
-fn sources_are_taken_from_the_file_as_they_are() {
-    let mut layers = Layers::default();
-    let text = "[source.shop]\nconnection = 'host=db'\npartitions = 3\n[source.\"a.b\"]\ntables = 'x'";
-    layers.set_file("daybook.toml".as_ref(), text.to_owned());
-    let sources = layers.resolve_settings().expect("every key is known").sources;
-    let names: Vec<_> = sources.iter().map(|source| source.name.as_str()).collect();
-    assert_eq!(names, ["a.b", "shop"]);
-    let mut found: Vec<_> =
-        sources[1].options.iter().map(|option| (option.name.as_str(), option.value.as_str())).collect();
-    found.sort_unstable();
-    assert_eq!(found, [("connection", "host=db"), ("partitions", "3")]);
+fn the_section_of_a_source_or_a_sink_is_refused_with_its_replacement() {
+    for (text, section, statement) in [
+        ("[source.shop]\nconnection = 'password=secret'", "[source.shop] (daybook.toml:2)", "CREATE SOURCE"),
+        ("sink.'a.b' = { token = 'secret' }", "[sink.a.b] (daybook.toml:1)", "CREATE SINK"),
+    ] {
+        let found = message(with_file(text).resolve_settings());
+        assert!(found.contains(section) && found.contains(statement), "{found}");
+        assert!(found.contains("daybook apply") && !found.contains("secret"), "{found}");
+    }
 }
 
 #[test]

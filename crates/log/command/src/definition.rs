@@ -109,9 +109,6 @@ pub enum DefinitionChange {
     /// A condition: `name` is the definition with this id.
     #[codec(tag = 42)]
     ExpectId { name: String, id: DefinitionId },
-    /// A condition: after `since`, no source or sink with this name was created, altered, renamed or dropped.
-    #[codec(tag = 43)]
-    ExpectUnchanged { name: String, since: Lsn },
 }
 
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,8 +148,7 @@ impl DefinitionChange {
             | Self::Revoke { name, .. }
             | Self::SetProperty { name, .. }
             | Self::SetSequence { name, .. }
-            | Self::ExpectId { name, .. }
-            | Self::ExpectUnchanged { name, .. } => name,
+            | Self::ExpectId { name, .. } => name,
         }
     }
 
@@ -172,7 +168,7 @@ impl DefinitionChange {
         let rest = match self {
             Self::Create(create) => return create.bytes(),
             Self::Alter(alter) => return alter.bytes(),
-            Self::Drop(_) | Self::ExpectId { .. } | Self::ExpectUnchanged { .. } => 0,
+            Self::Drop(_) | Self::ExpectId { .. } => 0,
             Self::Move { to: other, .. } | Self::SetSequence { column: other, .. } => other.len(),
             Self::SetOwner { owner, .. } => optional(owner),
             Self::Grant { grantee, privileges, .. } | Self::Revoke { grantee, privileges, .. } => {

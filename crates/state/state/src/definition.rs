@@ -6,15 +6,13 @@
 //! its table, and is not a dependency of anything.
 //!
 //! Files:
-//! - `stored.rs`, `definitions.rs`, `former_names.rs`: what is stored about a definition, and the operations on all
-//!   of them.
+//! - `stored.rs`, `definitions.rs`: what is stored about a definition, and the operations on all of them.
 //! - `source_progress.rs`, `complete_topics.rs`: the progress of sources, and when their tables were complete.
 //! - `sink_progress.rs`, `lease.rs`: the progress of sinks, and the member that runs each.
 //! - `sequences.rs`: the counters of identity columns.
 
 mod complete_topics;
 mod definitions;
-mod former_names;
 mod lease;
 mod sequences;
 mod sink_progress;
@@ -24,7 +22,6 @@ mod stored;
 pub use complete_topics::CompleteTopics;
 pub use daybook_command::DefinitionKind;
 pub use definitions::{DEFINITIONS_MAX, Definitions};
-pub use former_names::FormerNames;
 pub use lease::StoredLease;
 pub use sequences::{Sequences, SequencesOfDefinition};
 pub use sink_progress::{SinkProgress, StoredParkedRow, StoredSink};

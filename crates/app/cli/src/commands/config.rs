@@ -194,13 +194,10 @@ pub fn run(session: &Session, arguments: &ConfigArguments) -> anyhow::Result<()>
         value: entry.value.clone(),
         source: entry.source.to_string(),
     });
-    let sections = settings.sources.iter().map(|source| ("source", source));
-    let sections = sections.chain(settings.defined_sinks.iter().map(|sink| ("sink", sink)));
-    let sections = sections.chain(settings.issuers.iter().map(|issuer| ("issuer", &issuer.section)));
-    let options =
-        sections.flat_map(|(kind, section)| section.options.iter().map(move |option| (kind, &section.name, option)));
-    let rows = rows.chain(options.map(|(kind, name, option)| ValueRow {
-        key: format!("{kind}.{name}.{}", option.name),
+    let sections = settings.issuers.iter().map(|issuer| &issuer.section);
+    let options = sections.flat_map(|section| section.options.iter().map(move |option| (&section.name, option)));
+    let rows = rows.chain(options.map(|(name, option)| ValueRow {
+        key: format!("issuer.{name}.{}", option.name),
         value: shown_option(&option.name, &option.value),
         source: option.source.to_string(),
     }));

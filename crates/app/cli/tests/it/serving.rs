@@ -53,7 +53,7 @@ fn a_second_process_on_the_same_directory_is_refused() {
 fn settings_reach_the_process_in_layers() {
     let dir = dir();
     let file = dir.path().join("daybook.toml");
-    std::fs::write(&file, "[kafka]\ndefault_partitions = 3\n[wal]\nsync = \"os\"\n[source.shop]\nconnection = 'host=db password=secret'\n").expect("written");
+    std::fs::write(&file, "[kafka]\ndefault_partitions = 3\n[wal]\nsync = \"os\"\n").expect("written");
     let mut command = daybook();
     command.args(["config", "--json", "--set", "node.id=7", "--config"]).arg(&file);
     let output = command.env("DAYBOOK_KAFKA_DEFAULT_PARTITIONS", "5").output().expect("the binary starts");
@@ -66,7 +66,6 @@ fn settings_reach_the_process_in_layers() {
     assert_eq!(row("kafka.default_partitions"), pair("5", "DAYBOOK_KAFKA_DEFAULT_PARTITIONS"));
     assert_eq!(row("wal.sync"), pair("os", &format!("{}:4", file.display())));
     assert_eq!(row("node.id"), pair("7", "--set"));
-    assert_eq!(row("source.shop.connection"), pair("postgresql://db/****", &format!("{}:6", file.display())));
     assert_eq!(row("kafka.listen"), pair("127.0.0.1:9092", "default"));
 }
 

@@ -88,7 +88,6 @@ pub(crate) fn prepare(settings: &mut Settings) -> anyhow::Result<()> {
     settings.tier.url = None;
     settings.node.run_sources = false;
     settings.node.run_sinks = false;
-    settings.sources.clear();
     Ok(())
 }
 

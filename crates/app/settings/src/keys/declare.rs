@@ -15,10 +15,6 @@ macro_rules! settings {
         pub struct Settings {
             $( $(#[doc = $root_doc])+ pub $root: $root_type, )+
             $( $(#[doc = $section_doc])+ pub $section: $section_type, )+
-            /// The change capture sources defined in the file.
-            pub sources: Vec<ConnectorSettings>,
-            /// The sinks defined in the file.
-            pub defined_sinks: Vec<ConnectorSettings>,
             /// The issuers of JSON Web Tokens, other than that of `security.jwks`.
             pub issuers: Vec<$crate::IssuerSettings>,
             /// One for each key, in the order of the table.
@@ -67,7 +63,7 @@ macro_rules! settings {
                 $( let $section = $section_type {
                     $( $key: <$type as SettingValue>::read(values.next()?)?, )+
                 }; )+
-                Some(Self { $( $root, )+ $( $section, )+ sources: Vec::new(), defined_sinks: Vec::new(), issuers: Vec::new(), entries })
+                Some(Self { $( $root, )+ $( $section, )+ issuers: Vec::new(), entries })
             }
         }
     };

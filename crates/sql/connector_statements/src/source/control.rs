@@ -29,6 +29,8 @@ pub struct UpstreamTable {
     pub warning: Option<String>,
     /// Whether it has no usable replica identity, so that only its inserts are captured. `warning` then says so.
     pub lacks_identity: bool,
+    /// The name of the default collation of a PostgreSQL database. `None` if it sorts by bytes.
+    pub default_collation: Option<String>,
 }
 
 impl UpstreamTable {

@@ -32,8 +32,7 @@ pub enum Promotion {
 }
 
 impl SourceDefinition {
-    /// Builds a definition as in the configuration file, where the option `from` is the kind. The default is the
-    /// first of `kinds`.
+    /// Builds a definition without a statement. The option `from` is the kind, and its default is the first of `kinds`.
     pub fn from_options<'a>(
         name: &str,
         given: impl IntoIterator<Item = (&'a str, String)>,

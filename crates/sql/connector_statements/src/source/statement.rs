@@ -134,7 +134,7 @@ impl SourceDefinition {
         Ok(given.map_or(name, |(_, value, _)| value))
     }
 
-    /// The definition from the configuration file, with what PAUSE, COPY TABLE and PROMOTE have stored in this one.
+    /// The definition `declared`, with what PAUSE, COPY TABLE and PROMOTE have stored in this one.
     pub fn with_options_of(&self, declared: &Self) -> Result<Self, SqlError> {
         if self.kind != declared.kind {
             let what = format!("source {} reads {}, and cannot change to {}", self.name, self.kind, declared.kind);
@@ -151,6 +151,11 @@ impl SourceDefinition {
             }
         }
         Ok(merged)
+    }
+
+    /// Whether the option `name` keeps the value with which the source was created.
+    pub fn is_fixed(name: &str) -> bool {
+        FIXED.contains(&name)
     }
 
     pub fn altered(&self, alteration: &Alteration) -> Result<Self, SqlError> {

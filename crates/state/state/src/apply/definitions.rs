@@ -68,15 +68,12 @@ impl ShardState {
     ) -> Result<DefinitionsAfter, DefinitionRefusal> {
         self.check_expected(all)?;
 
-        let before = self.definitions();
-        let definitions = Definitions::clone(&before);
+        let definitions = Definitions::clone(&self.definitions());
         let mut after = DefinitionsAfter { definitions, freed: Vec::new(), sequences: BTreeMap::new() };
         for change in &all.changes {
             self.check_allowed(change)?;
             self.add_change(&mut after, change, at.lsn, time)?;
         }
-
-        note_former_names(&before, &mut after.definitions, at.lsn);
         Ok(after)
     }
 
@@ -109,8 +106,7 @@ impl ShardState {
     pub(crate) fn publish_definitions(&mut self, after: Definitions) {
         let before = self.definitions();
         self.changed.definitions.extend(before.differences(&after).cloned());
-        self.changed.has_definition_values |=
-            before.public_schema() != after.public_schema() || before.former_names() != after.former_names();
+        self.changed.has_public_schema |= before.public_schema() != after.public_schema();
 
         let mut sequences = self.derived.sequences.write();
         let changed = before.differences(&after).filter_map(|name| before.get(name));
@@ -194,17 +190,6 @@ impl ShardState {
                 self.init_producer(at, time, &InitProducer { transactional_id, timeout_ms: i32::MAX, expected: None });
             assert!(fenced.is_ok(), "a known transactional id accepts a new producer");
         }
-    }
-}
-
-fn note_former_names(before: &Definitions, after: &mut Definitions, lsn: Lsn) {
-    let has_changed = |name: &&String| {
-        let [old, new] =
-            [before, &*after].map(|all| all.get(name).filter(|found| is_connector(found)).map(|found| found.id));
-        old != new && (old.is_some() || new.is_some_and(|id| id.created != lsn))
-    };
-    for name in Vec::from_iter(before.differences(after).filter(has_changed).cloned()) {
-        after.note_former_name(&name, lsn);
     }
 }
 

@@ -13,7 +13,7 @@ use daybook_command::{
 use daybook_types::{Lsn, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use crate::definition::{Definition, Dependency, FormerNames, PUBLIC_SCHEMA, SQL_ONLY_TOPIC_KEY};
+use crate::definition::{Definition, Dependency, PUBLIC_SCHEMA, SQL_ONLY_TOPIC_KEY};
 
 /// Far above practical use; each definition is held in memory.
 pub const DEFINITIONS_MAX: usize = 10_000;
@@ -27,21 +27,24 @@ pub struct Definitions {
     sql_only_topics: BTreeMap<String, BTreeSet<DefinitionId>>,
     /// It always exists, and is not among the others.
     public_schema: Arc<Definition>,
-    former_names: Arc<FormerNames>,
 }
 
 impl Default for Definitions {
     fn default() -> Self {
         let public = Definition::new(DefinitionKind::Schema, PUBLIC_SCHEMA.to_owned(), String::new(), Lsn(0));
-        let (by_name, names, sql_only_topics, former_names) = Default::default();
-        Self { by_name, names, sql_only_topics, public_schema: Arc::new(public), former_names }
+        Self {
+            by_name: BTreeMap::new(),
+            names: BTreeMap::new(),
+            sql_only_topics: BTreeMap::new(),
+            public_schema: Arc::new(public),
+        }
     }
 }
 
 impl Definitions {
     /// The definitions of a checkpoint.
-    pub fn from_stored(all: Vec<Definition>, public_schema: Option<Definition>, former_names: FormerNames) -> Self {
-        let mut restored = Self { former_names: Arc::new(former_names), ..Self::default() };
+    pub fn from_stored(all: Vec<Definition>, public_schema: Option<Definition>) -> Self {
+        let mut restored = Self::default();
         if let Some(public_schema) = public_schema {
             restored.public_schema = Arc::new(public_schema);
         }
@@ -80,12 +83,6 @@ impl Definitions {
         named.map(|(_, found)| found).filter(move |found| found.as_policy().is_some_and(|(own, _)| own == table))
     }
 
-    /// Whether a source or sink with this name may have been created, altered, renamed or dropped after `since`. Only
-    /// `false` is certain.
-    pub fn may_have_changed(&self, name: &str, since: Lsn) -> bool {
-        self.get(name).is_some_and(|found| found.altered > since) || self.former_names.may_have_changed(name, since)
-    }
-
     /// The topics to which only SQL may write.
     pub fn sql_only_topics(&self) -> impl Iterator<Item = &str> {
         self.sql_only_topics.keys().map(String::as_str)
@@ -93,15 +90,6 @@ impl Definitions {
 
     pub fn is_sql_only(&self, topic: &str) -> bool {
         self.sql_only_topics.contains_key(topic)
-    }
-
-    pub fn former_names(&self) -> &FormerNames {
-        &self.former_names
-    }
-
-    /// Records that at `lsn`, a source or a sink has lost `name`, or has taken it by a rename.
-    pub fn note_former_name(&mut self, name: &str, lsn: Lsn) {
-        Arc::make_mut(&mut self.former_names).note(name, lsn);
     }
 
     /// All definitions, sorted by name.
@@ -220,7 +208,6 @@ impl Definitions {
             DefinitionChange::ExpectId { name, id } => {
                 expect(name, self.get(name).is_some_and(|found| found.id == *id))?
             }
-            DefinitionChange::ExpectUnchanged { name, since } => expect(name, !self.may_have_changed(name, *since))?,
         }
         Ok(Vec::new())
     }

@@ -92,12 +92,3 @@ proptest! {
         }
     }
 }
-
-#[test]
-fn a_former_name_that_is_forgotten_counts_as_changed() {
-    let mut definitions = Definitions::default();
-    (1..=2000).for_each(|lsn| definitions.note_former_name(&lsn.to_string(), Lsn(lsn)));
-
-    assert!(definitions.may_have_changed("5", Lsn(4)) && definitions.may_have_changed("2000", Lsn(1999)));
-    assert!(!definitions.may_have_changed("5", Lsn(1000)) && !definitions.may_have_changed("2000", Lsn(2000)));
-}

@@ -1,6 +1,6 @@
 //! Ids, renames, rights and sequences. After every entry, the state is compared with one that is restored.
 
-use daybook_command::DefinitionChange::{ExpectUnchanged, SetProperty, SetSequence};
+use daybook_command::DefinitionChange::{SetProperty, SetSequence};
 use daybook_command::DefinitionKind::{Policy, Schema, Sink, Source, Table, View};
 use daybook_command::state_machine::StateMachine;
 use daybook_command::*;
@@ -175,21 +175,4 @@ fn a_sequence_belongs_to_its_definition() {
     log.change([dropped(Table, "u")]).unwrap();
     assert_eq!(log.apply(reserve), Err(SequenceRefusal::UnknownDefinition));
     assert_eq!(log.state.derived.inspect_sequences(|all| all.all().count()), 0);
-}
-
-/// Two members declare the same sink. The attempt of the second one arrives after a user has removed the sink.
-#[test]
-fn a_late_declaration_does_not_undo_a_drop_or_a_rename() {
-    for removal in [dropped(Sink, "k"), moved("k", "l")] {
-        let mut log = Fixture::new();
-        let declared = |since| [ExpectUnchanged { name: "k".into(), since }, create(Sink, "k", &[])];
-        let start = log.state.applied;
-
-        log.change(declared(start)).unwrap();
-        log.change([removal]).unwrap();
-        assert_eq!(log.change(declared(start)), Err(DefinitionRefusal::Changed { name: "k".into() }));
-
-        let next_start = log.state.applied;
-        log.change(declared(next_start)).unwrap();
-    }
 }

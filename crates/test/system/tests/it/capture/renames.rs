@@ -3,7 +3,7 @@
 use crate::capture::harness::{Pair, rows, try_rows};
 
 const UPSTREAM: &str = include_str!("../../../../../../examples/shop/postgres.sql");
-const PIPELINE: &str = include_str!("../../../../../../examples/shop/daybook.sql");
+const PIPELINE: &str = include_str!("../../../../../../examples/shop/project/views.sql");
 const RELATIONS: [&str; 5] = ["products", "orders", "listings", "accounts", "sales"];
 /// Topics take the place of the servers of the example.
 const SINKS: [&str; 4] = [
