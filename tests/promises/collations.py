@@ -12,11 +12,15 @@ SCHEMA = """
     CREATE TABLE people (id int PRIMARY KEY, team int, name text, code varchar(20) COLLATE "C", mail citext, initials char(4), tags text[],
                          profile jsonb, stage stage);
     CREATE TABLE cities (name text PRIMARY KEY);
+    CREATE TABLE visits (id int PRIMARY KEY, day date);
+    INSERT INTO visits SELECT id, date '2024-01-01' + 40 * id FROM generate_series(1, 8) AS id;
     INSERT INTO people SELECT id, id % 3, name, name, name || id, left(name, 3), ARRAY[name, 'Zoo', 'ant'], jsonb_build_object('city', name),
                               (enum_range(NULL::stage))[id % 3 + 1]
         FROM unnest(ARRAY['adams', 'Baker', 'de Vries', 'Dean', 'Évrard', 'Miller', 'miller', 'Young', '_zed', 'O''Neil', 'Olsen', '', NULL, 'Baker', '10', '9'])
         WITH ORDINALITY AS names(name, id);
     INSERT INTO cities VALUES ('aachen'), ('Bern'), ('Évry'), ('oslo'), ('Zug')"""
+# A text that is computed from no other text, in a table without any.
+SIZE = "CASE id % 3 WHEN 0 THEN 'large' WHEN 1 THEN 'Medium' ELSE '_small' END"
 # Each result is in a defined order.
 QUERIES = [
     "SELECT name FROM people ORDER BY name LIMIT 5",
@@ -48,6 +52,12 @@ QUERIES = [
     "SELECT id, city FROM people, LATERAL (SELECT name AS city FROM cities WHERE name <= people.name ORDER BY 1 DESC LIMIT 1) AS last ORDER BY id",
     "WITH RECURSIVE path(name, step) AS (SELECT name || '', 0 FROM cities UNION ALL SELECT name || 'x', step + 1 FROM path WHERE name < 'c' AND step < 2)"
     " SELECT name FROM path ORDER BY name",
+    "WITH RECURSIVE path(name, step) AS (SELECT name, 0 FROM cities UNION ALL SELECT name || 'x', step + 1 FROM path WHERE step < 1) SELECT name FROM path ORDER BY 1",
+    f"SELECT {SIZE} AS size, count(*) FROM visits GROUP BY 1 ORDER BY 1",
+    f"SELECT id FROM visits ORDER BY {SIZE} COLLATE \"C\", id",
+    f"SELECT id FROM visits WHERE {SIZE} > ALL (SELECT to_char(day, 'Mon') FROM visits WHERE id = 5) ORDER BY id",
+    "SELECT id FROM visits ORDER BY to_char(day, CASE WHEN id < 5 THEN 'month' ELSE 'Month' END), id",
+    f"SELECT size FROM generate_series(1, 3) AS id LEFT JOIN visits USING (id), LATERAL (SELECT {SIZE} AS size) AS s ORDER BY 1",
     "SELECT ARRAY(SELECT name FROM cities ORDER BY name), 'a' < 'B' COLLATE \"en-x-icu\", 'a' < 'B' COLLATE \"C\"",
 ]
 # These must hold both as queries and as materialized views. Their rows have no order.
@@ -62,6 +72,8 @@ VIEWS = [
     "SELECT string_agg(name, ',' ORDER BY name) AS every, string_agg(DISTINCT name, ',') AS once, array_agg(DISTINCT name ORDER BY name DESC) AS back,"
     " percentile_disc(0.3) WITHIN GROUP (ORDER BY name) AS third FROM people",
     "SELECT people.id, cities.name FROM people JOIN cities ON people.name > cities.name AND team = 0",
+    f"SELECT id, day, {SIZE} AS size FROM visits WHERE {SIZE} > 'l' ORDER BY size, id LIMIT 6",
+    f"SELECT min({SIZE}) AS low, max({SIZE}) AS high FROM visits",
 ]
 
 
@@ -91,6 +103,30 @@ def test_queries_and_views_sort_as_the_database():
         for order in ["high", "low", "code"]:
             assert app.sql(f"SELECT team FROM view_2 ORDER BY {order}") == app.upstream.sql(f"SELECT team FROM ({VIEWS[2]}) AS v ORDER BY {order}")
         assert app.sql("SELECT high FROM view_3 ORDER BY 1") == app.upstream.sql(f"SELECT high FROM ({VIEWS[3]}) AS v ORDER BY 1")
+
+        # A view also keeps the default collation of its tables. With one of Daybook's own tables, none applies.
+        for order in ["size", SIZE]:
+            assert app.sql(f"SELECT id FROM view_9 ORDER BY {order}, id") == app.upstream.sql(f"SELECT id FROM ({VIEWS[9]}) AS v ORDER BY {order}, id")
+        app.sql(f"CREATE MATERIALIZED VIEW of_view AS SELECT max({SIZE}) FROM view_9", "CREATE TABLE own (id int); INSERT INTO own VALUES (1), (3)")
+        app.expect("SELECT * FROM of_view", [("_small",)])
+        app.expect(f"SELECT max({SIZE}) FROM visits JOIN own USING (id)", [("large",)])
+
+
+def test_a_varchar_is_compared_with_a_char_without_trailing_spaces():
+    join = "SELECT a.id, b.id AS other, a.label = b.code AS as_text FROM codes a JOIN codes b ON a.name = b.code"
+    with Deployment() as app:
+        app.upstream.sql("""
+            CREATE TABLE codes (id int PRIMARY KEY, code char(4), name varchar(6), label text);
+            INSERT INTO codes VALUES (1, 'a', 'a ', 'a '), (2, 'B', 'a', 'a'), (3, 'c', 'B  ', 'B  ')""")
+        app.capture()
+        app.sql(f"CREATE MATERIALIZED VIEW joined AS {join}")
+        app.migrate("INSERT INTO codes VALUES (4, 'd', 'c ', 'c')")
+        app.expect("SELECT * FROM joined", app.upstream.sql(join))
+
+        queries = [f"{join} ORDER BY 1", "SELECT name <= code, name IN (SELECT code FROM codes) FROM codes ORDER BY id"]
+        expect_same_order(app, *queries)
+        app.migrate("ALTER TABLE codes ALTER name TYPE text")
+        expect_same_order(app, *queries)
 
 
 def test_an_index_serves_both_orders_and_follows_a_new_collation():

@@ -255,6 +255,7 @@ impl CatalogTable {
             lacks_columns: numbers.is_some_and(|numbers| !numbers.are_all_defined()),
             warning: None,
             lacks_identity: false,
+            default_collation: None,
         }
     }
 }

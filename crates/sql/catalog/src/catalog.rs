@@ -66,7 +66,8 @@ impl SqlCatalog {
     }
 
     /// The catalog of `stored`. It shares the items that are the same in this one.
-    fn followed_by(&self, stored: Arc<Definitions>) -> Self {
+    #[must_use]
+    pub fn followed_by(&self, stored: Arc<Definitions>) -> Self {
         let items = stored.all().map(|each| (each.name.clone(), self.item_in(&stored, each))).collect();
         Self { stored, items, sinks_by_table: OnceLock::new() }
     }

@@ -16,6 +16,7 @@
 //! - What a materialized view reads, and so which changes affect it: `binding` and `input_topics`.
 //! - Which columns a definition reads, and how it is shown after a migration: `bound_columns`.
 //! - The functions that the defaults of a table call: `defaults`. The enums of captured databases: `enums`.
+//! - The collation of the database from which a relation is computed: `default_collation`.
 //! - The tables of a sink: `sink_tables`. The names in its options: `sink_options`.
 
 mod attributes;
@@ -24,6 +25,7 @@ mod bound_columns;
 mod catalog;
 mod comments;
 mod conversion;
+mod default_collation;
 mod defaults;
 mod enums;
 mod indexes;

@@ -96,7 +96,7 @@ pub use quantified::QUANTIFIED;
 pub use row_counts::{WITH_TIES_MARK, last_row, skipped_rows};
 pub use session::{FunctionSettings, VERSION};
 pub use session_window::{SESSION_END, SESSION_START};
-pub use text::texts;
+pub use text::{AS_VARCHAR, texts, to_text};
 pub use time::{NOW_FUNCTIONS, time_input_error};
 pub use tumble_hop::fixed_length_us;
 pub use user_aggregates::{FOLD_INPUT, FOLD_RESULT, Fold, FoldPlan};

@@ -30,25 +30,13 @@ const KEY_WORDS: &str = "\
     verbose when where window with xmlattributes xmlconcat xmlelement xmlexists xmlforest xmlnamespaces xmlparse \
     xmlpi xmlroot xmlserialize xmltable";
 
+/// Marks the operand of a cast to `varchar` for the typing pass. It computes the same as `daybook_text`.
+pub const AS_VARCHAR: &str = "daybook_as_varchar";
+
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    let text = Function::new(
-        "daybook_text",
-        Signature::any(1, Volatility::Immutable),
-        |_, _| Ok(text_field()),
-        |args, _| {
-            let array = args.args[0].to_array(args.number_rows)?;
-            Ok(ColumnarValue::Array(Arc::new(texts(&array)?)))
-        },
-    )
-    .simplified(|mut arguments, info| {
-        let is_text = info.get_data_type(&arguments[0])? == DataType::Utf8;
-        Ok(match arguments.pop() {
-            Some(argument) if is_text => ExprSimplifyResult::Simplified(argument),
-            argument => ExprSimplifyResult::Original(argument.into_iter().collect()),
-        })
-    });
     vec![
-        text.build(),
+        to_text(),
+        cast_to_text(AS_VARCHAR),
         Function::new(
             "like_escape",
             Signature::string(2, Volatility::Immutable),
@@ -66,6 +54,27 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
         over_text("quote_ident", |args, _| each_text(&args, quote_ident)),
         over_text("quote_literal", |args, _| each_text(&args, quote_literal)),
     ]
+}
+
+/// `daybook_text`. Its result has no annotations, and the optimizer removes it if its argument is a text.
+pub fn to_text() -> Arc<ScalarUDF> {
+    cast_to_text("daybook_text")
+}
+
+fn cast_to_text(name: &'static str) -> Arc<ScalarUDF> {
+    let call: Call = |args, _| {
+        let array = args.args[0].to_array(args.number_rows)?;
+        Ok(ColumnarValue::Array(Arc::new(texts(&array)?)))
+    };
+    let function = Function::new(name, Signature::any(1, Volatility::Immutable), |_, _| Ok(text_field()), call);
+    let function = function.simplified(|mut arguments, info| {
+        let is_text = info.get_data_type(&arguments[0])? == DataType::Utf8;
+        Ok(match arguments.pop() {
+            Some(argument) if is_text => ExprSimplifyResult::Simplified(argument),
+            argument => ExprSimplifyResult::Original(argument.into_iter().collect()),
+        })
+    });
+    function.build()
 }
 
 pub(super) fn text_field() -> FieldRef {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use datafusion::arrow::datatypes::{DataType, FieldRef, Schema};
+use datafusion::arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
 use datafusion::arrow::temporal_conversions::timestamp_ms_to_datetime;
 use datafusion::catalog::TableProvider;
 use datafusion::common::config::Dialect;
@@ -222,7 +222,7 @@ impl QueryContext {
             .and_then(|plan| subquery_order::preserve(plan, destination))
             .and_then(in_subqueries::respect_nulls)
             .and_then(except_intersect::count_equal_rows)
-            .and_then(|plan| typing::assign(plan, destination, &self.settings.time_zone))
+            .and_then(|plan| typing::assign(plan, destination, &self.settings.time_zone, Some(&*self.names)))
             .and_then(|plan| crate::enum_orders::insert(plan, &*self.names, is_maintained))
             .and_then(|plan| grouping.map(|()| plan))
             .and_then(|plan| as_of_joins::replace(plan, &*self.names))
@@ -259,6 +259,11 @@ impl QueryContext {
     pub fn field_of(&self, sql_type: &SqlType) -> Result<FieldRef, SqlError> {
         let plan = self.plan(&format!("SELECT CAST(NULL AS {sql_type}) AS value"))?;
         Ok(typing::for_planner(plan.schema().field(0)))
+    }
+
+    /// The columns of a plan that is not optimized yet, each with its collation. A relation that stores the result keeps them.
+    pub fn collated_columns(&self, plan: &LogicalPlan) -> Result<SchemaRef, SqlError> {
+        typing::collated_columns(plan, &*self.names).map_err(to_sql_error)
     }
 
     /// The optimized plan of the text of one SELECT.

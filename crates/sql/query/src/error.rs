@@ -162,6 +162,9 @@ fn from_arrow(error: &ArrowError) -> SqlError {
 }
 
 fn cast(message: &str) -> SqlError {
+    if let Some(error) = integer_out_of_range(message) {
+        return error;
+    }
     let lower = message.to_lowercase();
     if lower.contains("overflow") || lower.contains("out of range") || lower.contains("too large") {
         return SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message);
@@ -174,6 +177,18 @@ fn cast(message: &str) -> SqlError {
         return SqlError::new(sqlstate::INVALID_DATETIME_FORMAT, message);
     }
     SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message)
+}
+
+/// Arrow has the same message for an integer that is too large and for a text that is not an integer.
+fn integer_out_of_range(message: &str) -> Option<SqlError> {
+    let (text, to) = message.strip_prefix("Cannot cast string '")?.rsplit_once("' to value of ")?;
+    let to = to.strip_suffix(" type").filter(|to| matches!(*to, "smallint" | "integer" | "bigint"))?;
+    let number = text.trim_ascii();
+    let digits = number.strip_prefix(['+', '-']).unwrap_or(number);
+
+    let is_integer = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    let message = format!("value \"{text}\" is out of range for type {to}");
+    is_integer.then(|| SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message))
 }
 
 fn from_plan(message: &str) -> SqlError {

@@ -8,7 +8,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{Expr, Function};
 use daybook_text::PresentColumn;
-use daybook_value::{EnumName, EnumOrder, EnumType};
+use daybook_value::{EnumName, EnumOrder, EnumType, Locale};
 
 use crate::{CreateFunction, FileCall, Finality, RowFilter, SqlError, StoredQuery, WatermarkKey};
 
@@ -52,6 +52,11 @@ pub trait Names: Debug + Send + Sync {
 
     /// The present order of a captured enum, for a plan that sorts by it.
     fn enum_order(&self, _name: &EnumName) -> Option<EnumOrder> {
+        None
+    }
+
+    /// The default collation of the database from which the rows of a table or a view come. `None` for other relations.
+    fn default_locale(&self, _table: &dyn TableProvider) -> Option<Locale> {
         None
     }
 

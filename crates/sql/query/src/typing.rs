@@ -28,6 +28,7 @@ mod set_operations;
 mod stand_in;
 mod times;
 mod uuids;
+mod varchar;
 
 use std::sync::Arc;
 
@@ -41,25 +42,32 @@ use datafusion::logical_expr::{
     Distinct, Expr, Join, LogicalPlan, LogicalPlanBuilder, Subquery, TableScan, TableSource, Union,
 };
 
+use crate::Names;
 use crate::correlated_subqueries::is_correlated;
 use crate::subquery_order::Destination;
 use crate::walk::plan::{has_node, on_expr, on_plan, transform_expr};
-pub use collation::collated_columns;
+pub(crate) use collation::collated_columns;
 pub(crate) use keys::needs_key;
 use keys::{comparable, key, order_keys};
 use numbers::narrowed;
 pub(crate) use numbers::{element, is_untyped, with_element};
-pub(crate) use padded_char::COMPARED_VARCHAR;
+pub use padded_char::is_char_field;
 use projection::{named, project};
 pub(crate) use stand_in::{for_planner, original, source};
+pub(crate) use varchar::COMPARED_VARCHAR;
 
-/// Must run once, on a plan into which all views have been expanded.
-pub(crate) fn assign(plan: LogicalPlan, destination: Destination, time_zone: &str) -> Result<LogicalPlan> {
+/// Must run once, on a plan into which all views have been expanded. Without `names`, it must read no relation.
+pub(crate) fn assign(
+    plan: LogicalPlan,
+    destination: Destination,
+    time_zone: &str,
+    names: Option<&dyn Names>,
+) -> Result<LogicalPlan> {
     let is_catalog =
         |node: &LogicalPlan| matches!(node, LogicalPlan::TableScan(scan) if scan.table_name.table().starts_with("pg_"));
     let is_strict = matches!(destination, Destination::Client) && !has_node(&plan, is_catalog);
     let mut typing = Typing { is_strict, time_zone: time_zone.to_owned(), ..Typing::default() };
-    collation::apply(typing.plan(plan)?, destination)
+    collation::apply(typing.plan(plan)?, destination, names)
 }
 
 /// The names of the columns to which `USING` or `NATURAL` gives a wider type than that of the side that has their value.
@@ -127,7 +135,10 @@ impl Typing {
         }
         match node {
             LogicalPlan::Projection(own) => {
-                project(own.input, own.expr.into_iter().map(narrowed).collect(), own.schema.columns())
+                let names = own.schema.columns();
+                let values = own.expr.into_iter().map(narrowed).zip(&names);
+                let values = values.map(|(value, name)| varchar::annotated(value, name, &schema)).collect();
+                project(own.input, values, names)
             }
             LogicalPlan::Aggregate(aggregate) => grouping::aggregate(aggregate),
             LogicalPlan::Window(window) => grouping::window(window),
@@ -209,6 +220,7 @@ impl Typing {
             }
             let mut both = [(left, &**join.left.schema()), (right, &**join.right.schema())];
             self.read_alike(&mut both)?;
+            varchar::read_as_chars(&mut both);
             comparable(&mut both)?;
         }
         // DataFusion requires the keys of USING to be columns.
@@ -259,7 +271,7 @@ impl Typing {
 
     /// The operands and subqueries of `part` already have their final types.
     fn part(&self, part: Expr, schema: &DFSchemaRef) -> Result<Expr> {
-        let mut part = padded_char::resolve_varchars(part, schema)?;
+        let mut part = varchar::resolve(part, schema)?;
         if collation::is_clause(&part) {
             return Ok(part);
         }

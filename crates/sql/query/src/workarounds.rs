@@ -16,6 +16,7 @@ pub(crate) mod in_subqueries;
 pub(crate) mod late_projections;
 pub(crate) mod nested_keys;
 pub(crate) mod range_frames;
+pub(crate) mod recursive_annotations;
 pub(crate) mod removed_rules;
 pub(crate) mod repeated_sort_keys;
 pub(crate) mod restricted_rules;

@@ -55,7 +55,7 @@ pub use json_shape::JsonShape;
 pub use jsonb::{JSON_NESTING_MAX, Json, JsonKey, JsonText, write_json_string};
 pub use number::decimal_text;
 pub use numeric::{NUMERIC, Numeric, NumericError, NumericSum, Rounding, SmallNumeric};
-pub use pg_type::{PG_TYPE_KEY, data_type_of, type_modifier, type_of_field, type_size};
+pub use pg_type::{PG_TYPE_KEY, VARCHAR_KEY, data_type_of, type_modifier, type_of_field, type_size};
 pub use row_json::{JsonRows, JsonStyle, write_json};
 pub use text::{uuid_text, write_text};
 pub use time_input::{date_of_text, time_of_text, timestamp_of_text};

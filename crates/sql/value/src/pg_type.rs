@@ -7,6 +7,8 @@ use postgres_types::{Kind, Type};
 
 /// The field metadata key that refines the Arrow type.
 pub const PG_TYPE_KEY: &str = "pg_type";
+/// The field metadata key that marks a `varchar`. It differs from `text` only when it is compared with a `char(n)`.
+pub const VARCHAR_KEY: &str = "varchar";
 
 /// Looks up a type with no Arrow equivalent by its name in the field metadata.
 fn marked_type(name: &str) -> Option<Type> {

@@ -3,7 +3,9 @@
 use daybook_connector_statements::source::{DatabaseSource, KnownDifference};
 use daybook_value::Locale;
 
+use crate::source::CaptureError;
 use crate::source::catalog::{CatalogColumn, CatalogTable};
+use crate::source::connection::Connection;
 
 /// An expression for the collation of the attribute `a`, in the form that [`Locale::named`] reads. A type without a
 /// collation, such as `jsonb`, gets that of the database, because the texts that are made of its values have it.
@@ -24,6 +26,12 @@ pub(crate) const LOCALE_OF_ATTRIBUTE: &str = "CASE
               ELSE db ->> 'datcollate' END
      FROM (SELECT to_jsonb(own) AS db FROM pg_catalog.pg_database own WHERE own.datname = current_database()) AS found)
   END";
+
+/// The name that the default collation of the database gets in Daybook. `None` if it sorts by bytes.
+pub(crate) fn of_database(connection: &mut Connection) -> Result<Option<String>, CaptureError> {
+    let name = connection.value(&format!("SELECT {LOCALE_OF_ATTRIBUTE} FROM (SELECT 0 AS attcollation) AS a"))?;
+    Ok(name.map(|name| Locale::nearest(&name).name().to_owned()))
+}
 
 impl CatalogColumn {
     /// The name of the collation that the column gets in Daybook, where it has `sql_type`.

@@ -160,6 +160,11 @@ impl Types {
         })
     }
 
+    /// Whether the column, or each of its elements, is a `varchar` or a domain over it.
+    pub fn is_varchar(&self, column: &CatalogColumn) -> bool {
+        self.innermost(column).is_some_and(|found| found.name == "varchar")
+    }
+
     /// The oid of each label. Empty unless the column has an enum.
     pub fn label_ids(&self, column: &CatalogColumn) -> BTreeMap<String, u32> {
         self.labels(column).iter().map(|(label, id, _)| (label.clone(), *id)).collect()

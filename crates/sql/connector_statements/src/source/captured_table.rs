@@ -38,6 +38,9 @@ pub struct CapturedTable {
     /// If the upstream table has no usable replica identity: why only its inserts are captured, and the remedy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity_problem: Option<String>,
+    /// See [`UpstreamTable::default_collation`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_collation: Option<String>,
     #[serde(default)]
     pub lag: TableLag,
     /// That of the source.
@@ -111,6 +114,7 @@ impl CapturedTable {
             oid: table.oid,
             is_missing: false,
             identity_problem: table.identity_problem(),
+            default_collation: table.default_collation.clone(),
             lag: TableLag::default(),
             format: None,
             subject: None,
@@ -214,6 +218,7 @@ impl CapturedTable {
             oid: table.oid,
             is_missing: false,
             identity_problem: table.identity_problem(),
+            default_collation: table.default_collation.clone(),
             topic: table.topic.clone(),
             topic_id: history.topic,
             subject: self.subject.clone().filter(|_| self.topic == table.topic),
@@ -290,7 +295,7 @@ impl CapturedColumn {
         self.predecessors.clone_from(&old.predecessors);
         self.successor_since = old.successor_since;
 
-        let has_same_type = without_labels(&self.upstream.sql_type) == without_labels(&old.upstream.sql_type);
+        let has_same_type = type_of_values(&self.upstream.sql_type) == type_of_values(&old.upstream.sql_type);
         self.values_from = old.values_from.filter(|_| has_same_type && self.missing_value == old.missing_value);
         self.find_lost_labels(old);
         self.keep_ranks(old);
@@ -322,8 +327,11 @@ impl CapturedColumn {
     }
 }
 
-/// A new label of an enum changes no value.
-fn without_labels(sql_type: &str) -> String {
+/// A new label of an enum changes no value, and neither does a change between `varchar` and `text`.
+fn type_of_values(sql_type: &str) -> String {
+    if sql_type == "VARCHAR" {
+        return "TEXT".to_owned();
+    }
     if let Some((collated, _)) = sql_type.split_once(" ENUM (").filter(|_| sql_type.starts_with(COLLATED)) {
         return format!("{collated} UNORDERED");
     }

@@ -4,6 +4,7 @@ use datafusion::sql::sqlparser::ast::{
     Array, ArrayElemTypeDef, BinaryOperator, CastKind, CharacterLength, DataType, Expr, Ident, Parens, Value,
     ValueWithSpan,
 };
+use daybook_function::AS_VARCHAR;
 
 use crate::SqlError;
 use crate::build::call;
@@ -68,6 +69,7 @@ pub(super) fn mark_compared_varchars(test: &mut Expr) {
 
     let operands = match test {
         Expr::BinaryOp { left, op: Eq | NotEq | Lt | LtEq | Gt | GtEq, right } => vec![&mut **left, &mut **right],
+        Expr::IsDistinctFrom(left, right) | Expr::IsNotDistinctFrom(left, right) => vec![&mut **left, &mut **right],
         Expr::Between { low, high, .. } => vec![&mut **low, &mut **high],
         Expr::InList { list, .. } => list.iter_mut().collect(),
         _ => return,
@@ -123,7 +125,7 @@ fn rewrite(expr: &mut Expr) {
         if is_padded {
             *expr = call("daybook_char", vec![call("rpad", vec![text, length.clone()]), length]);
         } else {
-            **inner = call("left", vec![text, length]);
+            **inner = marked_if_varchar(call("left", vec![text, length]), data_type);
         }
         return;
     }
@@ -138,8 +140,13 @@ fn rewrite(expr: &mut Expr) {
         **inner = super::synonyms::cast((**inner).clone(), DataType::IntUnsigned(None));
     } else if is_text(data_type) {
         let argument = std::mem::replace(&mut **inner, Expr::value(Value::Null));
-        **inner = call("daybook_text", vec![argument]);
+        **inner = marked_if_varchar(call("daybook_text", vec![argument]), data_type);
     }
+}
+
+fn marked_if_varchar(text: Expr, data_type: &DataType) -> Expr {
+    let is_varchar = matches!(data_type, DataType::Varchar(_) | DataType::CharacterVarying(_));
+    if is_varchar { call(AS_VARCHAR, vec![text]) } else { text }
 }
 
 /// In VALUES, a string takes the type of a cast in the same column of another row: `VALUES ('{}'::jsonb), ('[]')`. It is not

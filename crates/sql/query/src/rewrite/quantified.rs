@@ -28,7 +28,9 @@ pub(super) fn by_elements(expr: &mut Expr) -> Result<(), SqlError> {
     let is_all = matches!(expr, Expr::AllOp { .. });
     let (connective, tests): (_, Vec<_>) = match &*expr {
         Expr::AnyOp { left, compare_op, right, .. } | Expr::AllOp { left, compare_op, right } => {
-            let Some(list) = elements(right)? else { return Ok(()) };
+            // A NULL array has the same result as one whose only element is NULL.
+            let of_null = is_null(right).then(|| vec![(**right).clone()]);
+            let Some(list) = elements(right)?.or(of_null) else { return Ok(()) };
             if matches!(compare_op, Eq | NotEq | Lt | LtEq | Gt | GtEq) && needs_common_type(left, &list) {
                 let first = vec![text(&compare_op.to_string()), Expr::value(Value::Boolean(is_all)), (**left).clone()];
                 *expr = call(QUANTIFIED, [first, list].concat());
@@ -65,11 +67,14 @@ pub(super) fn by_elements(expr: &mut Expr) -> Result<(), SqlError> {
 /// Whether the typing pass must give the elements one type. Strings take the type of `value` instead, and the planner
 /// infers the type of a parameter only from a comparison.
 fn needs_common_type(value: &Expr, list: &[Expr]) -> bool {
-    let is_null = |item: &Expr| matches!(item, Expr::Value(own) if own.value == Value::Null);
     let is_parameter = |item: &Expr| matches!(item, Expr::Value(own) if matches!(own.value, Value::Placeholder(_)));
     list.len() > 1
         && !list.iter().all(|item| string(item).is_some() || is_null(item))
         && !list.iter().chain([value]).any(|item| is_parameter(item) || columns(item).is_some())
+}
+
+fn is_null(value: &Expr) -> bool {
+    matches!(value, Expr::Value(own) if own.value == Value::Null)
 }
 
 pub(super) fn elements(value: &Expr) -> Result<Option<Vec<Expr>>, SqlError> {

@@ -216,7 +216,8 @@ fn percentile(name: &str, args: &mut [Expr], schema: &DFSchema) -> Result<()> {
 
 /// Whether `value` is a text without the annotation of another type.
 fn is_plain_text(value: &Expr, schema: &DFSchema) -> bool {
-    value.to_field(schema).is_ok_and(|(_, field)| *field.data_type() == Utf8 && field.metadata().is_empty())
+    let is_plain = |key: &String| key == daybook_value::VARCHAR_KEY;
+    value.to_field(schema).is_ok_and(|(_, field)| *field.data_type() == Utf8 && field.metadata().keys().all(is_plain))
 }
 
 /// Converts a `numeric`, which Arrow would take for a string of bytes.

@@ -10,6 +10,9 @@
 //! Texts are equal exactly if their bytes are, so joins, groups and lookups need no key. Only the fields of scans say which
 //! collation they have. `derivation` computes that of every other value, because DataFusion often loses annotations.
 //!
+//! A text that is computed from no other text, such as `to_char(day, 'Month')`, has the default collation of the tables
+//! below its node.
+//!
 //! The pass runs on a typed plan. Invariant: each node keeps the names and the types of its columns.
 
 mod calls;
@@ -21,6 +24,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, Result};
+use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::expr::SetComparison;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Distinct, DistinctOn, Expr, LogicalPlan, LogicalPlanBuilder, Operator, SortExpr};
@@ -28,30 +32,34 @@ use daybook_function::{COLLATE, collation_key, failure, text_of_collation_key};
 use daybook_text::sqlstate;
 use daybook_value::Locale;
 
-use self::derivation::{Columns, Scopes, has_own_order, is_sorted_as_text, named_locale};
+use self::derivation::{Columns, Scopes, can_have_locale, has_own_order, has_text, is_sorted_as_text, named_locale};
+use super::numbers::type_of;
+use super::original;
+use crate::Names;
 use crate::subquery_order::Destination;
 use crate::walk::plan::{columns, has_node, on_expr, on_plan, transform_expr};
 
 /// The order of the results of these calls follows from the order of the texts in their argument.
 const KEEPING_ORDER: [&str; 3] = ["array_max", "array_min", "sort_key"];
 
-pub(super) fn apply(plan: LogicalPlan, destination: Destination) -> Result<LogicalPlan> {
-    if !has_node(&plan, has_collation) {
-        return Ok(plan);
-    }
-
+pub(super) fn apply(plan: LogicalPlan, destination: Destination, names: Option<&dyn Names>) -> Result<LogicalPlan> {
     let is_maintained = matches!(destination, Destination::MaterializedView);
-    Ok(Pass { scopes: Scopes::default(), is_maintained }.plan(plan)?.0)
+    match Pass::needed_for(&plan, is_maintained, names)? {
+        Some(mut pass) => Ok(pass.plan(plan)?.0),
+        None => Ok(plan),
+    }
 }
 
-/// The columns of a plan that is not optimized yet, each with its collation. A relation that stores the result keeps them.
-pub fn collated_columns(plan: &LogicalPlan) -> Result<SchemaRef> {
-    if !has_node(plan, has_collation) {
+/// See [`crate::QueryContext::collated_columns`].
+pub(crate) fn collated_columns(plan: &LogicalPlan, names: &dyn Names) -> Result<SchemaRef> {
+    let Some(mut pass) = Pass::needed_for(plan, true, Some(names))? else {
         return Ok(Arc::clone(plan.schema().inner()));
-    }
+    };
 
-    let (_, result) = Pass { scopes: Scopes::default(), is_maintained: true }.plan(plan.clone())?;
+    let (_, result) = pass.plan(plan.clone())?;
+    let default = pass.default_for(&result);
     let fields = plan.schema().fields().iter().zip(result.locales);
+    let fields = fields.map(|(field, locale)| (field, locale.or(default.filter(|_| can_have_locale(field)))));
     let fields = fields.map(|(field, locale)| Locale::annotate(locale, Field::clone(field)));
     Ok(Arc::new(Schema::new(Vec::from_iter(fields))))
 }
@@ -61,12 +69,28 @@ pub(super) fn is_clause(value: &Expr) -> bool {
     matches!(value, Expr::ScalarFunction(call) if call.name() == COLLATE)
 }
 
-struct Pass {
+struct Pass<'a> {
     scopes: Scopes,
     is_maintained: bool,
+    names: Option<&'a dyn Names>,
+    /// The default collation of the whole query, for a node that reads no table.
+    default: Option<Locale>,
 }
 
-impl Pass {
+impl<'a> Pass<'a> {
+    /// `None` if all texts of `plan` are sorted by their bytes.
+    fn needed_for(plan: &LogicalPlan, is_maintained: bool, names: Option<&'a dyn Names>) -> Result<Option<Self>> {
+        let mut defaults = Vec::new();
+        plan.apply_with_subqueries(|node| {
+            defaults.extend(default_of_scan(node, names));
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+
+        let is_needed = defaults.iter().any(|own| *own != Locale::Bytes) || has_node(plan, has_collation);
+        let default = Locale::common_default(defaults);
+        Ok(is_needed.then(|| Self { scopes: Scopes::default(), is_maintained, names, default }))
+    }
+
     fn plan(&mut self, plan: LogicalPlan) -> Result<(LogicalPlan, Columns)> {
         let (node, inputs) = self.inputs(plan)?;
         let input = Columns::by_name(Arc::new(merge_schema(&node.inputs())), &inputs);
@@ -74,7 +98,8 @@ impl Pass {
         let output = self.scopes.of_node(&node, &inputs, &input);
 
         let node = calls::by_keys(node, &|value| self.locale_for_order(&[value], &input))?;
-        let output = Columns::by_name(Arc::clone(node.schema()), &[output]);
+        let default = default_of_scan(&node, self.names).or(input.default);
+        let output = Columns { default, ..Columns::by_name(Arc::clone(node.schema()), &[output]) };
         Ok((node, output))
     }
 
@@ -194,9 +219,10 @@ impl Pass {
         let rows = Arc::clone(&test.subquery.subquery);
         let Some(item) = columns(&rows).into_iter().next() else { return Ok(()) };
         let derived = self.scopes.of(&test.expr, input).max(self.scopes.of_subquery(&rows));
+        let locale = derived.map(|derived| derived.locale).or_else(|| self.default_of(&[&*test.expr], input));
         let are_texts = is_sorted_as_text(&test.expr, &input.schema) && is_sorted_as_text(&item, rows.schema());
 
-        if let Some(locale) = derived.map(|derived| derived.locale).filter(|own| *own != Locale::Bytes && are_texts) {
+        if let Some(locale) = locale.filter(|own| *own != Locale::Bytes && are_texts) {
             *test.expr = collation_key(take(&mut test.expr), locale);
             let keys =
                 LogicalPlanBuilder::from(rows).project([collation_key(item, locale).alias("daybook_collated")])?;
@@ -222,10 +248,26 @@ impl Pass {
     }
 
     fn locale_for_order(&self, values: &[&Expr], input: &Columns) -> Option<Locale> {
-        let locale = values.iter().filter_map(|value| self.scopes.of(value, input)).max()?.locale;
+        let derived = values.iter().filter_map(|value| self.scopes.of(value, input)).max();
+        let locale = derived.map(|derived| derived.locale).or_else(|| self.default_of(values, input))?;
         (locale != Locale::Bytes && values.iter().all(|value| is_sorted_as_text(value, &input.schema)))
             .then_some(locale)
     }
+
+    /// The collation of values that have none of their own. `None` if they are not texts, or are sorted by bytes.
+    fn default_of(&self, values: &[&Expr], input: &Columns) -> Option<Locale> {
+        self.default_for(input).filter(|_| values.iter().any(|value| has_text(&type_of(value, &input.schema))))
+    }
+
+    fn default_for(&self, columns: &Columns) -> Option<Locale> {
+        columns.default.or(self.default).filter(|own| *own != Locale::Bytes)
+    }
+}
+
+fn default_of_scan(node: &LogicalPlan, names: Option<&dyn Names>) -> Option<Locale> {
+    let LogicalPlan::TableScan(scan) = node else { return None };
+    let source = original(&*scan.source).unwrap_or_else(|| Arc::clone(&scan.source));
+    names?.default_locale(&*source_as_provider(&source).ok()?)
 }
 
 fn has_collation(node: &LogicalPlan) -> bool {

@@ -19,7 +19,7 @@ use super::numbers::{
     operands, type_of,
 };
 use super::repeated::check_repeatable;
-use super::{calls, element, parameters, with_element};
+use super::{calls, element, parameters, varchar, with_element};
 use crate::typing::constants::is_comparison;
 use crate::walk::plan::columns;
 
@@ -154,6 +154,7 @@ fn read_arrays(alternatives: &mut [Operand<'_>]) -> Result<()> {
 fn with_subquery(value: &mut Expr, subquery: &mut Subquery, schema: &DFSchema) -> Result<()> {
     let [item] = &mut columns(&subquery.subquery)[..] else { return Ok(()) };
     let mut both = [(value, schema), (&mut *item, &**subquery.subquery.schema())];
+    varchar::read_as_chars(&mut both);
     // The analyzer's own cast would have the name of the column, which a correlated condition may also need.
     if let Some(kinds) = number_types(&mut both)? {
         convert_all(&mut both, &for_operator(&kinds))?;

@@ -1,15 +1,14 @@
 //! `char(n)`: text that is padded with spaces, which comparisons and most functions ignore.
 
-use datafusion::arrow::datatypes::DataType;
+use datafusion::arrow::datatypes::Field;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::functions::string::rtrim;
-use datafusion::logical_expr::{Expr, ExprSchemable, cast};
+use datafusion::logical_expr::{Expr, ExprSchemable};
 use daybook_function::{PADDED_KEY, failure, overloaded};
 use daybook_text::sqlstate;
 use daybook_value::Comparison;
 
-use super::compared_text::of;
 use super::numbers::{is_untyped, type_of};
 use crate::typing::constants::is_comparison;
 use crate::walk::plan::on_expr;
@@ -29,33 +28,11 @@ const UNTRIMMED: [&str; 9] = [
 /// These would return a padded value without its type.
 const CHOOSING: [&str; 5] = ["coalesce", "greatest", "least", "make_array", "nullif"];
 
-/// The name of the type, and of its field, in a cast like that of `code = $1::varchar`, which ORMs write for every string.
-/// The planner has one type for `varchar` and `text`, but a `char(n)` ignores the trailing spaces of only the first.
-pub(crate) const COMPARED_VARCHAR: &str = "daybook_varchar";
-
-/// Removes the casts to [`COMPARED_VARCHAR`] from the operands of `expr`. Beside a `char(n)`, such an operand takes that type
-/// as any constant does. Elsewhere it becomes a `text`.
-pub(super) fn resolve_varchars(expr: Expr, schema: &DFSchema) -> Result<Expr> {
-    let is_varchar = |operand: &Expr| matches!(operand, Expr::Cast(own) if own.field.name() == COMPARED_VARCHAR);
-    let is_char = |operand: &Expr| is_padded(operand, schema) || of(operand, schema) == Some(Comparison::Char);
-    let has_operand = |test: &dyn Fn(&Expr) -> bool| {
-        let stop_if =
-            |operand: &Expr| if test(operand) { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue };
-        expr.apply_children(|operand| Ok(stop_if(operand))).map(|end| end == TreeNodeRecursion::Stop)
-    };
-    if !has_operand(&is_varchar)? {
-        return Ok(expr);
-    }
-
-    let has_char = has_operand(&is_char)?;
-    let resolved = expr.map_children(on_expr(&mut |operand| {
-        Ok(Transformed::yes(match operand {
-            Expr::Cast(own) if own.field.name() == COMPARED_VARCHAR && has_char => *own.expr,
-            Expr::Cast(own) if own.field.name() == COMPARED_VARCHAR => cast(*own.expr, DataType::Utf8),
-            other => other,
-        }))
-    }))?;
-    Ok(resolved.data)
+/// Whether a column of a result is a `char(n)`.
+pub fn is_char_field(field: &Field) -> bool {
+    let has_padding =
+        field.metadata().contains_key(PADDED_KEY) || Comparison::of_field(field) == Some(Comparison::Char);
+    has_padding && field.data_type().is_string()
 }
 
 /// Removes the padding from those operands of `expr` from which PostgreSQL removes it.
@@ -116,7 +93,7 @@ fn is_any_padded(schema: &DFSchema) -> bool {
     schema.fields().iter().any(|field| field.metadata().contains_key(PADDED_KEY))
 }
 
-fn is_padded(value: &Expr, schema: &DFSchema) -> bool {
+pub(super) fn is_padded(value: &Expr, schema: &DFSchema) -> bool {
     length(value, schema).is_some()
 }
 

@@ -1,4 +1,5 @@
-//! DataFusion's planner accepts arithmetic only on Arrow's number types, so it sees `numeric` as a decimal.
+//! DataFusion's planner accepts arithmetic only on Arrow's number types, so it sees `numeric` as a decimal. It also refuses
+//! `VALUES` whose rows have different annotations, so it sees `varchar` as `text`.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::TableSource;
 use daybook_function::STAND_IN;
-use daybook_value::NUMERIC;
+use daybook_value::{NUMERIC, VARCHAR_KEY};
 
 use super::{element, with_element};
 
@@ -23,11 +24,17 @@ impl TableSource for Disguised {
 /// A relation as the planner must see it.
 pub(crate) fn source(relation: Arc<dyn TableProvider>) -> Arc<dyn TableSource> {
     let source = provider_as_source(relation);
-    let has_numerics = source.schema().fields().iter().any(|field| *element(field.data_type()) == NUMERIC);
-    if has_numerics && source.get_logical_plan().is_none() { Arc::new(Disguised(source)) } else { source }
+    let is_changed = |field: &FieldRef| *element(field.data_type()) == NUMERIC || is_varchar(field);
+    let has_changes = source.schema().fields().iter().any(is_changed);
+    if has_changes && source.get_logical_plan().is_none() { Arc::new(Disguised(source)) } else { source }
 }
 
 pub(crate) fn for_planner(field: &FieldRef) -> FieldRef {
+    if is_varchar(field) {
+        let mut metadata = field.metadata().clone();
+        metadata.remove(VARCHAR_KEY);
+        return Arc::new(field.as_ref().clone().with_metadata(metadata));
+    }
     if *element(field.data_type()) != NUMERIC {
         return Arc::clone(field);
     }
@@ -37,4 +44,8 @@ pub(crate) fn for_planner(field: &FieldRef) -> FieldRef {
 /// The relation with its real types, if [`source`] has changed them.
 pub(crate) fn original(source: &dyn TableSource) -> Option<Arc<dyn TableSource>> {
     (source as &dyn Any).downcast_ref::<Disguised>().map(|source| Arc::clone(&source.0))
+}
+
+fn is_varchar(field: &FieldRef) -> bool {
+    field.metadata().contains_key(VARCHAR_KEY)
 }

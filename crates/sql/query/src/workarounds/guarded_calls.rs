@@ -68,6 +68,7 @@ const FALLIBLE: &[&str] = &[
     "daybook_single_row",
     "pg_cancel_backend",
     "pg_terminate_backend",
+    "pg_stat_statements_reset",
 ];
 /// Conditions are copied into every call, so their number and size are limited.
 const GUARDS_MAX: usize = 16;

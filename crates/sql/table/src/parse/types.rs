@@ -131,6 +131,10 @@ pub(super) fn read_unit(cursor: &mut TokenCursor<'_>, column: &mut Column) -> Re
     Ok(())
 }
 
+pub(super) fn is_varchar(sql: &SqlType) -> bool {
+    matches!(sql, SqlType::Varchar(_) | SqlType::CharacterVarying(_) | SqlType::CharVarying(_))
+}
+
 pub(super) fn modifier(sql: &SqlType) -> Option<u32> {
     match sql {
         SqlType::Varchar(length) | SqlType::CharacterVarying(length) | SqlType::CharVarying(length) => match length {

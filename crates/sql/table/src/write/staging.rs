@@ -89,7 +89,8 @@ impl Staging {
 impl Drop for Staging {
     fn drop(&mut self) {
         let topics = self.topics.iter().map(|topic| topic.id).collect();
-        self.runtime.spawn(clean_up(self.shard.clone(), self.id.clone(), topics));
+        // The session can have released its advisory locks by then.
+        self.runtime.spawn(clean_up(self.shard.holding(None), self.id.clone(), topics));
     }
 }
 

@@ -80,6 +80,11 @@ impl Locale {
         Self::named(name).or_else(|| Self::named(&without_options)).unwrap_or(Self::English)
     }
 
+    /// The default collation of a query that reads tables with these defaults. If they differ, it sorts by bytes.
+    pub fn common_default(defaults: impl IntoIterator<Item = Self>) -> Option<Self> {
+        defaults.into_iter().reduce(|one, other| if one == other { one } else { Self::Bytes })
+    }
+
     pub fn name(&self) -> &str {
         match self {
             Self::English => "en_US",

@@ -28,6 +28,7 @@ fn upstream(columns: &[(u32, &str)]) -> UpstreamTable {
         lacks_columns: false,
         warning: None,
         lacks_identity: false,
+        default_collation: None,
     }
 }
 

@@ -220,7 +220,8 @@ impl Operands<'_> {
 
         let plan = LogicalPlanBuilder::empty(true).project([cast(value.clone(), data_type)]).ok()?.build().ok()?;
         volatility::refuse(&plan).ok()?;
-        let plan = self.state.optimize(&typing::assign(plan, Destination::MaterializedView, self.zone).ok()?).ok()?;
+        let plan = typing::assign(plan, Destination::MaterializedView, self.zone, None).ok()?;
+        let plan = self.state.optimize(&plan).ok()?;
         plan.expressions().pop()?.unalias_nested().data.as_literal().cloned()
     }
 }

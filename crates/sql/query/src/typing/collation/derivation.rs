@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::DataType;
+use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, DFSchemaRef};
 use datafusion::datasource::cte_worktable::CteWorkTable;
@@ -35,6 +35,8 @@ const OF_KEY: Derived = Derived { is_explicit: true, locale: Locale::Bytes };
 pub(super) struct Columns {
     pub schema: DFSchemaRef,
     pub locales: Vec<Option<Locale>>,
+    /// The default collation of the tables from which they are computed.
+    pub default: Option<Locale>,
 }
 
 /// What an expression can read besides the input of its node.
@@ -54,7 +56,7 @@ impl Columns {
             [only] if only.schema.iter().eq(schema.iter()) => only.locales.clone(),
             _ => schema.columns().iter().map(|column| inputs.iter().find_map(|input| input.find(column))?).collect(),
         };
-        Self { schema, locales }
+        Self { schema, locales, default: Locale::common_default(inputs.iter().filter_map(|input| input.default)) }
     }
 
     /// `None` if the column does not exist, and `Some(None)` if it has no collation.
@@ -97,9 +99,9 @@ impl Scopes {
 
         assert_eq!(locales.len(), width, "each column of a node has one expression or input column");
         for (locale, field) in locales.iter_mut().zip(schema.fields()) {
-            *locale = locale.filter(|_| has_text(field.data_type()) && !is_annotated(field));
+            *locale = locale.filter(|_| can_have_locale(field));
         }
-        Columns { schema, locales }
+        Columns { schema, locales, default: input.default }
     }
 
     pub fn of(&self, value: &Expr, input: &Columns) -> Option<Derived> {
@@ -190,7 +192,11 @@ fn implicit(locale: Locale) -> Derived {
     Derived { is_explicit: false, locale }
 }
 
-fn has_text(kind: &DataType) -> bool {
+pub(super) fn can_have_locale(field: &Field) -> bool {
+    has_text(field.data_type()) && !is_annotated(field)
+}
+
+pub(super) fn has_text(kind: &DataType) -> bool {
     match kind {
         DataType::List(item) => has_text(item.data_type()),
         DataType::Struct(fields) => fields.iter().any(|field| has_text(field.data_type())),
