@@ -19,6 +19,7 @@ pub mod state_machine;
 
 mod access;
 mod acl;
+mod advisory_lock;
 mod append;
 mod apply_gate;
 mod batches;
@@ -65,6 +66,9 @@ pub use access::{
     ScramVerifier, SecretBytes, SetDecoyKey,
 };
 pub use acl::{Acl, AlterAcls, Operation, PatternType, Permission, ResourceType};
+pub use advisory_lock::{
+    ADVISORY_LOCK_EXPIRY_MS, AdvisoryLock, AdvisoryLockRefusal, CheckAdvisoryLocks, HoldAdvisoryLocks, LockHolder,
+};
 pub use append::{AppendBatch, AppendRefusal, Appended};
 pub use apply_gate::ApplyGate;
 pub use compaction::{CompactedTo, CompactionBounds, CompactionRefusal, ForgetAppends};
@@ -221,4 +225,8 @@ declare::commands! {
     181 "check_lease" CheckLease -> bool;
     190 "register_columns" RegisterColumns -> Result<daybook_types::TableVersion, ColumnsRefusal>;
     195 "forget_appends" ForgetAppends -> ();
+    /// The entry that granted the holder its first lock.
+    200 "hold_advisory_locks" HoldAdvisoryLocks -> Result<daybook_types::Lsn, AdvisoryLockRefusal>;
+    /// Whether the locks are still held.
+    201 "check_advisory_locks" CheckAdvisoryLocks -> bool;
 }

@@ -117,6 +117,8 @@ pub enum ProposeError {
          `daybook cluster promote`"
     )]
     ReadOnly,
+    #[error("the change was not made, because its session has lost its advisory locks; connect and take them again")]
+    LocksLost,
 }
 
 impl ProposeError {
@@ -129,7 +131,7 @@ impl ProposeError {
             | Self::Backlog { .. }
             | Self::TooFewReplicas { .. } => FaultKind::RetryLater,
             Self::NotLeader => FaultKind::Redirect,
-            Self::ReadOnly => FaultKind::Reject,
+            Self::ReadOnly | Self::LocksLost => FaultKind::Reject,
         }
     }
 }

@@ -26,7 +26,7 @@ pub(crate) fn of_propose(error: &ProposeError) -> ErrorCode {
             ErrorCode::KafkaStorageError
         }
         ProposeError::TooFewReplicas { .. } => ErrorCode::NotEnoughReplicas,
-        ProposeError::ReadOnly => ErrorCode::PolicyViolation,
+        ProposeError::ReadOnly | ProposeError::LocksLost => ErrorCode::PolicyViolation,
         // The write may have been applied. This code allows a retry, which is safe only for an idempotent producer.
         ProposeError::Unknown => ErrorCode::RequestTimedOut,
     }
@@ -48,7 +48,7 @@ pub(crate) fn of_propose_to_coordinator(error: &ProposeError) -> ErrorCode {
         | ProposeError::DiskFull
         | ProposeError::Backlog { .. }
         | ProposeError::TooFewReplicas { .. } => ErrorCode::CoordinatorNotAvailable,
-        ProposeError::ReadOnly => ErrorCode::PolicyViolation,
+        ProposeError::ReadOnly | ProposeError::LocksLost => ErrorCode::PolicyViolation,
         // Clients find the coordinator again and repeat the request. Some treat REQUEST_TIMED_OUT as fatal here.
         ProposeError::NotLeader | ProposeError::Unknown => ErrorCode::NotCoordinator,
     }

@@ -38,6 +38,8 @@ pub enum TableAction {
     },
     /// With the text of the constraint.
     AddCheck(String),
+    /// With the text of the constraint.
+    AddPrimaryKey(String),
     /// A unique index or constraint. Its name has no schema.
     AddUnique {
         name: Option<String>,
@@ -128,9 +130,13 @@ fn add_constraint(words: &mut TokenCursor<'_>) -> Result<TableAction, SqlError> 
             index: IndexDefinition::of_columns(&columns, IndexKind::Constraint),
         });
     }
+    if words.accept(&["PRIMARY", "KEY"]) {
+        words.parenthesized()?;
+        return Ok(TableAction::AddPrimaryKey(words.text_since(start).to_owned()));
+    }
     if !words.accept(&["CHECK"]) {
-        return Err(SqlError::unsupported("of the constraints, only CHECK and UNIQUE can be added to a table")
-            .with_hint("declare the PRIMARY KEY in CREATE TABLE")
+        return Err(SqlError::unsupported("only CHECK, UNIQUE and PRIMARY KEY constraints can be added to a table")
+            .with_hint("omit the constraint")
             .at(words.position()));
     }
 

@@ -13,6 +13,7 @@
 //!   conflict.
 //! - `sources.rs`, `mirrors.rs`: the steps of sources, and who may write to a captured or mirrored topic.
 //! - `sinks.rs`, `leases.rs`: the progress of sinks, and the fencing of members that no longer run them.
+//! - `advisory_locks.rs`: the locks of SQL sessions, and the fencing of sessions that have lost them.
 //! - `offsets_topic.rs`, `dead_letters.rs`: `__consumer_offsets`, and the dead letters of share groups.
 //! - `access.rs`, `schemas.rs`, `schema_marks.rs`: users and rules, and the schema registry.
 //! - `time.rs`, `watermarks.rs`, `clock_jumps.rs`: the clock of the log, watermarks, and expiry after a jump of the
@@ -24,6 +25,7 @@
 //! - `kind.rs`, `kinds.rs`, `stored.rs`, `checkpoint.rs`, `digest.rs`: what checkpoints store and what members compare.
 
 mod access;
+mod advisory_locks;
 mod append_lsns;
 mod as_of_history;
 mod change_counters;
@@ -62,6 +64,7 @@ mod transactions;
 mod watermarks;
 
 pub use crate::partition::{OrderProgress, PartitionLog, TransactionOutcome};
+pub use advisory_locks::StoredLockHolder;
 pub use append_lsns::APPEND_LSNS_MAX;
 pub use as_of_history::{ALL_EVENT_TOPICS, History, PastCut, Removal};
 pub use change_counters::{CLOCK_TOPIC, ChangeCounters, Metadata};

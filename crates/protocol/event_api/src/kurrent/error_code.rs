@@ -163,7 +163,7 @@ pub(crate) fn of_append(operation: &str, error: &AppendError) -> Status {
 
 pub(crate) fn of_propose(error: &ProposeError) -> Status {
     match error {
-        ProposeError::ReadOnly => Status::failed_precondition(error.to_string()),
+        ProposeError::ReadOnly | ProposeError::LocksLost => Status::failed_precondition(error.to_string()),
         // The protocol's status for an append with an unknown outcome.
         ProposeError::Unknown => Status::aborted(format!("Operation timed out: {error}")),
         ProposeError::Closed

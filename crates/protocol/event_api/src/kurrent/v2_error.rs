@@ -136,7 +136,7 @@ pub(super) fn of_propose(error: &ProposeError) -> Status {
         | ProposeError::NotLeader
         | ProposeError::Backlog { .. }
         | ProposeError::TooFewReplicas { .. } => (Code::Unavailable, ServerError::ServerNotReady),
-        ProposeError::ReadOnly => return Status::failed_precondition(error.to_string()),
+        ProposeError::ReadOnly | ProposeError::LocksLost => return Status::failed_precondition(error.to_string()),
         // The outcome is unknown.
         ProposeError::Unknown => (Code::DeadlineExceeded, ServerError::OperationTimeout),
     };

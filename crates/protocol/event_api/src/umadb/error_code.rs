@@ -50,7 +50,9 @@ pub(super) fn of_append(error: AppendError) -> Status {
         AppendError::Denied(error) => denied(&error),
         AppendError::Indexing { .. } => unavailable(error.to_string()),
         AppendError::Propose(ref cause) => match cause {
-            ProposeError::ReadOnly => status(Code::FailedPrecondition, ErrorType::Io, error.to_string()),
+            ProposeError::ReadOnly | ProposeError::LocksLost => {
+                status(Code::FailedPrecondition, ErrorType::Io, error.to_string())
+            }
             // The write may have been applied, so this must not look like a transport error, which clients retry.
             ProposeError::Unknown | ProposeError::Poisoned { .. } | ProposeError::DiskFull => {
                 status(Code::Internal, ErrorType::Io, error.to_string())

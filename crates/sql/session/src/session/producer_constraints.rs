@@ -41,7 +41,7 @@ impl Sql {
     pub async fn check_batch(&self, topic: &str, batch: &Bytes) -> Result<Option<(usize, SqlError)>, SqlError> {
         let account = Account::open(Owner::Statement { pid: 0, user: "(producers)".into(), socket: None });
         account.set_timeout(Some(TIMEOUT));
-        RunningStatement { account, text: Arc::default() }.run(pin!(self.shared.check_batch(topic, batch))).await
+        RunningStatement::new(account, Arc::default()).run(pin!(self.shared.check_batch(topic, batch))).await
     }
 }
 

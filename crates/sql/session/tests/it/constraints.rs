@@ -143,3 +143,17 @@ async fn a_reader_of_a_topic_cannot_stop_its_producers() {
     administrator.done("CREATE TABLE logs (n int) FROM TOPIC logs").await;
     assert_eq!(check(&node, "logs", &["{}"]).await, Ok(None));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_table_that_was_just_created_can_get_a_primary_key() {
+    let script = "
+        BEGIN; CREATE TABLE t (id serial, n int CHECK (n > 0)); ALTER TABLE t ADD CONSTRAINT t_pk PRIMARY KEY (id); COMMIT => COMMIT
+        INSERT INTO t (n) VALUES (5) RETURNING id => 1
+        INSERT INTO t VALUES (1, 6) => 23505
+        INSERT INTO t VALUES (2, 0) => 23514
+        BEGIN; CREATE TABLE u (id int); INSERT INTO u VALUES (1); ALTER TABLE u ADD PRIMARY KEY (id) => 0A000
+        ROLLBACK; BEGIN; CREATE TABLE u (id int); ALTER TABLE u ADD n int; ALTER TABLE u ADD PRIMARY KEY (id) => 0A000
+        ROLLBACK; CREATE TABLE u (id int) => CREATE TABLE
+        ALTER TABLE u ADD PRIMARY KEY (id) => 0A000";
+    run(&Node::start().await, script).await;
+}

@@ -27,6 +27,11 @@ impl CreateTable {
         self.with_item(constraint)?.with_named_checks()
     }
 
+    /// Returns the statement with the key that `constraint` declares. Fails if it has a key already.
+    pub fn with_primary_key(&self, constraint: &str) -> Result<Self, SqlError> {
+        self.with_item(constraint)
+    }
+
     /// Returns the statement with one `CHECK` constraint marked as valid. `at` is an index into the checks of the
     /// definition.
     pub fn with_validated_check(&self, at: usize) -> Result<Self, SqlError> {

@@ -16,6 +16,7 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::watch;
 
 use crate::access::AccessState;
+use crate::apply::advisory_locks::AdvisoryLocks;
 use crate::apply::append_lsns::AppendLsns;
 use crate::apply::as_of_history::{History, Removal, Removals};
 use crate::apply::change_counters::{ChangeCounters, Metadata};
@@ -58,6 +59,7 @@ pub struct DerivedState {
     pub(crate) definitions: watch::Sender<Arc<Definitions>>,
     pub(crate) sequences: RwLock<Sequences>,
     pub(crate) leases: RwLock<Leases>,
+    pub(crate) advisory_locks: RwLock<AdvisoryLocks>,
     pub(crate) erasures: watch::Sender<Arc<Erasures>>,
     pub(crate) schemas: RwLock<Subjects>,
     pub(crate) schema_marks: RwLock<SchemaMarks>,
@@ -104,6 +106,7 @@ impl DerivedState {
             definitions: watch::Sender::default(),
             sequences: RwLock::default(),
             leases: RwLock::default(),
+            advisory_locks: RwLock::default(),
             erasures: watch::Sender::default(),
             schemas: RwLock::default(),
             schema_marks: RwLock::default(),

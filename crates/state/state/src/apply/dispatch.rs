@@ -38,15 +38,19 @@ impl StateMachine for ShardState {
 }
 
 impl ShardState {
-    /// Applies the commands of an entry, except those under a lease that has ended.
+    /// Applies the commands of an entry, except those under a lease or advisory locks that have ended.
     fn apply_commands(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, ApplyError> {
         let mut outcomes = Vec::with_capacity(entry.commands.len());
         let mut commands = entry.commands.iter();
         while let Some(command) = commands.next() {
-            outcomes.push(self.apply_command(at, entry.time, command)?);
-            if let (Command::CheckLease(check), Some(Outcome::CheckLease(false))) = (command, outcomes.last()) {
-                outcomes.extend(commands.by_ref().take(check.commands as usize).map(|_| Outcome::CheckLease(false)));
-            }
+            let outcome = self.apply_command(at, entry.time, command)?;
+            let skipped = match (command, &outcome) {
+                (Command::CheckLease(check), Outcome::CheckLease(false)) => check.commands,
+                (Command::CheckAdvisoryLocks(check), Outcome::CheckAdvisoryLocks(false)) => check.commands,
+                _ => 0,
+            };
+            outcomes.extend(commands.by_ref().take(skipped as usize).map(|_| outcome.clone()));
+            outcomes.push(outcome);
         }
         Ok(outcomes)
     }
@@ -209,6 +213,12 @@ impl ShardState {
             Command::UpdateSink(update) => Outcome::UpdateSink(self.update_sink(at, time, update)?),
             Command::TakeLease(take) => Outcome::TakeLease(self.take_lease(time, take)),
             Command::CheckLease(check) => Outcome::CheckLease(self.renew_lease(time, check.lease)),
+            Command::HoldAdvisoryLocks(hold) => {
+                Outcome::HoldAdvisoryLocks(self.derived.advisory_locks.write().hold(at.lsn, time, hold))
+            }
+            Command::CheckAdvisoryLocks(check) => {
+                Outcome::CheckAdvisoryLocks(self.derived.advisory_locks.read().is_current(check.holder))
+            }
             Command::UpgradeRules(upgrade) => Outcome::UpgradeRules(self.upgrade_rules(*upgrade)?),
             Command::StageBatch(stage) => Outcome::StageBatch(self.stage_batch(stage)),
             Command::PlaceDecisions(placing) => Outcome::PlaceDecisions(self.place_decisions(at.lsn, placing)?),

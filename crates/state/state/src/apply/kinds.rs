@@ -2,6 +2,7 @@
 //! digest iterate over that list. A kind that is declared but not listed is reported by the compiler as dead code.
 
 mod access;
+mod advisory_locks;
 mod clock_jumps;
 mod committed_offsets;
 mod configs;
@@ -74,5 +75,6 @@ pub(crate) const KINDS: &[&dyn Kind] = &[
     &erasures::ErasuresKind,
     &sequences::SequencesKind,
     &leases::LeasesKind,
+    &advisory_locks::AdvisoryLocksKind,
     &schema_histories::SchemaHistoriesKind,
 ];

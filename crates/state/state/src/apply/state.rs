@@ -62,8 +62,8 @@ pub(crate) struct Changed {
     /// Deleted partitions, with the keys that a checkpoint may hold for them.
     pub removed: BTreeMap<PartitionId, Removed>,
     pub definitions: BTreeSet<String>,
-    /// Whether the schema `public` or the former names have changed.
-    pub has_definition_values: bool,
+    /// Whether the schema `public` has changed.
+    pub has_public_schema: bool,
     pub has_new_timeline: bool,
     pub access: AccessChanges,
     pub recent_keys: BTreeSet<PartitionId>,

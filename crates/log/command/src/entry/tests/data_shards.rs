@@ -83,6 +83,11 @@ fn plans_reports_and_share_groups() {
     let lease = crate::LeaseId { definition, altered: daybook_types::Lsn(3), number: 4 };
     check(crate::TakeLease { replaces: lease, holder: node, unused_ms: 6 }, 180, "8:1 8:2 8:3 8:4 4:5 4:6");
     check(crate::CheckLease { lease, commands: 5 }, 181, "8:1 8:2 8:3 8:4 4:5");
+    let holder = crate::LockHolder { id: 1, since: Some(daybook_types::Lsn(2)), version: 3 };
+    let locks = vec![crate::AdvisoryLock { key: 7, is_pair: true, is_shared: false }];
+    let hold = crate::HoldAdvisoryLocks { holder, node, pid: 6, user: String::new(), locks };
+    check(hold, 200, "8:1 1:1 8:2 8:3 4:5 4:6 4:0 4:1 8:7 1:1 1:0");
+    check(crate::CheckAdvisoryLocks { holder, commands: 5 }, 201, "8:1 1:1 8:2 8:3 4:5");
     check(crate::SetDownShards { shards: vec![shard] }, 138, "4:1 4:3");
 
     let leader = MemberId { node, incarnation: 6 };

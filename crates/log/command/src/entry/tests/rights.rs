@@ -34,7 +34,7 @@ fn changes_of_rights_have_the_documented_encoding() {
     let name = || "v".to_owned();
     let privileges = || vec![Privilege::Usage];
     let value = Some(SequenceValue { value: 1, is_called: true });
-    let cases: [(DefinitionChange, &[u8]); 8] = [
+    let cases: [(DefinitionChange, &[u8]); 7] = [
         (Move { name: name(), to: "w".into() }, b"\0\0\0\x01w"),
         (SetOwner { name: name(), owner: Some("u".into()), must_exist: false }, b"\x01\0\0\0\x01u\0"),
         (
@@ -48,7 +48,6 @@ fn changes_of_rights_have_the_documented_encoding() {
             ExpectId { name: name(), id: DefinitionId { created: Lsn(1), number: 2 } },
             b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02",
         ),
-        (ExpectUnchanged { name: name(), since: Lsn(1) }, b"\0\0\0\0\0\0\0\x01"),
     ];
     for (tag, (change, rest)) in [35].into_iter().chain(37..).zip(cases) {
         let body = [&[0, 0, 0, 0, 0, 0, 0, 1, tag, 0, 0, 0, 1, b'v'], rest].concat();

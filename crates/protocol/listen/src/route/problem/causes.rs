@@ -89,7 +89,7 @@ impl From<ProposeError> for Problem {
     fn from(error: ProposeError) -> Self {
         let (name, title) = match error {
             ProposeError::Unknown => ("outcome-unknown", "the outcome of the write is unknown"),
-            ProposeError::ReadOnly => {
+            ProposeError::ReadOnly | ProposeError::LocksLost => {
                 return Self::new(StatusCode::CONFLICT, "read-only", "the server is read-only", error.to_string());
             }
             ProposeError::NotLeader => ("not-leader", "another node is the leader"),

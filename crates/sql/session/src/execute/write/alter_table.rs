@@ -17,6 +17,7 @@ use daybook_table::{TableDefinition, TypeChange, without_schema_ids};
 use daybook_text::{is_temporary, sqlstate};
 use futures::TryStreamExt;
 
+use super::add_primary_key::add_primary_key;
 use super::begin::write_snapshot;
 use super::change_keyless_rows::{Consent, allow_removals, refuse_written_field};
 use super::column_default::{refuse_null_fields, set_default, with_missing_value};
@@ -65,6 +66,9 @@ pub(super) async fn alter_table(
             TableAction::AddCheck(constraint) => {
                 store_table(session, &item.create_table()?.with_check(constraint)?, false).await?;
                 validate_checks_from(session, name, item.table()?.checks.len()).await?;
+            }
+            TableAction::AddPrimaryKey(constraint) => {
+                Box::pin(add_primary_key(session, name, constraint)).await.map_err(super::plan::without_position)?
             }
             TableAction::AddUnique { name, index } => add_unique(session, &item, (name.clone(), index.clone())).await?,
             TableAction::ValidateConstraint(constraint) => validate_constraint(session, &item, constraint).await?,

@@ -203,6 +203,10 @@ impl Generator {
             }
             "register_columns" => self.register_columns().into(),
             "check_lease" => CheckLease { lease: self.lease(), commands: self.i32(0) as u32 }.into(),
+            "hold_advisory_locks" => self.hold_advisory_locks().into(),
+            "check_advisory_locks" => {
+                CheckAdvisoryLocks { holder: self.lock_holder(), commands: self.i32(0) as u32 }.into()
+            }
             "stop_job" => StopJob { job: self.u64(1), is_overdue: self.flag() }.into(),
             "set_down_shards" => SetDownShards { shards: self.list(Self::shard) }.into(),
             "abandon_shard" => AbandonShard { shard: self.shard(), successor: self.shard() }.into(),

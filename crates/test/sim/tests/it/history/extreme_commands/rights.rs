@@ -2,7 +2,6 @@
 
 use daybook_command::*;
 use daybook_handle::{Definition, PUBLIC_SCHEMA};
-use daybook_types::Lsn;
 
 use super::fields::Generator;
 
@@ -29,6 +28,21 @@ impl Generator {
         LeaseId { definition, altered: definition.created, number: self.u64(0) }
     }
 
+    pub fn lock_holder(&mut self) -> LockHolder {
+        let since = self.option(|own| daybook_types::Lsn(own.u64(1)));
+        LockHolder { id: self.u64(1), since, version: self.u64(1) }
+    }
+
+    pub fn hold_advisory_locks(&mut self) -> HoldAdvisoryLocks {
+        HoldAdvisoryLocks {
+            holder: self.lock_holder(),
+            node: daybook_types::NodeId(self.i32(1) as u32),
+            pid: self.i32(1),
+            user: self.text(),
+            locks: self.list(|own| AdvisoryLock { key: own.i64(1), is_pair: own.flag(), is_shared: own.flag() }),
+        }
+    }
+
     pub fn reserve_values(&mut self) -> ReserveValues {
         ReserveValues {
             definition: self.sink_id(),
@@ -45,7 +59,7 @@ impl Generator {
         let grantee = self.option(Self::role).map_or(Grantee::Public, Grantee::Named);
         let privileges = self.list(|this| this.pick(Privilege::ALL));
 
-        match self.pick(&Vec::from_iter(0..13)) {
+        match self.pick(&Vec::from_iter(0..12)) {
             0 => DefinitionChange::Create(self.create_definition()),
             1 => DefinitionChange::Alter(self.alter_definition()),
             2 => DefinitionChange::Drop(self.drop_definition()),
@@ -63,8 +77,7 @@ impl Generator {
                 let value = self.option(|this| SequenceValue { value: this.i64(1), is_called: this.flag() });
                 DefinitionChange::SetSequence { name, column: self.text(), value }
             }
-            11 => DefinitionChange::ExpectId { name, id: self.sink_id() },
-            _ => DefinitionChange::ExpectUnchanged { name, since: Lsn(self.u64(9)) },
+            _ => DefinitionChange::ExpectId { name, id: self.sink_id() },
         }
     }
 
