@@ -15,7 +15,7 @@ use daybook_types::NodeRole;
 
 use crate::bucket::{BucketUrl, Encryption, Endpoint, SigningText};
 use crate::extra_listeners::ExtraListener;
-use crate::key::{ConnectorSettings, Entry, KeyInfo, accepted, read};
+use crate::key::{Entry, KeyInfo, accepted, read};
 use crate::member::{Labels, RegionName};
 use crate::secret::{ClusterSecret, JoinToken, Password};
 use crate::value::{Address, ByteSize, GroupMigration, LogFilter, SettingValue, WalSync};
@@ -206,6 +206,9 @@ settings! {
         subscriptions_per_user_max: u32 = "500" in 1 ..= 100000;
         /// Maximum size of the temporary tables of one user on one member, unless its role has a limit. See docs/reference/sql/limits.md.
         temporary_bytes_per_user_max: ByteSize = "1GiB" in 0 ..= 1099511627776;
+        /// A statement that takes at least this many milliseconds is logged, without its constants. If empty, no statement is
+        /// logged. See docs/guides/slow.md.
+        log_min_duration_statement_ms: Option<u32> = "1000" in 0 ..= 86400000;
         /// A thread may continue to compute after its statement was cancelled or its view was dropped. If it uses this many
         /// further milliseconds of processor time, the SQL process is restarted, which closes all SQL connections.
         cancelled_cpu_ms_max: u64 = "30000" in 100 ..= 86400000;
@@ -489,7 +492,7 @@ settings! {
         key_file: Option<PathBuf> = "";
     }
 
-    /// All sinks. A section [sink.NAME] defines one.
+    /// All sinks.
     sinks: SinkSettings for sql_process {
         /// Directory of the local files of sinks, of COPY TO, and of functions such as read_parquet. Empty: no file is allowed.
         directory: Option<PathBuf> = "";

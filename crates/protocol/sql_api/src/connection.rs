@@ -223,7 +223,7 @@ where
             name.split('.').map(|part| format!("\"{}\"", part.replace('"', "\"\""))).collect::<Vec<_>>().join(".");
         let text = format!("SET {name} = '{}'", value.replace('\'', "''"));
         for statement in self.session.parse(&text)? {
-            match self.guard.run(self.session.execute(&statement, Vec::new())).await? {
+            match self.guard.run(self.session.execute(&statement.uncounted(), Vec::new())).await? {
                 Err(error) if error.sqlstate == UNKNOWN_SETTING => {
                     tracing::debug!(setting = name, "unknown setting in the client's startup packet");
                 }

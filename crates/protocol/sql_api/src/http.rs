@@ -138,7 +138,7 @@ fn literal(text: &str) -> String {
 }
 
 async fn run(session: &mut Session, text: &str) -> Result<Answer, SqlError> {
-    let statement = parse_one(session, text)?;
+    let statement = parse_one(session, text)?.uncounted();
     session.execute(&statement, Vec::new()).await
 }
 

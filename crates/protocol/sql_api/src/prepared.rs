@@ -1,12 +1,12 @@
 //! Prepared statements and portals of a connection.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::scalar::ScalarValue;
 use daybook_session::{SqlError, Statement};
 use daybook_text::sqlstate;
+use hashbrown::HashMap;
 use postgres_types::Type;
 
 use crate::data_row::Format;

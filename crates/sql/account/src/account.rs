@@ -31,6 +31,8 @@ pub(crate) struct Inner {
     pub user: Option<Arc<UserAccount>>,
     /// The processor time that this work has used since its user has none left.
     pub excess_time: Mutex<Duration>,
+    pub sampled_processor_time: Mutex<Duration>,
+    pub wait_time: Mutex<Duration>,
 }
 
 /// What an account is for.
@@ -94,6 +96,8 @@ impl Account {
             id: AccountId::open(&owner, user.as_ref().map_or(AccountId::NONE, |user| user.id()), account),
             user,
             excess_time: Mutex::default(),
+            sampled_processor_time: Mutex::default(),
+            wait_time: Mutex::default(),
             owner,
             timeout: Mutex::default(),
             interruption: OnceLock::new(),
@@ -181,6 +185,16 @@ impl Account {
     /// The memory that was allocated for this account and is not freed yet.
     pub fn bytes(&self) -> usize {
         self.0.id.slot().map_or(0, Slot::held_bytes)
+    }
+
+    /// An estimate of the processor time of all threads that have worked for this account.
+    pub fn sampled_processor_time(&self) -> Duration {
+        *self.0.sampled_processor_time.lock()
+    }
+
+    /// The sum of its [`crate::WaitTimer`]s.
+    pub fn wait_time(&self) -> Duration {
+        *self.0.wait_time.lock()
     }
 
     fn timeout(&self) -> Option<Duration> {

@@ -11,6 +11,7 @@
 //! - `allocator`, `counters`: how memory is counted.
 //! - `threads`: which account each thread works for.
 //! - `monitor`: the thread that notices timeouts, disconnects and a shortage of memory.
+//! - `wait_timer`: how long a statement waits for its inputs.
 //! - `step_memory`: how a step of a view fails before the memory of the process is exhausted.
 //! - `fatal`: ending the process with a log line that names the cause.
 //! - `temporary_files`: files for rows that do not fit in memory.
@@ -29,6 +30,7 @@ mod temporary_files;
 mod tests;
 mod threads;
 mod user;
+mod wait_timer;
 
 use std::io;
 use std::sync::OnceLock;
@@ -41,6 +43,7 @@ pub use step_memory::{reserve_for_step, run_step};
 pub use temporary_files::{TemporaryFile, TemporaryFiles};
 pub use threads::current_interruption;
 pub use user::{Permit, UserAccount, UserAccounts, WorkKind, WorkLimits};
+pub use wait_timer::WaitTimer;
 
 static LIMITS: OnceLock<ProcessLimits> = OnceLock::new();
 

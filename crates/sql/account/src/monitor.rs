@@ -1,5 +1,5 @@
 //! A thread that notices what a computing task cannot: timeouts, disconnects, and a shortage of memory in the process.
-//! It also samples the processor time of users.
+//! It also samples the processor time of statements and users.
 
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,7 +25,7 @@ pub(crate) fn run(limits: &ProcessLimits) {
         for thread in threads::all() {
             let mut calls = thread.calls.lock();
             if let Some((innermost, outer)) = calls.split_last_mut() {
-                charge_user(innermost, thread.clock);
+                charge_processor_time(innermost, thread.clock);
                 outer.iter_mut().for_each(|call| call.cpu_sampled = None);
             }
             for call in calls.iter_mut() {
@@ -62,16 +62,18 @@ fn interrupt_largest_statements(process_bytes_max: usize) {
 
 /// Reading the clock around each call would slow down short statements. So a call that is seen for the first time is charged
 /// one interval, which also stands for the short calls that no sample has seen.
-fn charge_user(call: &mut Call, clock: Option<CpuClock>) {
-    let Some(user) = &call.account.0.user else { return };
+fn charge_processor_time(call: &mut Call, clock: Option<CpuClock>) {
     let Some(now) = clock.and_then(CpuClock::read) else { return };
     let measured = call.cpu_sampled.replace(now).map(|before| now.saturating_sub(before));
+    let used = measured.unwrap_or(INTERVAL);
+    *call.account.0.sampled_processor_time.lock() += used;
+
+    let Some(user) = &call.account.0.user else { return };
     call.cpu_used += measured.unwrap_or_default();
     if user.limits().step_time_max.is_some_and(|max| call.cpu_used > max) {
         call.account.interrupt(Interruption::Timeout);
     }
 
-    let used = measured.unwrap_or(INTERVAL);
     user.spend_processor_time(used);
     let mut excess = call.account.0.excess_time.lock();
     *excess = if user.lacks_processor_time() { *excess + used } else { Duration::ZERO };

@@ -14,7 +14,7 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{Query, Value};
 use daybook_query::{SqlError, printed_query};
 
-use crate::{Kind, QueryStatement, Statement};
+use crate::{Kind, Normalized, QueryStatement, Statement};
 
 /// These limit the memory of one shared plan.
 const TEXT_BYTES_MAX: usize = 16 * 1024;
@@ -27,6 +27,8 @@ pub struct Shape {
     pub constants: Vec<Constant>,
     /// Where the statement is in the query text, which can also have spaces, comments and semicolons.
     bytes: Range<usize>,
+    /// The bytes of each token in the query text. They are needed only until the statement is made.
+    tokens: Vec<Range<usize>>,
 }
 
 #[derive(Debug)]
@@ -68,12 +70,14 @@ impl Shape {
         }
 
         let mut constants = Vec::new();
+        let mut tokens = Vec::with_capacity(text.len() / 4);
         let mut end = start;
         let mut at = start;
         while bytes.get(at).is_some_and(|byte| *byte != b';') {
             let kind;
             (end, kind) = token(text, at)?;
             constants.extend(kind.map(|kind| Constant { bytes: at - start..end - start, kind }));
+            tokens.push(at..end);
             at = after_spaces(text, end)?;
         }
         while bytes.get(at) == Some(&b';') {
@@ -83,7 +87,7 @@ impl Shape {
             return None;
         }
 
-        Some(Self { key: key(&text[start..end], &constants), constants, bytes: start..end })
+        Some(Self { key: key(&text[start..end], &constants), constants, bytes: start..end, tokens })
     }
 
     /// The index and the value of the constant at this `byte` of the `statement`, if the parser has read the same there.
@@ -148,11 +152,12 @@ impl Statement {
         }
     }
 
-    fn shaped(text: &str, shape: Shape, written: OnceLock<Result<Arc<Kind>, SqlError>>) -> Self {
+    fn shaped(text: &str, mut shape: Shape, written: OnceLock<Result<Arc<Kind>, SqlError>>) -> Self {
+        let normalized = Some(Arc::new(Normalized::of(text, &std::mem::take(&mut shape.tokens))));
         let offset = text[..shape.bytes.start].chars().count();
         let text = Arc::<str>::from(&text[shape.bytes.clone()]);
         let shaped = ShapedQuery { text: Arc::clone(&text), shape, described_with: OnceLock::new(), written };
-        Self { text, offset, kind: Arc::new(Kind::Shaped(shaped)) }
+        Self { text, offset, kind: Arc::new(Kind::Shaped(shaped)), normalized }
     }
 }
 

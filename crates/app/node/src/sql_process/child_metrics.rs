@@ -1,7 +1,7 @@
 //! The metrics of views and sinks, which the SQL process computes for each request.
 
 use daybook_connector_statements::sink::{SinkState, SinkStatus};
-use daybook_view::{ViewState, ViewStatus, Views};
+use daybook_view::{ViewHandle, ViewState, ViewStatus, Views};
 use metrics::{counter, gauge};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
@@ -10,9 +10,17 @@ pub(super) fn of_views_and_sinks(views: &Views, sinks: &[SinkStatus]) -> String 
     let current = PrometheusBuilder::new().build_recorder();
     metrics::with_local_recorder(&current, || {
         views.all().iter().for_each(|view| measure_view(&view.status(), view.lacks_rights()));
+        views.with_tables().iter().for_each(measure_processor_time);
         sinks.iter().for_each(measure_sink);
     });
     current.handle().render()
+}
+
+/// A counter of this library is an integer, so seconds would be too coarse.
+fn measure_processor_time(relation: &ViewHandle) {
+    let labels = [("view", relation.name())];
+    let used_us = u64::try_from(relation.processor_use().total.as_micros()).unwrap_or(u64::MAX);
+    counter!("daybook_view_cpu_microseconds_total", &labels).absolute(used_us);
 }
 
 fn measure_sink(status: &SinkStatus) {

@@ -4,7 +4,6 @@
 //! text, on a value or on a right comes from the session's own plan.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::DataType;
@@ -234,6 +233,5 @@ async fn rows(
 
 /// As in [`SessionState::statement_context`].
 fn now_us(session: &SessionState) -> i64 {
-    let present = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as i64);
-    session.transaction.now_ms.map_or_else(present, |now_ms| now_ms.saturating_mul(1000))
+    session.transaction.now_ms.map_or_else(daybook_world::RealClock::now_us, |now_ms| now_ms.saturating_mul(1000))
 }

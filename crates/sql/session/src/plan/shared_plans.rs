@@ -1,10 +1,10 @@
 //! The cache of the plans that all sessions of a node share, by the shapes of their queries.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use daybook_statement::Shape;
+use hashbrown::HashMap;
 use parking_lot::RwLock;
 
 use super::shared_plan::{PlanRequest, SharedPlan};

@@ -123,7 +123,7 @@ async fn explain_analyze_does_not_show_the_checks_for_interruptions() {
     assert_eq!(operators("EXPLAIN ANALYZE").await, planned);
 }
 
-async fn secured() -> Node {
+pub async fn secured() -> Node {
     let node = Node::start().await;
     add_administrator(&node).await;
     node
@@ -134,7 +134,7 @@ async fn add_administrator(node: &Node) {
     node.sql.access().internal().put_user(admin).await.unwrap();
 }
 
-fn user(node: &Node, name: &str) -> Client {
+pub fn user(node: &Node, name: &str) -> Client {
     let identity = node.sql.access().sign_in_certificate(FROM, name).unwrap();
     Client { session: node.sql.session(identity, name, "daybook", "tests") }
 }

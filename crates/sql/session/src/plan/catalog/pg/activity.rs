@@ -87,6 +87,6 @@ fn row(backend: &Backend, caller: &Identity, columns: usize) -> Row {
     row
 }
 
-fn timestamp(time: Option<SystemTime>) -> ScalarValue {
+pub(super) fn timestamp(time: Option<SystemTime>) -> ScalarValue {
     moment(time.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map_or(-1, |since| since.as_millis() as i64))
 }

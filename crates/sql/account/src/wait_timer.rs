@@ -1,0 +1,27 @@
+//! Measures how long a statement waits for its inputs.
+
+use std::time::Instant;
+
+use crate::Account;
+
+/// Adds the time until it is dropped to [`Account::wait_time`]. So a wait also counts if a timeout ends it.
+#[derive(Debug)]
+pub struct WaitTimer {
+    account: Option<Account>,
+    started_at: Instant,
+}
+
+impl WaitTimer {
+    /// For the account that this thread works for.
+    pub fn start() -> Self {
+        Self { account: Account::current(), started_at: Instant::now() }
+    }
+}
+
+impl Drop for WaitTimer {
+    fn drop(&mut self) {
+        if let Some(account) = &self.account {
+            *account.0.wait_time.lock() += self.started_at.elapsed();
+        }
+    }
+}
