@@ -100,6 +100,7 @@ pub enum StuckKind {
     ParkedMessages,
     IdleSlot,
     FailedReader,
+    SlowReader,
 }
 
 /// What a user must be allowed to describe in order to see an item.
@@ -148,8 +149,14 @@ impl TopicLoad {
 }
 
 impl StuckKind {
-    pub const ALL: [Self; 5] =
-        [Self::PoisonRecord, Self::OpenTransaction, Self::ParkedMessages, Self::IdleSlot, Self::FailedReader];
+    pub const ALL: [Self; 6] = [
+        Self::PoisonRecord,
+        Self::OpenTransaction,
+        Self::ParkedMessages,
+        Self::IdleSlot,
+        Self::FailedReader,
+        Self::SlowReader,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -158,6 +165,7 @@ impl StuckKind {
             Self::ParkedMessages => "parked_messages",
             Self::IdleSlot => "idle_slot",
             Self::FailedReader => "failed_reader",
+            Self::SlowReader => "slow_reader",
         }
     }
 }

@@ -18,6 +18,7 @@ use std::io;
 use std::sync::Arc;
 
 use daybook_connector_api::source::{CaptureError, ComparisonReply};
+use daybook_connector_statements::recent_errors::error_code;
 use daybook_connector_statements::source::{ComparisonReason, DatabaseSource, TableDifference};
 use daybook_format::NamedShape;
 use daybook_handle::{DefinitionKind, ShardClient};
@@ -353,7 +354,7 @@ impl Comparer {
                 Ok(merged) => merged,
                 Err(error) => {
                     let reason = if error.quotes_data { "it can quote a row" } else { &error.what };
-                    warn!(source, table = name, reason, "the comparison has failed");
+                    warn!(source, table = name, code = error_code(&error.what), reason, "the comparison has failed");
                     table.replies.iter().for_each(|reply| reply.send(Err(error.clone())));
                     self.unanswered.get_or_insert_default();
                     return if table.reason.holds_changes() { writer.refuse(topic, error) } else { Ok(()) };

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use daybook_connector_api::source::CaptureError;
+use daybook_connector_statements::recent_errors::error_code;
 use daybook_connector_statements::source::{DatabaseSource, SnapshotMode, TableName, TableStop};
 use tokio::time::Instant;
 use tracing::{error, info};
@@ -111,7 +112,8 @@ impl StoppedTables {
         let remedy = error.remedy.clone().unwrap_or_else(|| {
             format!("The table continues when the cause is gone. To omit it, add {name} to the option exclude_tables.")
         });
-        Some(TableStop { reason: error.what.clone(), remedy, is_retrying: !self.contains(name) })
+        let quotes_data = error.quotes_data;
+        Some(TableStop { reason: error.what.clone(), remedy, is_retrying: !self.contains(name), quotes_data })
     }
 }
 
@@ -126,7 +128,8 @@ pub fn can_stop_alone(source: &DatabaseSource, name: &TableName, has_begun: bool
 fn log_stop(source: &DatabaseSource, name: &TableName, error: &CaptureError) {
     let reason =
         if error.quotes_data { "it can quote a row, so only daybook.source_tables shows it" } else { &error.what };
-    error!(source = source.name, table = %name, reason, remedy = error.remedy, "the table has stopped");
+    let code = error_code(&error.what);
+    error!(source = source.name, table = %name, code, reason, remedy = error.remedy, "the table has stopped");
 }
 
 #[cfg(test)]

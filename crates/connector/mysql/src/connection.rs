@@ -217,7 +217,7 @@ pub(crate) fn explain(error: Error, account: &str) -> CaptureError {
     let Error::Server(error) = error else {
         return CaptureError::new(format!("the connection to the server failed: {}", cause(&error)));
     };
-    let what = format!("the server reports: {}", error.message);
+    let what = format!("the server reports: {} (MySQL error {})", error.message, error.code);
     if error.code == CANNOT_SEND_BINLOG && error.message.contains("purged") {
         purged()
     } else if error.code == CANNOT_SEND_BINLOG && error.message.contains("not in the master's binlog") {

@@ -101,6 +101,13 @@ impl Measurement<'_> {
         };
 
         let mut distance = seen.hold.map_or(distance, |hold| track.hold.note(hold, distance, self.timing));
+        if let Some(delay) = seen.delay {
+            distance.lag_seconds = Some(delay.seconds.max(distance.lag_seconds.unwrap_or(0.0)));
+            if delay.is_long() && distance.status < ReaderStatus::CatchingUp {
+                distance.status = ReaderStatus::Behind;
+                distance.catch_up_seconds = None;
+            }
+        }
         if seen.has_lost_records {
             distance.status = ReaderStatus::Lost;
         }

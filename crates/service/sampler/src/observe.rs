@@ -19,6 +19,9 @@ use crate::model::{Activity, Hold};
 /// A follower that has answered within this time is catching up, and has not failed.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
+/// A query waits this long for a view by default, so its queries fail if it is further behind.
+const DELAY_SECONDS_MAX: f64 = 10.0;
+
 /// The stored tables, views and sinks, as the SQL process reports them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SqlReaders {
@@ -42,6 +45,16 @@ pub struct Observation {
     pub hold: Option<Hold>,
     /// The reader knows that it has lost records. Unlike a loss that a sample has seen, this remains after a restart.
     pub has_lost_records: bool,
+    pub delay: Option<Delay>,
+}
+
+/// How far a table or a view is behind. Its offsets do not show this if it reads other views.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Delay {
+    /// The age of the first write that it lacks.
+    pub seconds: f64,
+    /// Whether it is slow itself, and does not only wait for an input.
+    pub is_own: bool,
 }
 
 /// A kind of failure that the activity does not show.
@@ -114,7 +127,14 @@ impl Observation {
             fault: None,
             hold: None,
             has_lost_records: false,
+            delay: None,
         }
+    }
+}
+
+impl Delay {
+    pub(crate) fn is_long(self) -> bool {
+        self.seconds >= DELAY_SECONDS_MAX
     }
 }
 

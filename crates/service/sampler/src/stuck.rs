@@ -32,7 +32,7 @@ pub(crate) fn of_reader(reader: &Observation, blocked: &[Blocked], catalog: &Cat
         (ReaderKind::Source, None) if reader.activity == Activity::Paused && reader.retained_bytes.is_some() => {
             list.push(failed(reader));
         }
-        _ => {}
+        _ => list.extend(slow(reader)),
     }
 }
 
@@ -101,6 +101,23 @@ fn parked(reader: &Observation) -> Stuck {
     };
     let problem = format!("parked messages: {}; correct the cause, and then send them again", reader.parked);
     item(reader, StuckKind::ParkedMessages, problem, command)
+}
+
+/// Of a chain of views that are all behind, only the first is listed.
+fn slow(reader: &Observation) -> Option<Stuck> {
+    let delay = reader.delay.filter(|delay| delay.is_own && delay.is_long())?;
+    let problem = format!(
+        "the {} is {:.0} s behind although its inputs are not, so queries that need it can time out; the command shows \
+         where its time goes",
+        reader.kind.name(),
+        delay.seconds
+    );
+    let query = format!(
+        "SELECT cpu_share, description FROM daybook.view_operators WHERE view = '{}' ORDER BY 1 DESC NULLS LAST",
+        reader.name.replace('\'', "''")
+    );
+    let stuck = item(reader, StuckKind::SlowReader, problem, command("sql -c", &[&query]));
+    Some(Stuck { seconds: Some(delay.seconds), ..stuck })
 }
 
 /// The error of a reader can quote records, so it is left to the system tables that check the right to read them.

@@ -24,6 +24,7 @@ use crate::operator::StepContext;
 use crate::operator::source::SourceKind;
 use crate::state::{OperatorState, Size};
 use crate::state_layout::StateLayout;
+use crate::work_meter::{MeasuredWork, Work, WorkMeter};
 use crate::{
     CompileError, DataflowError, Failure, Growth, Input, Source, SourceId, StateTables, Times, ZBatch, step_memory,
 };
@@ -72,11 +73,14 @@ struct RunningNode {
     failed_rows: failing_rows::FailedRows,
     rows_in: u64,
     rows_out: u64,
+    meter: Option<WorkMeter>,
 }
 
 /// An operator's description and row counts, for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperatorStatus {
+    /// Identifies it in its dataflow. An operator that several others read is listed once for each of them.
+    pub node: usize,
     /// 0 for the operator that produces the result.
     pub depth: usize,
     pub name: &'static str,
@@ -159,7 +163,8 @@ fn running(mut nodes: Vec<Node>) -> Vec<RunningNode> {
     let schemas = nodes.iter().map(|node| Arc::clone(&node.schema)).collect::<Vec<_>>();
     let start = |(node, may_defer): (Node, bool)| {
         let nothing = node.inputs.iter().map(|input| ZBatch::empty(Arc::clone(&schemas[*input]))).collect();
-        RunningNode { node, nothing, may_defer, resumed: None, failed_rows: Vec::new(), rows_in: 0, rows_out: 0 }
+        let failed_rows = Vec::new();
+        RunningNode { node, nothing, may_defer, resumed: None, failed_rows, rows_in: 0, rows_out: 0, meter: None }
     };
     nodes.into_iter().zip(may_defer).map(start).collect()
 }
@@ -219,6 +224,11 @@ impl Dataflow {
     /// Makes each operator defer the rest of its input once its output in a step has about this size.
     pub fn limit_output(&mut self, bytes_max: usize) {
         self.output_bytes_max = bytes_max;
+    }
+
+    /// Makes later steps count the time of each operator in `meter`.
+    pub fn measure_with(&mut self, meter: &WorkMeter) {
+        self.nodes.iter_mut().for_each(|running| running.meter = Some(meter.clone()));
     }
 
     /// Whether the backlog includes input that an operator has deferred. The next step must then have no new input.
@@ -285,6 +295,7 @@ impl Dataflow {
 
         let first_node = changes.len();
         for at in first_node..self.nodes.len() {
+            let _measured = self.nodes[at].measure(at);
             if self.nodes[at].may_defer {
                 context.limit.bytes_max = self.output_bytes_max;
             }
@@ -353,7 +364,7 @@ impl Dataflow {
         let mut operators = Vec::new();
         let mut waiting = vec![(self.root, 0)];
         while let Some((at, depth)) = waiting.pop() {
-            operators.push(self.nodes[at].status(depth, growth[at]));
+            operators.push(self.nodes[at].status(at, depth, growth[at]));
             waiting.extend(self.nodes[at].node.inputs.iter().rev().map(|input| (*input, depth + 1)));
         }
         operators
@@ -409,6 +420,11 @@ impl Dataflow {
 }
 
 impl RunningNode {
+    /// `at` is its own index.
+    fn measure(&self, at: usize) -> Option<MeasuredWork> {
+        self.meter.as_ref().map(|meter| meter.enter(Work::Operator(at)))
+    }
+
     /// Forgets what a source has noted about the records of the previous step.
     fn forget_records(&mut self) {
         if let NodeOperator::Source(source) = &mut self.node.operator {
@@ -506,10 +522,11 @@ impl RunningNode {
         states
     }
 
-    fn status(&self, depth: usize, growth: Growth) -> OperatorStatus {
+    fn status(&self, node: usize, depth: usize, growth: Growth) -> OperatorStatus {
         let mut size = Size::default();
         self.states().into_iter().for_each(|state| size.add(state.size()));
         OperatorStatus {
+            node,
             depth,
             name: self.node.name,
             detail: self.node.detail.clone(),

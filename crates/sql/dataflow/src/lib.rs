@@ -22,6 +22,7 @@
 //! - The current row of a key: `last_rows`. `key_reader` looks up many stored keys.
 //! - State: `state` caches and stores it in `state_tables`, and `codec` encodes its rows.
 //! - Whether stored state can be used again: `lineage` and `state_layout`.
+//! - The processor time of each operator: `work_meter`.
 //! - Which state grows: `growth` and `dataflow/state_growth`. `closed_windows` deletes the state of closed windows.
 
 mod affected_counts;
@@ -53,6 +54,7 @@ mod state_tables;
 mod step_memory;
 mod time;
 pub mod varint;
+mod work_meter;
 
 #[cfg(test)]
 mod tests;
@@ -76,3 +78,4 @@ pub use recursion_limit_option::RecursionLimit;
 pub use state::RowVersion;
 pub use state_tables::StateTables;
 pub use time::Times;
+pub use work_meter::{MeasuredWork, MeterReading, ProcessorUse, Work, WorkMeter};

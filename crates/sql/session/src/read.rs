@@ -8,6 +8,7 @@ pub(crate) mod needed_rows;
 pub(crate) mod omitted_records;
 pub(crate) mod scan_order;
 pub(crate) mod skip_errors;
+pub(crate) mod slow_input;
 pub(crate) mod view_progress;
 
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use self::index_join::with_index_joins;
 use self::interruptible_plan::interruptible;
 use self::needed_rows::with_needed_rows_at;
 use self::scan_order::with_ordered_scans;
+use self::slow_input::UnfinishedWait;
 use crate::authorize::privileges::Privileges;
 use crate::context::output;
 use crate::context::read_at::ReadAt;
@@ -87,6 +89,7 @@ impl Reader<'_> {
         let shard = &self.privileges.shared.shard;
         let notices = self.at.notices.clone();
         let wait_limit = WaitLimit::new(self.settings.wait(), &notices);
+        let mut wait = UnfinishedWait::new(self.at, &planned.uses, wait_limit.deadline - wait_limit.wait);
         let snapshot = self.snapshot.filter(|_| !is_as_of);
         let is_fixed = snapshot.is_some() || is_as_of;
         if let Some(cut) = snapshot {
@@ -126,7 +129,10 @@ impl Reader<'_> {
                     }
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
-                result => return result.map(|positioned| (positioned, cut)),
+                result => {
+                    wait.finish();
+                    return result.map(|positioned| (positioned, cut));
+                }
             }
         }
         unreachable!("attempts end by returning")

@@ -124,7 +124,7 @@ impl Compiled {
     ) -> Result<Self, SqlError> {
         let context = QueryContext::in_time_zone(restrict(Arc::clone(names) as _), time_zone);
         let plan = context.maintainable_stored(select)?;
-        let planned_columns = daybook_query::collated_columns(&plan).map_err(to_sql_error)?;
+        let planned_columns = context.collated_columns(&plan)?;
         let plan = optimize_for_maintenance(plan, context.state()).map_err(refused)?;
         let plan = daybook_query::finish_view_plan(plan).map_err(daybook_query::to_sql_error)?;
 

@@ -22,6 +22,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use daybook_dataflow::Work;
 use daybook_handle::CLOCK_TOPIC;
 use daybook_types::{TimestampMs, TopicId};
 
@@ -56,6 +57,7 @@ pub(crate) struct Live<'a> {
 impl Live<'_> {
     /// Does the work that is due. Returns whether there may be more to do.
     pub fn take_turn(&mut self) -> Result<bool, RunError> {
+        let _measured = self.context.measure(Work::Other);
         let has_moved = self.pass()? | self.clean_erased()?;
         if self.context.shared.requests.take_checkpoint() || self.is_checkpoint_due() {
             self.checkpoint()?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
+use daybook_dataflow::{MeasuredWork, Work};
 use daybook_handle::ShardClient;
 use daybook_table::{Decoder, HiddenEvents, Rejected, Relation};
 use daybook_types::{Lsn, TimestampMs, TopicId};
@@ -74,6 +75,11 @@ impl RunContext {
     pub fn all_topics(&self) -> Vec<TopicId> {
         let catalog = self.shard.catalog();
         self.compiled.all_inputs.iter().flat_map(|input| input.topics(&catalog).unwrap_or_default()).collect()
+    }
+
+    /// Counts the processor time of this thread as `work`, until the result is dropped.
+    pub fn measure(&self, work: Work) -> MeasuredWork {
+        self.shared.status.meter.enter(work)
     }
 
     pub fn now(&self) -> TimestampMs {

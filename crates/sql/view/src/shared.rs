@@ -116,6 +116,7 @@ impl SharedView {
 
     /// Stalls the view because a column that it reads is gone, or because an upstream relation has stopped.
     pub fn stall_for_input(&self, reason: String) {
+        self.note_error(&reason);
         self.status.stall_for_input(reason);
         self.lsn.send_modify(|_| {});
     }

@@ -1,16 +1,20 @@
 //! Runs one source in one term: connects again after an error, completes a promotion, and keeps the status true.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_command::{AlterDefinition, ChangeDefinitions, DefinitionChange, DefinitionId, ReleaseTopics};
+use daybook_connector_statements::recent_errors::{RecentError, RecentErrors, error_code};
 use daybook_connector_statements::source::{
     Alteration, ConnectionDefinition, ConnectorPolicy, Promotion, SourceDefinition, SourceKind, SourceState,
     SourceStatus,
 };
 use daybook_event_store::EventStore;
 use daybook_handle::{Definition, DefinitionKind, Definitions, HeldLease, ShardHandle, connection_name};
-use daybook_types::Lsn;
+use daybook_types::{Lsn, TimestampMs};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
@@ -22,6 +26,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// How often the figures of a source that does not run are renewed, and how long that may take.
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the status is searched for tables that have stopped.
+const STOPS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the reason and the remedy if the owner of a source may no longer run it.
 pub type OwnerLoss = Box<dyn Fn(&Definition, &Definitions) -> Option<(String, String)> + Send + Sync>;
@@ -34,6 +40,8 @@ pub(crate) struct Environment {
     pub kinds: &'static [UpstreamKind],
     pub parts: NodeParts,
     pub owner_loss: OwnerLoss,
+    /// Those that have occurred on this node since it was started.
+    pub recent_errors: Mutex<BTreeMap<DefinitionId, RecentErrors>>,
 }
 
 pub(crate) struct Runner {
@@ -118,10 +126,15 @@ impl Connectors for Environment {
                 biased;
                 loss = runner.next_loss(None), if source.promotion != Promotion::Done => loss,
                 () = runner.work() => return,
+                never = runner.note_stopped_tables() => match never {},
             };
             runner.wait_for_rights(loss).await;
             runner.enter(if source.paused { SourceState::Paused } else { SourceState::Connecting });
         }
+    }
+
+    fn clean_up(&self, definitions: &Definitions) {
+        self.recent_errors.lock().retain(|id, _| definitions.by_id(*id).is_some());
     }
 }
 
@@ -141,6 +154,7 @@ impl Runner {
     async fn wait_for_rights(&self, mut loss: Option<(String, String)>) {
         while let Some((reason, remedy)) = loss.clone() {
             error!(source = self.context.source.name, reason, remedy, "the source has stopped");
+            self.note_error(&reason, false, None);
             self.enter(SourceState::Stopped { reason, remedy: Some(remedy) });
             loss = self.next_loss(loss.as_ref()).await;
         }
@@ -179,13 +193,15 @@ impl Runner {
             let remedy = error.remedy.clone();
             let logged =
                 if error.quotes_data { "it can quote a row, so only daybook.sources shows it" } else { &reason };
+            let code = error_code(&reason);
+            self.note_error(&reason, error.quotes_data, None);
             if error.stops {
-                error!(source, reason = logged, remedy, "the source has stopped");
+                error!(source, code, reason = logged, remedy, "the source has stopped");
                 self.enter(SourceState::Stopped { reason, remedy });
                 return Err(error);
             }
 
-            warn!(source, reason = logged, remedy, "restarting the source");
+            warn!(source, code, reason = logged, remedy, "restarting the source");
             self.enter(SourceState::Retrying { reason, remedy });
             tokio::join!(attempts.pause(Duration::ZERO), self.observe());
         }
@@ -222,6 +238,30 @@ impl Runner {
         if !matches!(timeout(OBSERVE_INTERVAL, upstream.observe(&self.context)).await, Ok(Ok(()))) {
             self.context.status.send_modify(forget_figures);
         }
+    }
+
+    /// Remembers the error of each table that stops while the source runs. Never returns.
+    async fn note_stopped_tables(&self) -> Infallible {
+        let mut known = BTreeSet::new();
+        loop {
+            sleep(STOPS_INTERVAL).await;
+            let status = self.context.status.borrow();
+            let stops = status
+                .stopped_tables()
+                .map(|(table, stop)| (table.name.to_string(), stop.reason.clone(), stop.quotes_data));
+            let stops = BTreeSet::from_iter(stops);
+            for (table, reason, quotes_data) in stops.difference(&known) {
+                self.note_error(reason, *quotes_data, Some(table.clone()));
+            }
+            known = stops;
+        }
+    }
+
+    fn note_error(&self, text: &str, quotes_data: bool, table: Option<String>) {
+        let shard = self.environment.store.shard();
+        let error = RecentError::new(TimestampMs(shard.clock().now_ms()), text, quotes_data);
+        let error = RecentError { table, member: Some(shard.node()), ..error };
+        self.environment.recent_errors.lock().entry(self.definition).or_default().note(error);
     }
 
     fn enter(&self, state: SourceState) {

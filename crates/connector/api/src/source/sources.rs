@@ -5,19 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use daybook_command::{AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange};
-use daybook_connector_statements::options::SecretKeys;
 use daybook_connector_statements::source::{
-    CaughtUp, ConnectorPolicy, DatabaseSource, Polled, Promotion, SourceControl, SourceDefinition, SourceKind,
-    SourceState, SourceStatus, SqlError, TableName, UpstreamCounter, UpstreamTable, Verified, VerifyRequest,
+    CaughtUp, ConnectorPolicy, DatabaseSource, Polled, Promotion, SourceControl, SourceDefinition, SourceState,
+    SourceStatus, SqlError, TableName, UpstreamCounter, UpstreamTable, Verified, VerifyRequest,
 };
 use daybook_event_store::EventStore;
 use daybook_handle::{
     AbilityChecks, Definition, DefinitionKind, Definitions, ShardHandle, StopSignal, Work, WorkCheck, WorkKind,
-    connection_name,
 };
 use daybook_text::sqlstate;
-use daybook_types::{Lsn, NodeRole};
+use daybook_types::NodeRole;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -66,7 +63,8 @@ impl Sources {
         let threads = Arc::new(Threads { handle: runtime.handle().clone(), runtime: Some(runtime) });
 
         let shard = store.shard().clone().into();
-        let environment = Environment { store, is_enabled, policy, kinds, parts, owner_loss };
+        let recent_errors = Default::default();
+        let environment = Environment { store, is_enabled, policy, kinds, parts, owner_loss, recent_errors };
         let supervisor = Supervisor::start(shard, environment, threads.handle.clone());
         Ok(Self { supervisor, threads, verifications: Verifications::default() })
     }
@@ -83,57 +81,6 @@ impl Sources {
         if timeout(STOP_TIMEOUT, self.supervisor.close()).await.is_err() {
             tracing::error!("a source did not stop in time");
         }
-    }
-
-    /// Creates the sources of the configuration file, or gives the existing ones their options. Fails if one has
-    /// changed after `since`, which can be `None` while no statement can run.
-    pub async fn declare(
-        shard: &ShardHandle,
-        sources: Vec<SourceDefinition>,
-        kinds: &[SourceKind],
-        keys: &SecretKeys,
-        since: Option<Lsn>,
-    ) -> Result<(), SqlError> {
-        for source in sources {
-            // The file can have the name from before a rename.
-            let kind = DefinitionKind::Source;
-            let definitions = shard.definitions();
-            let is_meant = |stored: &&Arc<Definition>| {
-                SourceDefinition::read_first_name(&stored.text).is_ok_and(|first| first == source.first_name())
-            };
-            let named = definitions.get(&source.name).filter(|stored| stored.kind == kind);
-            let stored = named.or_else(|| definitions.of_kind(kind).find(is_meant));
-
-            let name = stored.map_or(&source.name, |stored| &stored.name).clone();
-            let uses = Vec::from_iter(source.connection().map(connection_name));
-            let (expected, change) = match stored {
-                Some(stored) => {
-                    let old = SourceDefinition::parse(&stored.text, kinds)?.renamed(&name);
-                    let new = old.with_options_of(&source)?;
-                    let decrypted = keys.decrypt(old.options().values());
-                    if new == old || decrypted.is_ok_and(|options| options == *new.options().values()) {
-                        continue;
-                    }
-                    let text = new.stored_text(keys)?;
-                    (
-                        vec![(name.clone(), stored.altered)],
-                        DefinitionChange::Alter(AlterDefinition { kind, name, text, uses }),
-                    )
-                }
-                None => {
-                    let text = source.stored_text(keys)?;
-                    (vec![], DefinitionChange::Create(CreateDefinition { kind, name, text, uses }))
-                }
-            };
-
-            let condition = since.map(|since| DefinitionChange::ExpectUnchanged { name: change.name().clone(), since });
-            let answer = shard
-                .propose(ChangeDefinitions { expected, changes: condition.into_iter().chain([change]).collect() })
-                .await
-                .map_err(CaptureError::from)?;
-            answer.map_err(|refusal| SqlError::invalid_parameter(format!("source {}: {refusal}", source.name)))?;
-        }
-        Ok(())
     }
 
     fn shard(&self) -> &ShardHandle {
@@ -198,7 +145,10 @@ impl Sources {
     }
 
     fn local_status(&self, name: &str) -> Option<SourceStatus> {
-        self.supervisor.api_of(name).map(|run| run.status.borrow().clone())
+        let status = self.supervisor.api_of(name)?.status.borrow().clone();
+        let id = self.shard().definitions().get(name)?.id;
+        let recent_errors = self.supervisor.environment.recent_errors.lock().get(&id).cloned().unwrap_or_default();
+        Some(SourceStatus { recent_errors, ..status })
     }
 
     /// Runs `work` on a thread of its own, until it ends or the caller no longer waits.

@@ -7,7 +7,7 @@ impl ClientError {
     /// logs and the documentation of the other broker use that name.
     pub fn sentence_with_code(&self) -> String {
         match self.code() {
-            Some(code) => format!("{} [{code}]", self.sentence()),
+            Some(code) => format!("{} (Kafka error {code})", self.sentence()),
             None => self.sentence(),
         }
     }

@@ -194,7 +194,7 @@ impl Capture {
         });
         let unsupported = self.catalog.unsupported().map(|(name, reason)| {
             let remedy = format!("To omit it, add {name} to the option exclude_tables.");
-            let stop = Some(TableStop { reason: reason.clone(), remedy, is_retrying: false });
+            let stop = Some(TableStop { reason: reason.clone(), remedy, is_retrying: false, quotes_data: false });
             SourceTable { name: name.clone(), topic: self.source.topic_of(name), copying: None, stop }
         });
         let warnings =

@@ -57,7 +57,7 @@ fn sqlstates(message: &str) -> impl Iterator<Item = &str> {
 }
 
 pub(crate) fn from_server(error: ReplicationError) -> CaptureError {
-    let error = CaptureError::new(match error {
+    let mut error = CaptureError::new(match error {
         ReplicationError::TransientConnection(text)
         | ReplicationError::PermanentConnection(text)
         | ReplicationError::ReplicationConnection(text)
@@ -69,6 +69,13 @@ pub(crate) fn from_server(error: ReplicationError) -> CaptureError {
         | ReplicationError::Backend(text) => text,
         other => other.to_string(),
     });
+
+    // The library sometimes puts the code first, in brackets. The server's log takes it only from the usual form.
+    let first = error.what.strip_prefix('[').and_then(|rest| Some(rest.split_once("] ")?.0));
+    if let Some(code) = first.filter(|code| code.len() == 5 && !error.what.contains("(SQLSTATE ")) {
+        error.what = format!("{} (SQLSTATE {code})", error.what);
+    }
+
     if error.what.contains("row-level security") {
         error.remedy("ALTER ROLE … BYPASSRLS for the user of the source.")
     } else {

@@ -165,6 +165,7 @@ pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Resu
     failover_check::identify(source, &mut progress, connection)?;
     let Selected { source, catalog, omissions } = Selected::read(connection, source, &mut progress)?;
     let source = &source;
+    let default_collation = crate::source::collation::of_database(connection)?;
 
     let mut types = Types::default();
     let mut tables = Vec::new();
@@ -194,7 +195,7 @@ pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Resu
                 number: column.number,
                 name: column.name.clone(),
                 collation: column.sql_collation(&sql_type),
-                sql_type,
+                sql_type: if sql_type == "TEXT" && types.is_varchar(column) { "VARCHAR".to_owned() } else { sql_type },
                 is_key: captured.is_key,
                 // A child need not have the constraint of its parent.
                 is_required: column.is_required && !captured.is_masked && table.children.is_empty(),
@@ -217,6 +218,7 @@ pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Resu
             lacks_columns: false,
             warning,
             lacks_identity,
+            default_collation: default_collation.clone(),
         });
     }
 
@@ -279,6 +281,7 @@ fn add_to_preview(tables: &mut Vec<UpstreamTable>, omissions: Vec<Omission>) {
                 lacks_columns: false,
                 warning: Some(warning),
                 lacks_identity: false,
+                default_collation: None,
             }),
         }
     }

@@ -30,7 +30,7 @@ impl Upstream for PostgresUpstream {
         let writer = StepWriter::open(context).await?;
         let source = with_sinks(DatabaseSource::of(&context.source)?, context);
         if writer.progress().is_empty() {
-            // No statement has checked a source of the configuration file.
+            // The database can have changed since `CREATE SOURCE` checked it.
             examine(&source, true)?;
         }
 

@@ -1,7 +1,7 @@
 //! The entries for failed readers.
 
 use super::*;
-use crate::observe::{Counted, Progress};
+use crate::observe::{Counted, Delay, Progress};
 
 fn reader(kind: ReaderKind, subject: Subject, activity: Activity, fault: Option<Fault>) -> Observation {
     let progress = Progress::Counted(Counted::default());
@@ -29,6 +29,18 @@ fn a_sink_is_listed_from_its_first_error() {
         let mut list = Vec::new();
         of_reader(&sink, &[], &Catalog::default(), &mut list);
         assert_eq!(list.len(), expected);
+    }
+}
+
+#[test]
+fn a_view_is_listed_as_slow_if_it_is_far_behind_by_itself() {
+    for (seconds, is_own, expected) in
+        [(30.0, true, vec![StuckKind::SlowReader]), (30.0, false, vec![]), (2.0, true, vec![])]
+    {
+        let view = reader(ReaderKind::View, Subject::Cluster, Activity::Running, None);
+        let mut list = Vec::new();
+        of_reader(&Observation { delay: Some(Delay { seconds, is_own }), ..view }, &[], &Catalog::default(), &mut list);
+        assert_eq!(Vec::from_iter(list.iter().map(|stuck| stuck.kind)), expected);
     }
 }
 

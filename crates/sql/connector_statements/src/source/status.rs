@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::recent_errors::RecentErrors;
 use crate::source::{Omission, TableName};
 
 const STOP_WARNINGS_MAX: usize = 10;
@@ -60,6 +61,8 @@ pub struct SourceStatus {
     pub warnings: Vec<String>,
     /// The same for the SQL tables that cannot get the new names of their upstream tables.
     pub name_warnings: Vec<String>,
+    /// They outlive a run, so a run does not set them.
+    pub recent_errors: RecentErrors,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,6 +102,9 @@ pub struct TableStop {
     pub remedy: String,
     /// Whether it is being compared with the database now.
     pub is_retrying: bool,
+    /// Whether the reason can contain values.
+    #[serde(default)]
+    pub quotes_data: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -34,6 +34,7 @@ pub(super) fn iterate(
         changes[work_table] = Some(batch);
 
         for &at in &recursive.path[1..] {
+            let _measured = earlier[at].measure(at);
             let change = earlier[at].step(&changes, &mut HashMap::new(), context)?;
             changes[at] = change.filter(|change| !change.is_empty());
         }

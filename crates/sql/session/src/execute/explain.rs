@@ -5,10 +5,11 @@ use std::sync::Arc;
 use datafusion::physical_plan::display::DisplayableExecutionPlan;
 use datafusion::physical_plan::execute_stream;
 use datafusion::scalar::ScalarValue;
-use daybook_dataflow::Growth;
+use daybook_dataflow::{Growth, ProcessorUse};
 use daybook_query::{SqlError, misplaced_lock, to_sql_error, without_marks};
 use daybook_statement::{Kind, QueryStatement};
 use daybook_text::sqlstate;
+use daybook_view::CostPart;
 use futures::TryStreamExt;
 
 use super::create_and_drop::in_time_zone;
@@ -141,12 +142,27 @@ pub(crate) async fn explain_view(session: &mut SessionState, text: &str, name: &
         state => state.to_string(),
     };
 
-    let mut text = vec![format!(
-        "{name}: {state}, LSN {}, {} rows, {} bytes of state, {} records behind",
-        status.lsn, status.rows, status.state_bytes, status.lag_records
-    )];
-    text.extend(status.operators.iter().map(operator_line));
-    Ok(lines(text.into_iter()))
+    let summary = format!(
+        "{name}: {state}, LSN {}, {} rows, {} bytes of state, {} records behind {}",
+        status.lsn,
+        status.rows,
+        status.state_bytes,
+        status.lag_records,
+        processor_text(view.processor_use())
+    );
+    Ok(lines([summary].into_iter().chain(view.costs().iter().map(cost_line))))
+}
+
+fn cost_line(part: &CostPart) -> String {
+    let line = part.operator.as_ref().map_or_else(|| part.description(), operator_line);
+    match part.same_as {
+        Some(_) => format!("{line} (shared, see above)"),
+        None => format!("{line} {}", processor_text(part.used)),
+    }
+}
+
+fn processor_text(used: ProcessorUse) -> String {
+    format!("(processor {:.3} ms, recently {:.1}% of a core)", used.total.as_secs_f64() * 1000.0, used.share * 100.0)
 }
 
 fn operator_line(operator: &daybook_dataflow::OperatorStatus) -> String {

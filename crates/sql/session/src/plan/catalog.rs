@@ -4,6 +4,7 @@ mod acls;
 mod connections;
 mod definitions;
 mod dependencies;
+mod disk_usage;
 mod distances;
 mod erasures;
 mod grants;
@@ -11,6 +12,7 @@ mod information_schema;
 mod limits;
 pub(crate) mod pg;
 mod placements;
+mod recent_errors;
 pub(crate) mod relations;
 mod schema_versions;
 mod sequences;
@@ -21,6 +23,7 @@ mod streams;
 pub(crate) mod system_table;
 mod tables;
 mod topics;
+pub(crate) mod view_operators;
 mod views;
 mod watermarks;
 
@@ -35,13 +38,14 @@ use crate::plan::names::SessionNames;
 pub(crate) use relations::{RelationInfo, RelationKind, default_of, relation, relations, schemas};
 
 /// The relations of the schema `daybook`.
-pub(crate) const DAYBOOK: [&str; 29] = [
+pub(crate) const DAYBOOK: [&str; 32] = [
     "acls",
     "connections",
     "consumer_groups",
     "contracts",
     "definitions",
     "dependencies",
+    "disk_usage",
     "erasures",
     "errors",
     "frequent_keys",
@@ -53,6 +57,7 @@ pub(crate) const DAYBOOK: [&str; 29] = [
     "placements",
     "reader_partitions",
     "readers",
+    "recent_errors",
     "schema_versions",
     "sinks",
     "source_omissions",
@@ -63,6 +68,7 @@ pub(crate) const DAYBOOK: [&str; 29] = [
     "table_errors",
     "tables",
     "topics",
+    "view_operators",
     "views",
     "watermarks",
 ];
@@ -96,6 +102,9 @@ fn daybook_table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn Tabl
         "table_errors" => Arc::new(tables::errors(names)),
         "dependencies" => Arc::new(dependencies::dependencies(names)),
         "views" => Arc::new(views::views(names)),
+        "view_operators" => Arc::new(view_operators::view_operators(names)),
+        "recent_errors" => Arc::new(recent_errors::recent_errors(names)),
+        "disk_usage" => Arc::new(disk_usage::disk_usage(privileges)),
         "limits" => Arc::new(limits::limits(names)),
         "placements" => Arc::new(placements::placements(names)),
         "indexes" => Arc::new(views::indexes(names)),

@@ -211,6 +211,7 @@ pub(crate) async fn reach(
     lsn: Lsn,
     wait_limit: WaitLimit<'_>,
 ) -> Result<(), SqlError> {
+    let _waiting = daybook_account::WaitTimer::start();
     if tokio::time::timeout_at(wait_limit.deadline, shard.wait_applied(lsn)).await.is_err() {
         let applied = shard.applied();
         return Err(late(format!("the log has not reached LSN {lsn} after {}", seconds(wait_limit.wait)))

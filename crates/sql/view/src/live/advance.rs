@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use daybook_dataflow::{Input, SourceId, ZBatch};
+use daybook_dataflow::{Input, SourceId, Work, ZBatch};
 use daybook_handle::{VisibleError, VisibleRecords};
 use daybook_record::DecodedRecords;
 use daybook_table::LastRecords;
@@ -309,6 +309,7 @@ impl Live<'_> {
     }
 
     pub(super) fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        let _measured = self.context.measure(Work::Result);
         let is_partial = self.is_chunk_full(step) || self.state.dataflow().has_deferred_input();
         step.records = 0;
         step.input_bytes = 0;
@@ -318,7 +319,11 @@ impl Live<'_> {
         })?;
 
         let offsets = std::mem::take(&mut step.offsets);
-        for failure in self.state.take_failures() {
+        let failures = self.state.take_failures();
+        if let Some(first) = failures.iter().find(|failure| failure.weight > 0).filter(|_| !self.context.is_temporary) {
+            self.context.shared.note_failing_row(first.sqlstate);
+        }
+        for failure in failures {
             let record = failure.origin.and_then(|(source, origin)| self.input.record_of(source, origin, &offsets));
             let affected = self.state.dataflow().affected_by_failure(&failure).map_err(step_failed)?;
             self.output.add_failure(failure, &affected, record)?;
@@ -366,6 +371,7 @@ impl Live<'_> {
 
     /// Applies part of a step. Only a frozen state is readable until the step completes.
     fn publish_part(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        let _measured = self.context.measure(Work::Result);
         self.output.publish_part(goal, step, self.input.position().lsn, self.phase)?;
         self.phase = self.phase.within_step();
 
@@ -383,6 +389,7 @@ impl Live<'_> {
 
     /// Completes the step and makes the view readable at its goal.
     fn publish_step(&mut self, goal: Goal<'_>, step: Step) -> Result<(), RunError> {
+        let _measured = self.context.measure(Work::Result);
         let shared = &self.context.shared;
         self.input.compare_with_others(self.phase)?;
         if self.phase == Phase::Building {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use daybook_dataflow::Work;
 use daybook_handle::{Cut, PartitionCut};
 use daybook_types::{Lsn, PartitionId, TopicId};
 
@@ -29,10 +30,12 @@ impl Live<'_> {
         }
         let Some(links) = self.context.shared.current_links() else { return Ok(has_moved) };
 
+        let _measured = self.context.measure(Work::Result);
         Ok(self.output.maintain_indexes(&links.indexes)? || self.output.remove_dropped_values()? || has_moved)
     }
 
     fn follow_inputs(&mut self) -> Result<bool, RunError> {
+        let _measured = self.context.measure(Work::Input);
         let applied = self.context.shard.applied();
         self.state.check_damage()?;
         self.apply_erasures()?;

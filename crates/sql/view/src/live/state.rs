@@ -54,11 +54,14 @@ impl<'a> LiveState<'a> {
         let state =
             if context.shared.is_table { StateTables::in_memory() } else { StateTables::stored(tables.clone()) };
         let state = state.with_due_rows_max(context.options.chunk_records);
-        let dataflow = context.compiled.dataflow(state).map_err(|error| match error {
+        let mut dataflow = context.compiled.dataflow(state).map_err(|error| match error {
             CompileError::StateOfAnotherPlan => RunError::Rebuild(error.to_string()),
             CompileError::State(error) => RunError::Rebuild(error.to_string()),
             error => RunError::Stalled(format!("{}; drop the view and create it again", refused(error))),
         })?;
+        dataflow.measure_with(&context.shared.status.meter);
+        context.shared.status.details().operators = dataflow.operators();
+
         let unstored = Unstored::Nothing;
         Ok(Self {
             context,

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Instant;
 
+use daybook_dataflow::Work;
 use daybook_kv::TablesBatch;
 
 use super::Live;
@@ -43,6 +44,7 @@ impl MemoryPart {
 impl<'a> Live<'a> {
     /// Opens the stored state, or starts empty.
     pub fn open(context: &'a RunContext) -> Result<Self, RunError> {
+        let _measured = context.measure(Work::Other);
         let tables = open_tables(&context.dir, &context.options)?;
         let meta = tables.table(META).map_err(state_failed)?;
         check_definition(&meta, context.compiled.definition_hash)?;
@@ -111,6 +113,7 @@ impl<'a> Live<'a> {
 
     /// Makes everything up to the position durable.
     pub fn checkpoint(&mut self) -> Result<(), RunError> {
+        let _measured = self.context.measure(Work::Checkpoint);
         let has_deferred_input = self.state.dataflow().has_deferred_input();
         let has_unchecked = self.input.contained.as_ref().is_some_and(ContainedEvents::has_unchecked);
         assert!(

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use daybook_dataflow::OperatorStatus;
+use daybook_connector_statements::recent_errors::RecentErrors;
+use daybook_dataflow::{OperatorStatus, WorkMeter};
 use daybook_handle::ViewReport;
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 use parking_lot::{Mutex, MutexGuard};
@@ -14,6 +15,8 @@ use crate::invalid_and_late_records::RejectedRecords;
 use crate::status::ViewState;
 
 pub(crate) struct RunStatus {
+    pub meter: WorkMeter,
+    pub recent_errors: Mutex<RecentErrors>,
     condition: Mutex<Condition>,
     details: Mutex<StatusDetails>,
     rejected: Mutex<RejectedRecords>,
@@ -49,6 +52,8 @@ pub(crate) struct StatusDetails {
 impl RunStatus {
     pub fn new(rejected: RejectedRecords) -> Self {
         Self {
+            meter: WorkMeter::default(),
+            recent_errors: Mutex::default(),
             condition: Mutex::new(Condition { state: ViewState::Opening, is_caused_by_input: false }),
             details: Mutex::default(),
             rejected: Mutex::new(rejected),

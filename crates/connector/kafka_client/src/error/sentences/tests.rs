@@ -6,5 +6,5 @@ use super::*;
 fn the_name_of_a_code_follows_its_sentence() {
     let error =
         ClientError::Topic { topic: "a".to_owned(), code: KafkaCode::UNKNOWN_TOPIC_OR_PARTITION, message: None };
-    assert_eq!(error.sentence_with_code(), "topic a does not exist [UNKNOWN_TOPIC_OR_PARTITION]");
+    assert_eq!(error.sentence_with_code(), "topic a does not exist (Kafka error UNKNOWN_TOPIC_OR_PARTITION)");
 }

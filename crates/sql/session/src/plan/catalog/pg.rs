@@ -10,12 +10,14 @@ pub(crate) mod description;
 mod empty;
 mod empty_queries;
 mod indexes;
+mod locks;
 mod name_casts;
 mod oids;
 mod operator_classes;
 mod policies;
 mod roles;
 mod schemas_database_settings;
+mod statements;
 mod table_oids;
 mod types;
 
@@ -65,6 +67,8 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "pg_policies" => Arc::new(policies::pg_policies(names)),
         "pg_settings" => Arc::new(schemas_database_settings::pg_settings(names)),
         "pg_stat_activity" => Arc::new(activity::pg_stat_activity(names)),
+        "pg_locks" => Arc::new(locks::pg_locks(names)),
+        "pg_stat_statements" => Arc::new(statements::pg_stat_statements(names)),
         "pg_cursors" => Arc::new(cursors::pg_cursors(names)),
         "pg_am" => Arc::new(schemas_database_settings::pg_am()),
         "pg_tablespace" => Arc::new(schemas_database_settings::pg_tablespace()),

@@ -122,7 +122,7 @@ fn row_of(
 }
 
 /// If the query of appends fails over a row, that row is parked with columns that a view may not show.
-fn sees_values(names: &SessionNames, sink: &SinkDefinition) -> bool {
+pub(super) fn sees_values(names: &SessionNames, sink: &SinkDefinition) -> bool {
     let privileges = names.privileges.committed();
     let reads_inputs = |select: StoredQuery| {
         names.unchecked().uses_of(&select).is_ok_and(|uses| privileges.first_denied(&uses.view_inputs).is_none())

@@ -21,14 +21,16 @@ use daybook_view::{ViewState, ViewStatus};
 
 use super::distances::{count, rounded, sample};
 use super::system_table::{Row, SystemTable, bigint, boolean, float, integer, moment, number, text, texts, time};
+use super::view_operators::processor_columns;
 use super::views::{error_row, shown_state};
 use crate::authorize::privileges::readable::is_restricted;
 use crate::plan::names::SessionNames;
 
 /// The columns before these follow from the definition.
-const STATUS_COLUMNS: Range<usize> = 7..23;
+const STATUS_COLUMNS: Range<usize> = 7..25;
 /// The last of those.
 const CACHE_COLUMNS: Range<usize> = 20..23;
+const PROCESSOR_COLUMNS: Range<usize> = 23..25;
 
 pub(super) fn tables(names: &SessionNames) -> SystemTable {
     let mut fields = vec![text("name"), text("topic"), boolean("stored"), text("key"), text("source"), text("owner")];
@@ -38,6 +40,7 @@ pub(super) fn tables(names: &SessionNames) -> SystemTable {
     fields.extend(["rows", "state_bytes", "memory_bytes", "rejected", "checkpoint_lsn"].map(bigint));
     fields.push(time("checkpoint_at"));
     fields.extend([bigint("cache_bytes"), bigint("cache_rows"), float("cache_coverage")]);
+    fields.extend(["cpu_seconds", "cpu_share"].map(float));
     assert_eq!(fields.len(), STATUS_COLUMNS.end);
 
     let of_status = names.unchecked();
@@ -115,6 +118,9 @@ fn add_status(names: &SessionNames, rows: &mut [Row]) -> Result<(), SqlError> {
                 if let Some(cached) = cached(names, table) {
                     row[CACHE_COLUMNS].clone_from_slice(&cached);
                 }
+                let stored = names.shared.views.table_rows(table).filter(|stored| !stored.is_elsewhere());
+                let stored = stored.filter(|_| !is_restricted(&names.privileges.identity, table));
+                row[PROCESSOR_COLUMNS].clone_from_slice(&processor_columns(stored.map(|own| own.processor_use())));
                 status(names, table, distances.get(table.name.as_str()).copied().unwrap_or_default())
             }
         };

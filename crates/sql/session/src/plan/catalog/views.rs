@@ -14,6 +14,7 @@ use daybook_view::{FailingRow, RejectedRecord, ViewHandle, ViewState, ViewStatus
 
 use super::distances::{count, rounded, sample};
 use super::system_table::{Row, SystemTable, bigint, boolean, float, integer, moment, number, text, texts, time};
+use super::view_operators::{processor_columns, sees_figures};
 use crate::authorize::privileges::Privileges;
 use crate::authorize::privileges::readable::is_restricted;
 use crate::context::engine_context::EngineContext;
@@ -47,6 +48,8 @@ pub(super) fn views(names: &SessionNames) -> SystemTable {
         text("owner"),
         text("refresh"),
         time("refreshed_at"),
+        float("cpu_seconds"),
+        float("cpu_share"),
     ];
     let privileges = names.privileges.clone();
     let names = names.unchecked();
@@ -67,6 +70,11 @@ pub(super) fn views(names: &SessionNames) -> SystemTable {
             let interval = view.view().ok().and_then(|view| view.options.get(REFRESH_OPTION).cloned());
             let refreshed_ms = refreshes.and_then(|status| status.refreshed).map_or(-1, |(_, time)| time.0);
             row.extend([ScalarValue::Utf8(view.owner.clone()), ScalarValue::Utf8(interval), moment(refreshed_ms)]);
+
+            // The refreshes of a scheduled view are statements, and their time is not measured here.
+            let running = names.shared.views.view(&view.name).filter(|running| !running.is_elsewhere());
+            let running = running.filter(|_| sees_figures(&names.privileges, view, &definitions));
+            row.extend(processor_columns(running.map(|running| running.processor_use())));
             row
         };
         Ok(views.map(with_owner).collect())
