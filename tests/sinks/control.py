@@ -1,11 +1,10 @@
-"""Scenarios for the statements, rights, configuration and commands of sinks. They use the webhook target."""
+"""Scenarios for the statements, rights, settings and commands of sinks. They use the webhook target."""
 
 import json
-import signal
 import urllib.error
 
 import psycopg
-from harness import process_tree, send_signal, wait_until
+from harness import wait_until
 from node import Daybook
 
 
@@ -102,91 +101,36 @@ class ControlChecks:
         wait_until(status, lambda: status()["lag_ms"] == "0")
         sql("DROP SINK watched")
 
-    def check_configuration(self, test):
-        """A sink of the file waits for its input, and keeps its position when its options change."""
-        daybook = Daybook(test.directory / "configured", {"secrets.directory": test.secrets, "secrets.environment": "HOOK_*"}, 1)
-        file, member = daybook.directory / "daybook.toml", daybook.member
-        member.environment |= {"DAYBOOK_CONFIG": str(file), "HOOK_SECRET": self.secret}
-
-        def restart(more):
+    def check_settings(self, test):
+        """Settings decide which secrets a sink can read, and whether it runs. Other options do not change its position."""
+        def restart():
             member.stop()
-            file.write_text(f"""
-                [sink.declared]
-                from = "notes"
-                into = "webhook"
-                url = "{self.options("declared")["url"]}"
-                secret_env = "HOOK_SECRET"
-                authorization = "Bearer sesame"
-                tls_ca_file = "ca.pem"
-                {more}""")
             daybook.cluster.settle()
 
-        def definitions():
-            return str(daybook.sql("SELECT definition FROM daybook.definitions"))
+        daybook = Daybook(test.directory / "configured", {"secrets.directory": test.secrets, "secrets.environment": "HOOK_*"}, 1)
+        member = daybook.member
+        member.environment["HOOK_SECRET"] = self.secret
+        restart()
 
-        restart("")
         daybook.sql("CREATE TABLE notes (n INT); INSERT INTO notes VALUES (1)")
-        wait_until("the first row", lambda: self.rows("declared", []))
-
-        restart("concurrency = 2")
-        wait_until(definitions, lambda: "concurrency" in definitions())
+        daybook.sql(f"""CREATE SINK noted FROM notes INTO WEBHOOK (url = '{self.options("noted")["url"]}',
+                            secret_env = 'HOOK_SECRET', authorization = 'Bearer sesame', tls_ca_file = 'ca.pem')""")
+        daybook.sql("WAIT FOR SINK noted TIMEOUT 120000")
+        daybook.sql("ALTER SINK noted SET (concurrency = 2)")
         daybook.sql("INSERT INTO notes VALUES (2)")
-        daybook.sql("WAIT FOR SINK declared TIMEOUT 120000")
-        assert self.rows("declared", []) == [{"n": 1}, {"n": 2}]
+        daybook.sql("WAIT FOR SINK noted TIMEOUT 120000")
+        assert self.rows("noted", []) == [{"n": 1}, {"n": 2}]
 
-        refuses(daybook.sql, "ALTER SINK declared SET (authorization_env = 'PATH')", "secrets.environment")
+        refuses(daybook.sql, "ALTER SINK noted SET (authorization_env = 'PATH')", "secrets.environment")
         refuses(daybook.sql, "CREATE SOURCE s FROM POSTGRES (connection = 'port=1', password_file = '/etc/passwd')", "secrets.directory")
-        shown = definitions() + daybook.command("config").stdout + member.log.read_text()
-        assert "sink.declared.authorization" in shown and "sesame" not in shown and self.secret not in shown
+        shown = str(daybook.sql("SELECT definition FROM daybook.definitions")) + member.log.read_text()
+        assert "authorization" in shown and "sesame" not in shown and self.secret not in shown
 
-        restart("[node]\nrun_sinks = false")
+        member.environment["DAYBOOK_NODE_RUN_SINKS"] = "false"
+        restart()
         assert daybook.sql("SELECT state FROM daybook.sinks") == [{"state": "disabled"}]
-        daybook.sql("DROP SINK declared")
+        daybook.sql("DROP SINK noted")
         daybook.cluster.stop()
-
-    def check_dropped_configuration(self, test):
-        """A sink and a source of the file stay dropped after a restart of the SQL process and under a new leader."""
-        def start_all():
-            cluster.stop()
-            leader, daybook.member, _ = cluster.settle()
-            wait_until(connectors, lambda: connectors() == ["export", "origin"])
-            return leader
-
-        def connectors():
-            return [row["name"] for row in daybook.sql("SELECT name FROM daybook.definitions WHERE kind IN ('sink', 'source') ORDER BY 1")]
-
-        def check_dropped(name):
-            # A new sink has delivered its rows only after the SQL process of the leader has started.
-            daybook.sql(f"CREATE SINK {name} FROM notes INTO TOPIC; WAIT FOR SINK {name} TIMEOUT 120000; DROP SINK {name}")
-            assert not connectors(), connectors()
-
-        daybook = Daybook(test.directory / "dropped", {}, 3)
-        cluster, file = daybook.cluster, daybook.directory / "daybook.toml"
-        file.write_text("""
-            [sink.export]
-            from = "notes"
-            into = "topic"
-            [source.origin]
-            from = "kafka"
-            brokers = "127.0.0.1:1"
-            """)
-        for member in cluster.members:
-            member.environment["DAYBOOK_CONFIG"] = str(file)
-        daybook.sql("CREATE TABLE notes (n INT); INSERT INTO notes VALUES (1)")
-
-        leader = start_all()
-        daybook.sql("DROP SINK export")
-        daybook.sql("DROP SOURCE origin")
-
-        send_signal(process_tree(leader.process.pid)[1:], signal.SIGKILL)
-        check_dropped("after_sql_process")
-
-        leader.stop()
-        wait_until("a new leader", lambda: daybook.member.status()["leader"] not in (None, leader.node))
-        check_dropped("after_leader")
-
-        start_all()
-        cluster.stop()
 
     def check_rights(self, test):
         """Each statement is refused until the user has all of its rights."""

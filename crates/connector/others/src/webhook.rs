@@ -24,7 +24,7 @@ use self::sign_and_send::{Endpoint, Message};
 
 pub const KIND: TargetKind = TargetKind {
     names: &["webhook"],
-    options: &["path", "concurrency", "timeout", "load", "changes"],
+    options: &["path", "concurrency", "timeout", "changes"],
     address_options: &["url"],
     secret_options: &["secret", "authorization"],
     name_target,
@@ -73,7 +73,6 @@ async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetE
     let delivery = Delivery {
         stores_position: false,
         batch_rows_max: BATCH_ROWS_MAX,
-        skips_load: options.parsed("load")? == Some(false),
         needs_every_change: options.choice("changes", &["latest", "all"])? == "all",
     };
 

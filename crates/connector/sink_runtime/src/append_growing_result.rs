@@ -25,7 +25,8 @@ use crate::writer::{Connection, TargetWriter};
 const MARK_WAIT: Duration = Duration::from_millis(200);
 /// How many rows of a batch that the target already has are passed at once.
 const SKIPPED_ROWS_MAX: usize = 16_384;
-const AWAITS_ERASURE: &str = "an erasure is about to replace its view; daybook.erasures shows the progress";
+const AWAITS_SWITCH: &str =
+    "a statement or an erasure is about to replace its view; daybook.erasures lists the erasures";
 const UNKNOWN_ROWS: &str = "this member has computed the result again, and its input at the position of the sink is no \
     longer available, so it cannot tell which rows are new; make another member the leader, or drop the sink and create it \
     again";
@@ -110,8 +111,8 @@ impl Batches {
     async fn round(&mut self) -> Result<bool, Fault> {
         if self.current_batch().is_none() {
             let next = self.next_batch().await?;
-            if next == NextBatch::AfterErasure {
-                return self.writer.report(SinkState::Waiting, Some(AWAITS_ERASURE.to_owned())).await.map(|()| false);
+            if next == NextBatch::AfterSwitch {
+                return self.writer.report(SinkState::Waiting, Some(AWAITS_SWITCH.to_owned())).await.map(|()| false);
             }
             if self.writer.is_awaited() || next == NextBatch::Needed && self.next_batch_at <= Instant::now() {
                 self.begin_batch().await?;
@@ -149,8 +150,8 @@ impl Batches {
         self.cursor = BatchCursor::default();
         self.next_batch_at = Instant::now() + self.writer.connection.target.commit_interval();
 
-        // The erasure can have looked before the batch was announced.
-        if self.next_batch().await? == NextBatch::AfterErasure {
+        // The erasure or the statement can have looked before the batch was announced.
+        if self.next_batch().await? == NextBatch::AfterSwitch {
             self.writer.progress.batch = None;
         }
         Ok(())

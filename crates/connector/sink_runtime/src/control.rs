@@ -14,11 +14,11 @@ use daybook_connector_statements::sink::{
     Verification,
 };
 use daybook_connector_statements::source::SourceControl;
-use daybook_handle::{DefinitionId, DefinitionKind, ShardClient, StoredSink};
+use daybook_handle::{DefinitionId, DefinitionKind, Definitions, ShardClient, StoredSink};
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{Lsn, NodeId, TimestampMs};
-use daybook_view::{SinkFeed, Views};
+use daybook_view::{Views, changelog_of};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -138,6 +138,7 @@ impl Sinks {
             rows_written: progress.rows_written,
             parked_rows: stored.parked_count,
             last_error,
+            recent_errors: report.recent_errors,
             has_lost_records,
             member,
         })
@@ -208,14 +209,23 @@ impl Sinks {
         Ok(plans.into_iter().filter_map(|plan| Some((plan.table.id, plan.table.name?.to_string()))).collect())
     }
 
+    /// The environment in which sinks are planned over `definitions`.
+    fn environment_of(&self, definitions: Arc<Definitions>) -> Environment {
+        let views = &self.0.environment.views;
+        let draft = views.definitions().followed_by(definitions);
+        Environment { views: views.with_draft(Arc::new(draft)), ..Environment::clone(&self.0.environment) }
+    }
+}
+
+impl Environment {
     /// Checks and prepares the target without a claim. `None` for a topic of this cluster.
     async fn open_target(
         &self,
         sink: &SinkDefinition,
         options: &SinkOptions,
     ) -> Result<Option<Box<dyn TargetGroup>>, SqlError> {
-        let plans = self.0.environment.plans(sink)?;
-        let (kind, specs) = self.0.environment.targets_of(sink, &plans, options)?;
+        let plans = self.plans(sink)?;
+        let (kind, specs) = self.targets_of(sink, &plans, options)?;
         let inputs = Vec::from_iter(plans.into_iter().flat_map(|plan| plan.topics));
         if let Some(kind) = kind {
             let wait_max = CONNECT_TIMEOUT + TABLE_TIMEOUT * specs.len() as u32;
@@ -225,20 +235,22 @@ impl Sinks {
         }
 
         self.refuse_second_writer(sink, specs[0].mode)?;
-        topic_target::prepare(self.shard(), &sink.name, &specs[0], &inputs).await?;
+        topic_target::prepare(&self.shard, &sink.name, &specs[0], &inputs).await?;
         Ok(None)
     }
 
     /// A writer of upserts deletes the keys that it does not have.
     fn refuse_second_writer(&self, sink: &SinkDefinition, mode: SinkMode) -> Result<(), SqlError> {
-        let views = &self.0.environment.views;
-        let definitions = self.0.environment.views.definitions();
+        let definitions = self.views.definitions();
         let mut others = definitions
             .sinks()
             .filter(|other| other.name != sink.name && other.written_topic() == sink.written_topic());
 
         if others.any(|other| mode == SinkMode::Upsert || !Views::appends(other, &definitions))
-            || views.all().iter().any(|view| view.status().topic.as_deref() == sink.written_topic())
+            || definitions
+                .all()
+                .filter_map(|view| changelog_of(view))
+                .any(|view| view.written_topic() == sink.written_topic())
         {
             return Err(SqlError::invalid_parameter("another sink or a view already writes to this topic")
                 .with_hint("choose another topic; only sinks that append can share one"));
@@ -249,22 +261,20 @@ impl Sinks {
 
 #[async_trait]
 impl SinkControl for Sinks {
-    fn view_needed(&self, sink: &SinkDefinition) -> Result<Option<String>, SqlError> {
-        if sink.input.has_several_tables() {
-            return Ok(None);
-        }
-        let feed = self.0.environment.plan(sink)?.feed;
-        Ok(if let SinkFeed::NewView(select) = feed { Some(select) } else { None })
+    fn check_options(&self, sink: &SinkDefinition, definitions: Arc<Definitions>) -> Result<(), SqlError> {
+        let environment = self.environment_of(definitions);
+        environment.targets_of(sink, &environment.plans(sink)?, &environment.options_of(sink)?).map(drop)
     }
 
-    async fn check(&self, sink: &SinkDefinition, _: bool) -> Result<Vec<String>, SqlError> {
-        let options = self.0.environment.options_of(sink)?;
-        Ok(self.open_target(sink, &options).await?.map(|target| target.notices()).unwrap_or_default())
+    async fn check(&self, sink: &SinkDefinition, definitions: Arc<Definitions>) -> Result<Vec<String>, SqlError> {
+        let environment = self.environment_of(definitions);
+        let options = environment.options_of(sink)?;
+        Ok(environment.open_target(sink, &options).await?.map(|target| target.notices()).unwrap_or_default())
     }
 
     async fn finish(&self, sink: &SinkDefinition, counters: &TableCounters) -> Result<Vec<String>, SqlError> {
         let options = self.0.environment.options_of(sink)?;
-        let Some(mut target) = self.open_target(sink, &options).await? else { return Ok(Vec::new()) };
+        let Some(mut target) = self.0.environment.open_target(sink, &options).await? else { return Ok(Vec::new()) };
         target.finish(counters).await.map_err(|error| redacted(error.into(), &options))
     }
 

@@ -8,10 +8,12 @@ use daybook_command::{SinkChange, UpdateSink};
 use daybook_connector_api::sink::{
     Epoch, Origin, ParkedAppend, ParkedAppends, SinkPosition, TargetError, TargetGroup, WriteVersion,
 };
+use daybook_connector_statements::recent_errors::{RecentError, RecentErrors};
 use daybook_connector_statements::sink::{SinkOptions, SinkState, WrittenLocations, without_credentials};
 use daybook_handle::{Definition, DefinitionKind, ShardClient, StoredSink};
 use daybook_types::{Lsn, Offset, TimestampMs};
 use daybook_view::{MarkedBatch, MarkedInput, SinkPlan};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +24,9 @@ use crate::view_changelog::ViewChangelog;
 /// The options that say where the rows are, in the kinds of targets that an erasure can clean.
 const LOCATION_OPTIONS: [&str; 7] = ["connection", "database", "index", "prefix", "stream", "table", "url"];
 
+/// A sink retries every few seconds. If nothing else changes, the log gets the count of the repeats only this often.
+const REPEATS_INTERVAL_MS: i64 = 60_000;
+
 /// Reads and changes the stored state of one sink.
 #[derive(Clone)]
 pub(crate) struct SinkLog {
@@ -30,6 +35,8 @@ pub(crate) struct SinkLog {
     pub created: Lsn,
     /// Takes the place of the log if the sink is the changelog of a view.
     pub of_view: Option<Arc<ViewChangelog>>,
+    /// After the first error of this run, the recent errors with the repeats that the log may not have yet.
+    errors: Arc<Mutex<Option<RecentErrors>>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -96,6 +103,8 @@ pub(crate) struct Report {
     pub error: Option<String>,
     /// Since when the state is `Failed`.
     pub failed_at: Option<TimestampMs>,
+    #[serde(default, skip_serializing_if = "RecentErrors::is_empty")]
+    pub recent_errors: RecentErrors,
     /// Erasures read this field by its name. It is not in [`Progress`], which every commit writes to the log.
     #[serde(default)]
     pub written: WrittenLocations,
@@ -122,7 +131,7 @@ pub(crate) struct Losses {
 impl SinkLog {
     pub fn new(shard: ShardClient, sink: &Definition) -> Self {
         let of_view = (sink.kind == DefinitionKind::MaterializedView).then(|| Arc::new(ViewChangelog::new(sink)));
-        Self { shard, name: sink.name.clone(), created: sink.created, of_view }
+        Self { shard, name: sink.name.clone(), created: sink.created, of_view, errors: Arc::default() }
     }
 
     pub fn stored(&self) -> StoredSink {
@@ -139,9 +148,23 @@ impl SinkLog {
         Ok(applied.answer?)
     }
 
+    /// Adds to the recent errors. [`Self::report`] stores them.
+    pub fn note_error(&self, error: RecentError) {
+        let stored = || from_json::<Report>(&self.stored().report).unwrap_or_default().recent_errors;
+        self.errors.lock().get_or_insert_with(stored).note(error);
+    }
+
     /// Stores the state and the last error of the sink in the log. Returns false if the log already has this report.
     pub async fn report(&self, state: SinkState, error: Option<String>) -> Result<bool, Fault> {
         self.change_report(|report| {
+            let last_time = |errors: &RecentErrors| errors.all().last().map_or(0, |last| last.last.0);
+            if let Some(errors) = &*self.errors.lock() {
+                let is_due = last_time(errors) - last_time(&report.recent_errors) >= REPEATS_INTERVAL_MS;
+                if is_due || report.state != state || report.error != error {
+                    report.recent_errors = errors.clone();
+                }
+            }
+
             report.failed_at =
                 (state == SinkState::Failed).then(|| report.failed_at.unwrap_or_else(|| self.shard.now()));
             report.state = state;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use daybook_command::{DefinitionId, NeededRecords, SinkChange, Stage};
 use daybook_connector_api::lifecycle::{Attempts, Connectors, DefinitionVersions, Leases};
 use daybook_connector_api::sink::{Epoch, SeparateTargets, SinkPosition, TargetError, TargetGroup, TargetKind};
+use daybook_connector_statements::recent_errors::{RecentError, error_code};
 use daybook_connector_statements::sink::{ConnectorPolicy, SinkDefinition, SinkOptions, SinkState};
 use daybook_connector_statements::source::SourceControl;
 use daybook_handle::{Definition, DefinitionKind, Definitions, HeldLease, LeaseKeeper, ShardClient};
@@ -47,6 +48,7 @@ const EPOCH_START_SECONDS: i64 = 1_767_225_600;
 const EPOCH_MAX: u32 = i32::MAX as u32;
 
 /// What all sinks of a node share.
+#[derive(Clone)]
 pub(crate) struct Environment {
     pub shard: ShardClient,
     pub views: Views,
@@ -212,7 +214,11 @@ impl Runner {
             let _ = request.answer.send(Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, &error)));
         }
 
+        if state != SinkState::Waiting {
+            self.note_error(&error, can_quote_rows);
+        }
         let reported = self.log.report(state, Some(error.clone())).await;
+        let code = error_code(&error);
         let error =
             if can_quote_rows { "it can quote a row, so only daybook.sinks or daybook.views shows it" } else { &error };
         match reported {
@@ -220,8 +226,19 @@ impl Runner {
             _ if state == SinkState::Waiting => {
                 tracing::info!(sink = self.sink.name, reason = error, "sink waits for its input")
             }
-            _ if state == SinkState::Failed => tracing::error!(sink = self.sink.name, error, "sink has failed"),
-            _ => tracing::warn!(sink = self.sink.name, error, "sink will retry"),
+            _ if state == SinkState::Failed => tracing::error!(sink = self.sink.name, code, error, "sink has failed"),
+            _ => tracing::warn!(sink = self.sink.name, code, error, "sink will retry"),
+        }
+    }
+
+    /// The errors of a changelog are listed with its view.
+    fn note_error(&self, text: &str, can_quote_rows: bool) {
+        let shard = &self.log.shard;
+        let error = RecentError { member: Some(shard.node()), ..RecentError::new(shard.now(), text, can_quote_rows) };
+        if self.log.of_view.is_none() {
+            self.log.note_error(error);
+        } else if let Some(view) = self.environment.views.view(&self.sink.name) {
+            view.note_changelog_error(error);
         }
     }
 
@@ -269,7 +286,7 @@ impl Runner {
 
         // Changes are kept only for the position of the sink, and no load could replace them for such a target.
         let delivery = target.delivery();
-        if omitted.is_some() && (delivery.skips_load || delivery.needs_every_change) {
+        if omitted.is_some() && (self.sink.skips_load() || delivery.needs_every_change) {
             self.stopped.require_consistency();
             return Err(Fault::Incomplete);
         }
@@ -385,6 +402,7 @@ impl Runner {
             definition: self.definition,
             sink: self.sink.id,
             reloads: self.sink.reloads,
+            skips_load: self.sink.skips_load(),
             versions: self.versions.clone(),
             tables,
             omitted,

@@ -69,6 +69,8 @@ struct Table {
     /// Its changes up to here were sent. `None` until its load begins. An unchanged table stays at an earlier LSN than
     /// the sink.
     sent_up_to: Option<Lsn>,
+    /// Set if the target has the rows of an earlier input, and gets the difference to this one in the first round.
+    next_basis: Option<Basis>,
     /// Set while its rows are scanned.
     load: Option<Load>,
     /// For the lookups of one round.
@@ -89,6 +91,9 @@ pub(crate) async fn run(
     scratch: PathBuf,
     requests: &mut mpsc::Receiver<VerifyRequest>,
 ) -> Result<Infallible, Fault> {
+    for view in &views {
+        when_readable(&view.view, || view.check_handover()).await?;
+    }
     let mut sink = Upserts::resume(connection, views, scratch)?;
     sink.refuse_to_undo_writes(ahead).await?;
     // This also ends the protection of the target after a restore.
@@ -121,9 +126,13 @@ pub(crate) async fn run(
 }
 
 impl Upserts {
-    fn resume(connection: Connection, views: Vec<KeyedView>, scratch: PathBuf) -> Result<Self, Fault> {
-        let bases = Vec::from_iter(views.iter().enumerate().map(|(table, view)| basis_of(view, &connection, table)));
-        let writer = TargetWriter::resume_upserts(connection, &views, &bases)?;
+    fn resume(connection: Connection, mut views: Vec<KeyedView>, scratch: PathBuf) -> Result<Self, Fault> {
+        let bases_of = |(table, view): (usize, &KeyedView)| {
+            let identities = [view.identity()].into_iter().chain(view.earlier_identities());
+            Vec::from_iter(identities.map(|identity| basis_with(identity, view, &connection, table)))
+        };
+        let bases = Vec::from_iter(views.iter().enumerate().map(bases_of));
+        let writer = TargetWriter::resume_upserts(connection, &mut views, &bases)?;
         let TargetWriter { connection, progress, position, .. } = &writer;
 
         let mut tables = Vec::new();
@@ -142,6 +151,8 @@ impl Upserts {
                 progress: view.view.lsn(),
                 view,
                 sent_up_to: stored.load.can_continue().then_some(stored.reached(position.lsn)),
+                next_basis: Some(bases[index][0])
+                    .filter(|basis| stored.load == LoadState::Complete && stored.basis != Some(*basis)),
                 load: None,
                 later_keys: LaterKeys::default(),
                 check: TableCheck::default(),
@@ -177,6 +188,7 @@ impl Upserts {
         let has_changes = self.send_changes(changes).await?;
         if is_first {
             self.note_returned_tables();
+            self.store_next_bases().await?;
         }
         let has_loaded = self.load_tables().await?;
 
@@ -196,6 +208,22 @@ impl Upserts {
                 self.writer.note_written(table, 0);
             }
         }
+    }
+
+    /// Records that the target has the rows of the new inputs. The log gets that together with the position, because a
+    /// connection at an earlier position still needs the difference.
+    async fn store_next_bases(&mut self) -> Result<(), Fault> {
+        if self.tables.iter().all(|table| table.next_basis.is_none()) {
+            return Ok(());
+        }
+
+        self.writer.commit().await?;
+        for table in 0..self.tables.len() {
+            if self.tables[table].next_basis.take().is_some() {
+                self.store_basis(table, LoadState::Complete);
+            }
+        }
+        self.writer.save().await
     }
 
     /// Ends the connection if the next one should try the omitted tables.
@@ -285,11 +313,15 @@ fn write_order(target: &dyn TargetGroup, tables: usize) -> Vec<usize> {
     order
 }
 
-/// Includes the option `format` and the labels, because unchanged rows would otherwise keep the earlier ones.
 fn basis_of(view: &KeyedView, connection: &Connection, table: usize) -> Basis {
+    basis_with(view.identity(), view, connection, table)
+}
+
+/// Includes the option `format` and the labels, because unchanged rows would otherwise keep the earlier ones.
+fn basis_with(identity: u64, view: &KeyedView, connection: &Connection, table: usize) -> Basis {
     let format = connection.options.text("format").unwrap_or_default();
     let notation = format!("{format}{}", connection.tables[table].labels);
-    let input = xxhash_rust::xxh3::xxh3_64_with_seed(notation.as_bytes(), view.identity());
+    let input = xxhash_rust::xxh3::xxh3_64_with_seed(notation.as_bytes(), identity);
     Basis { input, columns: view.columns_version(), reloads: connection.reloads }
 }
 

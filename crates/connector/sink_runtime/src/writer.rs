@@ -46,6 +46,8 @@ pub(crate) struct Connection {
     pub definition: DefinitionId,
     pub sink: Uuid,
     pub reloads: u64,
+    /// Whether the target gets only changes, and not the rows that exist when the sink begins.
+    pub skips_load: bool,
     pub versions: DefinitionVersions,
     /// In the order in which the target knows them. A sink that appends has one.
     pub tables: Vec<ClaimedTable>,

@@ -19,7 +19,7 @@ pub use crate::options::{
 };
 pub use bound_options::{BoundColumns, BoundExclusion, BoundOptions};
 pub use control::{ParkedRow, SinkControl, SinkState, SinkStatus, TableCounters, Verification};
-pub use definition::{ExcludedTable, SinkDefinition, SinkInput, SinkMode, sink_of_view};
+pub use definition::{ExcludedTable, LOAD_OPTION, SinkDefinition, SinkInput, SinkMode, sink_of_view};
 pub use statement::{SinkAction, SinkAlteration, SinkStatement, WaitToken};
 pub use table::{ColumnDescription, SinkTableName, TableDescription};
 pub use written::WrittenLocations;

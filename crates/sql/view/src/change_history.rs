@@ -19,7 +19,7 @@ use self::held::UNFINISHED;
 pub(crate) use self::held::{HELD_CHANGES, HeldChanges, HeldStore, Piece};
 pub use self::shortened::{Shortened, ShortenedBy};
 use self::stored::WindowStore;
-pub(crate) use self::stored::{WINDOW, change_without_dropped};
+pub(crate) use self::stored::{WINDOW, change_without_dropped, decode_change, encode_change};
 use crate::Retain;
 use crate::row_codec::{EncodedRows, RowCodec};
 use crate::run_error::RunError;

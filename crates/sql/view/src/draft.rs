@@ -26,6 +26,7 @@ use thiserror::Error;
 pub use self::alter::table_option_change;
 use self::renames::FormerName;
 pub use self::replacement::Replacement;
+pub(crate) use self::replacement::{REPLACEMENT, SWITCH_KEY};
 use crate::Views;
 use crate::compiled::{Compiled, Shape};
 use crate::planner::Planner;
@@ -131,7 +132,8 @@ impl Draft {
     pub fn finish(&mut self) -> Result<(), DraftError> {
         self.pass_dependents(true)?;
         self.update_dependents()?;
-        self.refuse_changed_appends()?;
+        self.rebuild_appended_views()?;
+        self.refuse_changed_keys()?;
         self.refuse_incomplete_replacements()?;
         self.refuse_ended_exclusions()?;
         self.refuse_shared_watermarks()?;

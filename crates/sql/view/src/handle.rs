@@ -181,6 +181,16 @@ impl ViewHandle {
         Some(entry_bytes.saturating_mul(kept.result.count()))
     }
 
+    /// The size of its rows before compression.
+    pub fn result_bytes(&self) -> u64 {
+        self.shared.recent().map_or(0, |kept| kept.result.total_bytes())
+    }
+
+    /// See [`ViewStatus::held_bytes`].
+    pub fn held_bytes(&self) -> u64 {
+        self.shared.recent().map_or(0, |kept| kept.window.held.bytes() as u64)
+    }
+
     /// The number of rows at the latest LSN.
     pub fn row_count(&self) -> u64 {
         self.shared.recent().map_or(0, |kept| kept.result.count())
@@ -248,7 +258,7 @@ impl ViewHandle {
     /// The current state, lag and sizes of the view.
     pub fn status(&self) -> ViewStatus {
         let shared = &self.shared;
-        let held_bytes = shared.recent().map_or(0, |kept| kept.window.held.bytes() as u64);
+        let held_bytes = self.held_bytes();
         let (oldest, rows, memory_bytes) = match shared.recent() {
             Some(kept) => (
                 kept.window.oldest().max(shared.named_since()),

@@ -34,6 +34,7 @@
 //! | How it reads another view or a stored table | `upstream/` |
 //! | When its state is rebuilt, kept or copied | `rebuild.rs`, `removed_input.rs`, `other_members.rs` |
 //! | **Reading** | `handle.rs`, `snapshot.rs`, `status.rs`; what readers share with the runner is in `shared.rs` |
+//! | Why it is slow, and what has failed | `cost.rs`, `delay.rs`, `recent_errors.rs` |
 //! | What queries read during a large step or a migration | `frozen.rs`, `frozen/` |
 //! | Subscriptions, and which writes wake them | `subscription/` |
 //! | What a sink reads | `sink_input/`, `changelog.rs`; for a result that only grows, `sink_batch_marks.rs` and `sink_outbox.rs` |
@@ -53,7 +54,9 @@ mod chunks;
 mod columns;
 mod compiled;
 mod contained_events;
+mod cost;
 mod definition;
+mod delay;
 mod difference;
 mod disk_budget;
 mod draft;
@@ -62,6 +65,7 @@ mod failing_rows;
 mod failure_history;
 mod frozen;
 mod handle;
+mod handover;
 mod holds;
 mod index;
 mod input_retention;
@@ -84,6 +88,7 @@ mod position;
 mod published;
 mod read_columns;
 mod rebuild;
+mod recent_errors;
 mod removed_input;
 mod result;
 mod retain_option;
@@ -117,8 +122,10 @@ pub use changelog::{
 };
 pub use checkpoint::is_table_before;
 pub use chunks::{ColumnRows, ExplainError, ResumableRows, ScanParts, ScannedRows};
+pub use cost::CostPart;
 pub use daybook_sql_catalog::SqlCatalog;
 pub use definition::ViewDefinition;
+pub use delay::Delay;
 pub use draft::{Draft, DraftError, Replacement, table_option_change};
 pub use error::{SnapshotError, SubscriptionError, ViewsError};
 pub use failing_rows::{FailingRecord, FailingRow};

@@ -18,7 +18,7 @@ use daybook_query::{CreateFunction, Finality, Named, Names, SqlError, Versions};
 use daybook_sql_catalog::{Binding, BoundInput, CatalogItem, Content, SqlCatalog};
 use daybook_table::{Relation, RelationId, TableDefinition};
 use daybook_text::{PresentColumn, SYSTEM_SCHEMAS, sqlstate, stored_name};
-use daybook_value::{EnumName, EnumOrder, EnumType};
+use daybook_value::{EnumName, EnumOrder, EnumType, Locale};
 use parking_lot::Mutex;
 
 use self::bound_columns::{bound_type, captured_table, is_retyped, with_bound_type};
@@ -299,6 +299,18 @@ impl Names for DefinedNames {
         let order = self.planner.definitions.enum_order(name).or_else(|| self.definitions.enum_order(name))?;
         self.asked.lock().enum_orders.insert(name.clone(), order.clone());
         Some(order)
+    }
+
+    fn default_locale(&self, table: &dyn TableProvider) -> Option<Locale> {
+        if let Some(input) = table.downcast_ref::<Input>() {
+            let Relation::Table { definition, .. } = &*input.relation else { return None };
+            return self.definitions.default_locale(&definition.name);
+        }
+
+        let asked = self.asked.lock();
+        let (name, _) =
+            asked.results.iter().find(|(_, result)| std::ptr::addr_eq(Arc::as_ptr(&result.table), table))?;
+        self.planner.definitions.default_locale(self.bound.get(name).map_or(name, |input| &input.name))
     }
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {

@@ -75,6 +75,7 @@ impl Runner {
         if self.context.shard.definitions().get(&name).is_some() {
             let reason = if can_quote_values { "its query failed; daybook.views has the reason" } else { &reason };
             tracing::error!(view = %name, %reason, "view stalled");
+            self.context.shared.note_error(reason);
         }
         self.context.shared.set_state(ViewState::Stalled { reason });
     }
@@ -116,6 +117,7 @@ impl Runner {
                 Err(RunError::Incomplete(node)) => self.context.copy_from(node)?,
                 Err(RunError::Reopen(reason)) => {
                     tracing::warn!(view = %self.context.shared.name(), %reason, "resuming from the view's last checkpoint");
+                    self.context.shared.note_error(&reason);
                     if self.context.rest(ViewState::Opening, self.context.options.retry_pause) {
                         return Err(RunError::Stopped);
                     }
@@ -179,6 +181,7 @@ impl Runner {
             tracing::error!(view = %self.context.shared.name(), %reason, "view stalled; retrying");
         }
 
+        self.context.shared.note_error(reason);
         let reason = format!("{reason}; the view resumes automatically once this is fixed");
         let is_stopped =
             self.context.rest(ViewState::Stalled { reason }, self.context.options.retry_pause * BLOCKED_PAUSE_FACTOR);
@@ -188,6 +191,7 @@ impl Runner {
     /// Another attempt would write to the disk again, so the view only measures it until `awaited_bytes` are free.
     fn wait_for_disk(&self, reason: &str, awaited_bytes: u64) -> Result<(), RunError> {
         tracing::error!(view = %self.context.shared.name(), %reason, "view stalled");
+        self.context.shared.note_error(reason);
         while !self.context.rest(ViewState::Stalled { reason: reason.to_owned() }, self.context.options.retry_pause) {
             if self.context.make_disk_room(awaited_bytes) {
                 self.context.shared.set_state(ViewState::Opening);

@@ -103,7 +103,7 @@ impl SinkMarks {
         let end = progress.batch.map(|batch| batch.end);
 
         // A target can ask for only the rows after the creation of the sink.
-        let created = sink.sink().is_ok_and(|sink| sink.options.contains_key("load")).then_some(sink.created);
+        let created = sink.sink().is_ok_and(|sink| sink.skips_load()).then_some(sink.created);
         let lsns = [Some(delivered), created, end, stored.mark].into_iter().flatten().filter(|lsn| *lsn >= delivered);
         Self { delivered, is_sending: end > Some(delivered), lsns: lsns.collect(), inputs: progress.inputs }
     }

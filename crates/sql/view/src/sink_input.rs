@@ -2,6 +2,7 @@
 //! the new rows of a result that only grows (decision 205).
 
 mod description;
+mod earlier_input;
 mod growing_view;
 mod json_shapes;
 pub(crate) mod key_choice;
@@ -14,7 +15,7 @@ mod unfit_rows;
 use std::sync::Arc;
 
 use daybook_command::{AlterDefinition, ChangeDefinitions};
-use daybook_connector_statements::sink::{SinkDefinition, SinkInput, SinkOptions, SinkTableName, TableDescription};
+use daybook_connector_statements::sink::{SinkDefinition, SinkInput, SinkTableName, TableDescription};
 use daybook_query::{SqlError, StoredQuery};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, query_of_sink};
 use daybook_text::sqlstate;
@@ -26,9 +27,9 @@ use self::key_choice::{append_keys, upsert_keys};
 pub use self::keyed_view::{ChangedKeys, KeyRows, KeyedView, LaterKeys};
 pub use self::keys::{RowKey, RowKeys};
 pub use self::record_query::{RecordQuery, RecordRows};
-use self::relations::{stored_inputs, view_of};
+use self::relations::{state_of, stored_inputs, view_of};
 use crate::columns::nullable;
-use crate::compiled::Shape;
+use crate::compiled::{Compiled, Shape};
 use crate::planner::Planner;
 use crate::{Draft, DraftError, ViewHandle, Views};
 
@@ -48,6 +49,8 @@ pub enum SinkFeed {
     Growing(Box<GrowingView>),
     /// A materialized view with this query, which must be created with the sink.
     NewView(String),
+    /// A view or a table as an open transaction has defined it. It cannot be read yet.
+    Uncommitted,
     /// The records of the only topic, as they are or through a query.
     Records(Option<Box<RecordQuery>>),
 }
@@ -71,14 +74,29 @@ impl Views {
         Ok(plan)
     }
 
+    /// The query of the materialized view that belongs to `sink`, if it needs one.
+    pub fn view_needed_by(&self, sink: &SinkDefinition) -> Result<Option<String>, SqlError> {
+        let planner = self.planner(self.definitions());
+        let is_stored = is_stored(planner.definitions.named_input(sink));
+        let Some(select) = sink.input.select().filter(|_| sink.requires_appends() || !is_stored) else {
+            return Ok(None);
+        };
+
+        let sink = &SinkDefinition { key: planner.definitions.present_key(sink), ..sink.clone() };
+        let feed = self.plan_sink_query(sink, select, &planner)?.feed;
+        Ok(if let SinkFeed::NewView(select) = feed { Some(select) } else { None })
+    }
+
     /// For a new sink whose query converts records without state, their topic.
     pub fn topic_of_query(&self, sink: &SinkDefinition) -> Result<Option<TopicId>, SqlError> {
         let has_query = matches!(sink.input, SinkInput::Relation(_) | SinkInput::Query(_));
-        if !has_query || !Self::reads_records(sink, &self.definitions()) {
+        let planner = self.planner(self.definitions());
+        if !has_query || !sink.requires_appends() && is_stored(planner.definitions.named_input(sink)) {
             return Ok(None);
         }
 
-        let plan = self.plan_sink(sink, sink.input.select().unwrap_or_default())?;
+        let sink = &SinkDefinition { key: planner.definitions.present_key(sink), ..sink.clone() };
+        let plan = self.plan_sink_query(sink, sink.input.select().unwrap_or_default(), &planner)?;
         Ok(plan.topics.first().copied().filter(|_| matches!(plan.feed, SinkFeed::Records(_))))
     }
 
@@ -118,6 +136,10 @@ impl Views {
         stored: &CatalogItem,
         planner: &Planner,
     ) -> Result<SinkPlan, SqlError> {
+        if self.shows_draft() {
+            return self.plan_uncommitted_rows(sink, stored, planner);
+        }
+
         let shape = match stored.is_stored_table() {
             true => planner.running_shape(&Binding::of_table(stored)).cloned(),
             false => Some(planner.shape_of(&stored.name, false)?),
@@ -146,8 +168,27 @@ impl Views {
         }
 
         let keys = upsert_keys(sink, &shape, &with_present_names(planned, planner.definitions.named_input(sink)))?;
-        let feed = SinkFeed::View(Box::new(KeyedView::new(view, keys.clone(), stored)?));
+        let mut input = KeyedView::new(view, keys.clone(), stored)?;
+        input.handover = state_of(stored).and_then(|state| self.handovers().find(sink.id, &state));
+        let feed = SinkFeed::View(Box::new(input));
         Ok(SinkPlan { table: TableDescription::default(), keys, topics: self.topics_of(&shape)?, feed })
+    }
+
+    fn plan_uncommitted_rows(
+        &self,
+        sink: &SinkDefinition,
+        stored: &CatalogItem,
+        planner: &Planner,
+    ) -> Result<SinkPlan, SqlError> {
+        let shape = match stored.is_stored_table() {
+            true => Arc::new(Compiled::of_table(stored.relation()?)?.shape()?),
+            false => planner.shape_of(&stored.name, false)?,
+        };
+        let schema = with_present_names(&shape.schema, planner.definitions.named_input(sink));
+        let keys =
+            if sink.requires_appends() { append_keys(sink, &shape)? } else { upsert_keys(sink, &shape, &schema)? };
+        let topics = self.topics_of(&shape)?;
+        Ok(SinkPlan { table: TableDescription::default(), keys, topics, feed: SinkFeed::Uncommitted })
     }
 
     /// Makes a new sink that has a query but no view omit the events that are hidden now.
@@ -182,8 +223,7 @@ impl Views {
     /// If upserts have their own view of a relation that has gained columns, the change that builds it again with them.
     pub fn add_sink_columns(&self, sink: &SinkDefinition) -> Result<Option<ChangeDefinitions>, DraftError> {
         // A new view would lack the changes that the sink has not sent, and only a load could replace them.
-        let loads = SinkOptions::from_iter(&sink.options).flag("load", true)?;
-        if sink.requires_appends() || !loads {
+        if sink.requires_appends() || sink.skips_load() {
             return Ok(None);
         }
         let definitions = self.definitions();
@@ -236,9 +276,16 @@ impl Views {
 
     fn topics_of(&self, shape: &Shape) -> Result<Vec<TopicId>, SqlError> {
         let catalog = self.shard().catalog();
-        let topics: Result<Vec<_>, _> = shape.all_inputs.iter().map(|input| input.topics(&catalog)).collect();
+        let topics = shape.all_inputs.iter().map(|input| input.topics(&catalog));
+        // The topic of a new table is created by the commit.
+        let topics: Result<Vec<_>, _> = topics.filter(|topics| topics.is_ok() || !self.shows_draft()).collect();
         Ok(topics
             .map_err(|error| SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string()))?
             .concat())
     }
+}
+
+/// Whether the relation that a sink names is a materialized view or a table with keys.
+fn is_stored(named: Option<&Arc<CatalogItem>>) -> bool {
+    named.is_some_and(|named| named.is_stored_table() || named.kind == daybook_handle::DefinitionKind::MaterializedView)
 }

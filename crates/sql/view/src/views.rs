@@ -36,6 +36,7 @@ pub use self::erasure::{ErasurePlan, ErasureRequest, FollowUps, KeySpellings, St
 use self::follow::Planned;
 pub use self::location::Location;
 use crate::handle::ViewHandle;
+use crate::handover::Handovers;
 use crate::links::Role;
 use crate::log_chunks::LogChunks;
 use crate::memory_budget::MemoryBudget;
@@ -58,6 +59,8 @@ type EraseInSessions = Box<dyn Fn(&Erasures) + Send>;
 #[derive(Clone, SendSync)]
 pub struct Views {
     inner: Arc<Inner>,
+    /// See [`Self::with_draft`].
+    draft: Option<Arc<SqlCatalog>>,
 }
 
 struct Inner {
@@ -65,6 +68,7 @@ struct Inner {
     node: NodeId,
     definitions: CatalogReader,
     log_chunks: LogChunks,
+    handovers: Handovers,
     owner_check: Arc<OwnerCheckSlot>,
     erase_in_sessions: Mutex<Option<EraseInSessions>>,
     /// The LSN that was applied at the start.
@@ -135,7 +139,21 @@ impl std::fmt::Debug for Views {
 impl Views {
     /// The catalog after the last applied entry. Everything in the SQL process reads the definitions from here.
     pub fn definitions(&self) -> Arc<SqlCatalog> {
-        self.inner.definitions.current()
+        self.draft.clone().unwrap_or_else(|| self.inner.definitions.current())
+    }
+
+    /// A handle that plans sinks over the `definitions` of an open transaction. Use it for nothing else.
+    #[must_use]
+    pub fn with_draft(&self, definitions: Arc<SqlCatalog>) -> Self {
+        Self { inner: Arc::clone(&self.inner), draft: Some(definitions) }
+    }
+
+    pub(crate) fn shows_draft(&self) -> bool {
+        self.draft.is_some()
+    }
+
+    pub(crate) fn handovers(&self) -> &Handovers {
+        &self.inner.handovers
     }
 
     /// Registers the check of the owners' rights. Until this is called, changelogs and sinks wait if any definition has

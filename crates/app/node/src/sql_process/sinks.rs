@@ -1,4 +1,4 @@
-//! The sinks in the SQL process: requests that only a lease holder can answer, and the sinks of the configuration file.
+//! The sinks in the SQL process: requests that only a lease holder can answer.
 
 use std::sync::Arc;
 
@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use daybook_connector_statements::sink::{
     ParkedRow, SinkControl, SinkDefinition, SinkStatus, TableCounters, Verification,
 };
-use daybook_handle::ShardClient;
-use daybook_session::{Sql, SqlError};
+use daybook_handle::{Definitions, ShardClient};
+use daybook_session::SqlError;
 use daybook_sink_runtime::Sinks;
 use daybook_types::Lsn;
 
@@ -23,12 +23,12 @@ pub(super) struct MemberSinks {
 
 #[async_trait]
 impl SinkControl for MemberSinks {
-    fn view_needed(&self, sink: &SinkDefinition) -> Result<Option<String>, SqlError> {
-        self.local.view_needed(sink)
+    fn check_options(&self, sink: &SinkDefinition, definitions: Arc<Definitions>) -> Result<(), SqlError> {
+        self.local.check_options(sink, definitions)
     }
 
-    async fn check(&self, sink: &SinkDefinition, is_new: bool) -> Result<Vec<String>, SqlError> {
-        self.local.check(sink, is_new).await
+    async fn check(&self, sink: &SinkDefinition, definitions: Arc<Definitions>) -> Result<Vec<String>, SqlError> {
+        self.local.check(sink, definitions).await
     }
 
     fn statuses(&self) -> Result<Vec<SinkStatus>, SqlError> {
@@ -62,15 +62,4 @@ impl SinkControl for MemberSinks {
     async fn wait(&self, name: &str, lsn: Lsn) -> Result<(), SqlError> {
         self.local.wait(name, lsn).await
     }
-}
-
-/// Applies the statement of a sink in the configuration file. The node decides when, because it outlives this process.
-pub(super) async fn declare(sql: Sql, statement: String, since: Lsn) -> Result<(), SqlError> {
-    let sink = SinkDefinition::parse(&statement)?;
-    let mut session = sql.session(sql.access().internal(), "daybook", "daybook", "configuration");
-
-    for warning in session.declare_sink(&sink, since).await? {
-        tracing::warn!(sink = sink.name, "{warning}");
-    }
-    Ok(())
 }

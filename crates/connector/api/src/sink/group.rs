@@ -116,14 +116,12 @@ pub struct Delivery {
     pub stores_position: bool,
     /// The largest number of rows in a batch.
     pub batch_rows_max: usize,
-    /// Whether the target gets only changes, and not the rows that exist when the sink begins.
-    pub skips_load: bool,
     /// Whether the target gets the row of a key for each LSN at which it has changed, and not only the latest one.
     pub needs_every_change: bool,
 }
 
 impl Default for Delivery {
     fn default() -> Self {
-        Self { stores_position: true, batch_rows_max: 16_384, skips_load: false, needs_every_change: false }
+        Self { stores_position: true, batch_rows_max: 16_384, needs_every_change: false }
     }
 }

@@ -54,7 +54,7 @@ impl Runner {
         plans: &[SinkPlan],
     ) -> Result<Vec<usize>, Fault> {
         let delivery = connection.target.delivery();
-        if !self.protects_target(plans)? || delivery.skips_load {
+        if !self.protects_target(plans)? || connection.skips_load && !delivery.stores_position {
             return Ok(Vec::new());
         }
 

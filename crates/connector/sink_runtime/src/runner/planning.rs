@@ -8,7 +8,9 @@ use daybook_connector_api::sink::{
     SeparateTargets, SinkCluster, SinkMode, TAKE_OVER_OPTION, TargetError, TargetGroup, TargetKind, TargetOptions,
     TargetSpec, record_schema,
 };
-use daybook_connector_statements::sink::{ConnectionKind, SinkDefinition, SinkInput, SinkOptions, TableDescription};
+use daybook_connector_statements::sink::{
+    ConnectionKind, LOAD_OPTION, SinkDefinition, SinkInput, SinkOptions, TableDescription,
+};
 use daybook_handle::{Definition, DefinitionKind};
 use daybook_text::{SqlError, sqlstate};
 use daybook_view::{RowKeys, SinkFeed, SinkPlan, changelog_of};
@@ -97,10 +99,11 @@ impl Environment {
         options: &SinkOptions,
     ) -> Result<(Option<&'static TargetKind>, Vec<TargetSpec>), SqlError> {
         let kind = self.kind_of(sink)?;
-        let known = kind.map_or(topic_target::OPTIONS.to_vec(), |kind| {
+        let mut known = kind.map_or(topic_target::OPTIONS.to_vec(), |kind| {
             [kind.options, kind.connection_options().as_slice(), &[TAKE_OVER_OPTION, CHECK_OPTION, CONSISTENT_OPTION]]
                 .concat()
         });
+        known.push(LOAD_OPTION);
         if let Some(name) = options.values().keys().find(|name| !known.contains(&name.as_str())) {
             return Err(SqlError::invalid_parameter(format!("a sink into {} has no option \"{name}\"", sink.kind))
                 .with_hint(format!("the options are mode, key, {}", known.join(", "))));
@@ -108,6 +111,7 @@ impl Environment {
 
         // The runner reads these, but the statement must report a wrong value.
         options.flag(CONSISTENT_OPTION, false)?;
+        options.flag(LOAD_OPTION, true)?;
         CheckSchedule::new(options, plans.len()).map_err(Fault::from)?;
 
         let options = TargetOptions(options.values().clone());

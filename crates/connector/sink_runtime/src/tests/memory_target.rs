@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 pub const KINDS: &[TargetKind] = &[TargetKind {
     names: &["memory"],
-    options: &["table", "interval", "format", "load", "changes"],
+    options: &["table", "interval", "format", "changes"],
     address_options: &["store"],
     secret_options: &[],
     targets: |spec| Ok(Vec::from_iter(spec.options.get("table").map(str::to_owned))),
@@ -161,7 +161,6 @@ impl Target for Memory {
     fn delivery(&self) -> Delivery {
         Delivery {
             batch_rows_max: 10,
-            skips_load: self.spec.options.get("load") == Some("false"),
             needs_every_change: self.spec.options.get("changes") == Some("all"),
             ..Delivery::default()
         }

@@ -135,20 +135,20 @@ impl Upserts {
     }
 
     async fn changed_keys(&mut self, table: usize, after: Lsn, lsn: Lsn) -> Result<Vec<ChangedKeys>, Fault> {
-        let basis = self.writer.tables.get(self.id(table)).basis;
+        let basis = self.tables[table].next_basis.or(self.writer.tables.get(self.id(table)).basis);
         let sent = self.sent_earlier.unwrap_or([after; 2]);
         let view = &mut self.tables[table].view;
         let steps = when_readable(&view.view.clone(), || view.changed_keys(after, lsn, sent)).await?;
 
         let connection = &self.writer.connection;
-        if basis != Some(basis_of(view, connection, table)) && !connection.target.delivery().skips_load {
+        if basis != Some(basis_of(view, connection, table)) && !connection.skips_load {
             return Err(Fault::Gap("the view was computed from other records".to_owned()));
         }
         Ok(steps)
     }
 
     fn handle_gap(&mut self, table: usize, cause: String) -> Result<(), Fault> {
-        if self.writer.connection.target.delivery().skips_load {
+        if self.writer.connection.skips_load {
             return Err(TargetError::Invalid(format!(
                 "changes that the sink has not sent are no longer available: {cause}; send all current rows with ALTER \
                  SINK … RELOAD, or drop the sink and create it again to continue without those changes"

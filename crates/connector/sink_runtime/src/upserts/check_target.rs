@@ -152,7 +152,8 @@ impl Upserts {
     }
 
     fn can_check(&self, table: usize) -> bool {
-        !self.tables[table].view.is_changelog() && !self.unloaded.contains(&table) && !self.is_given_up(table)
+        let should_have_all_rows = !self.tables[table].view.is_changelog() && !self.writer.connection.skips_load;
+        should_have_all_rows && !self.unloaded.contains(&table) && !self.is_given_up(table)
     }
 
     fn is_given_up(&self, table: usize) -> bool {

@@ -44,6 +44,7 @@ impl Upserts {
     pub(super) fn require_load(&mut self, table: usize) {
         self.writer.require_load(table);
         self.tables[table].sent_up_to = None;
+        self.tables[table].next_basis = None;
         self.unloaded.insert(table);
     }
 
@@ -117,7 +118,7 @@ impl Upserts {
         let stored = self.writer.tables.get(self.id(table)).clone();
         let is_requested =
             stored.basis.is_some() || self.writer.progress.last_commit().is_none() && connection.reloads > 0;
-        if connection.target.delivery().skips_load && !is_requested {
+        if connection.skips_load && !is_requested {
             return self.skip_load(table).await.map(|()| false);
         }
 
@@ -220,7 +221,7 @@ impl Upserts {
         Ok(scan)
     }
 
-    fn store_basis(&mut self, table: usize, load: LoadState) {
+    pub(super) fn store_basis(&mut self, table: usize, load: LoadState) {
         let id = self.id(table).to_owned();
         let basis = Some(basis_of(&self.tables[table].view, &self.writer.connection, table));
         self.writer.progress.basis = basis.filter(|_| id == ONLY_TABLE);

@@ -99,8 +99,8 @@ impl Upserts {
     }
 
     async fn send_pass(&mut self, table: usize, mut step: ChangedKeys, pass: Pass) -> Result<(), Fault> {
-        // During a load, the target can have rows of unknown origin.
-        let mut knows_target = !self.unloaded.contains(&table);
+        // Before the end of a load, the target can have rows of unknown origin.
+        let mut knows_target = !self.unloaded.contains(&table) && !self.writer.connection.skips_load;
         while !step.is_empty() {
             self.tables[table].view.read_keys(&mut step, PART_KEYS_MAX)?;
             // The order of the keys also suits the indexes of most targets.

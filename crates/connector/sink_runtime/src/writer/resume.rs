@@ -44,7 +44,7 @@ impl TargetWriter {
             }
         } else {
             progress.begin_generation(connection.epoch);
-            if progress.basis.is_none() && connection.reloads == 0 && connection.target.delivery().skips_load {
+            if progress.basis.is_none() && connection.reloads == 0 && connection.skips_load {
                 position.offsets = ends_at(connection, topic, connection.log.created);
             }
         }
@@ -66,16 +66,21 @@ impl TargetWriter {
         Ok(writer)
     }
 
-    /// Decides for each table whether it continues or needs a load. `bases` has what their rows come from now.
-    /// The caller must save the result.
-    pub fn resume_upserts(connection: Connection, views: &[KeyedView], bases: &[Basis]) -> Result<Self, Fault> {
+    /// Decides for each table whether it continues or needs a load. `bases` has for each what its rows come from now, and
+    /// then what they came from before a replacement. The caller must save the result.
+    pub fn resume_upserts(
+        connection: Connection,
+        views: &mut [KeyedView],
+        bases: &[Vec<Basis>],
+    ) -> Result<Self, Fault> {
         let stored = connection.log.stored();
         let delivery = connection.target.delivery();
         let mut writer = Self::new(connection, &stored, Input::Upserts)?;
         writer.position = writer.progress.last_commit().cloned().unwrap_or_default();
 
         let mut unloaded = Vec::new();
-        for (index, (table, basis)) in writer.connection.tables.iter().zip(bases).enumerate() {
+        for (index, (table, bases)) in writer.connection.tables.iter().zip(bases).enumerate() {
+            let basis = &bases[0];
             let known = writer.tables.change(&table.id);
             let found = table.found.as_ref().filter(|found| !writer.progress.is_behind(found));
             let has_its_commits = !delivery.stores_position || found.is_some_and(|found| known.continue_at(found));
@@ -91,11 +96,14 @@ impl TargetWriter {
                 earlier.columns = basis.columns;
             }
 
+            let skips_load = writer.connection.skips_load;
+            let is_handed_over = known.load == LoadState::Complete
+                && known.basis.is_some_and(|earlier| skips_load || bases.contains(&earlier))
+                && views[index].continue_earlier_input(reached);
+
             let has_same_rows = match known.basis {
-                Some(earlier) if delivery.skips_load && known.load == LoadState::Complete => {
-                    earlier.reloads == basis.reloads
-                }
-                earlier => earlier == Some(*basis) && stored.restored_ends.is_none(),
+                Some(earlier) if skips_load && known.load == LoadState::Complete => earlier.reloads == basis.reloads,
+                earlier => (earlier == Some(*basis) || is_handed_over) && stored.restored_ends.is_none(),
             };
 
             if !has_same_rows || !has_its_commits || !known.load.can_continue() {

@@ -89,7 +89,7 @@ impl TargetWriter {
 
     /// The LSN after which the target wants the rows.
     async fn first_mark(&mut self, input: &GrowingView) -> Result<Lsn, Fault> {
-        if !self.connection.target.delivery().skips_load {
+        if !self.connection.skips_load {
             return Ok(Lsn(0));
         }
         let Connection { log, epoch, .. } = &self.connection;

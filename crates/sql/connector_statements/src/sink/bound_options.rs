@@ -1,7 +1,7 @@
 //! What the names in the options of a sink mean (decision 245).
 //!
 //! A migration in a captured database can rename a column of `key` or `partition_by`, or a table of `exclude_tables`. The
-//! options keep their text, because the configuration file gives that text again at each start.
+//! options keep their text, because the files of a project give that text again at each `daybook apply`.
 
 use std::collections::BTreeMap;
 

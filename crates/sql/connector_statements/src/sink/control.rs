@@ -1,12 +1,15 @@
 //! The interface between the SQL engine and the runtime of sinks.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use async_trait::async_trait;
+use daybook_handle::Definitions;
 use daybook_text::SqlError;
 use daybook_types::{Lsn, NodeId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
+use crate::recent_errors::RecentErrors;
 use crate::sink::SinkDefinition;
 use crate::source::UpstreamCounter;
 
@@ -16,12 +19,11 @@ pub type TableCounters = BTreeMap<String, Vec<UpstreamCounter>>;
 /// The caller checks the rights. No error contains a secret.
 #[async_trait]
 pub trait SinkControl: Send + Sync {
-    /// The query of the materialized view that must be created with the sink, if any.
-    fn view_needed(&self, sink: &SinkDefinition) -> Result<Option<String>, SqlError>;
+    /// Checks the input and the options of a sink among `definitions`, which need not be in the log. It does not connect.
+    fn check_options(&self, sink: &SinkDefinition, definitions: Arc<Definitions>) -> Result<(), SqlError>;
 
-    /// Connects, checks rights and types, and creates a missing table. Returns warnings. With `is_new`, neither the sink
-    /// nor its view is in the log yet.
-    async fn check(&self, sink: &SinkDefinition, is_new: bool) -> Result<Vec<String>, SqlError>;
+    /// Does the same, and then connects, checks rights and types, and creates a missing table. Returns warnings.
+    async fn check(&self, sink: &SinkDefinition, definitions: Arc<Definitions>) -> Result<Vec<String>, SqlError>;
 
     /// One for each sink.
     fn statuses(&self) -> Result<Vec<SinkStatus>, SqlError>;
@@ -55,6 +57,7 @@ pub struct SinkStatus {
     pub rows_written: u64,
     pub parked_rows: u64,
     pub last_error: Option<String>,
+    pub recent_errors: RecentErrors,
     /// Whether records were removed before it had read them, and no user has accepted that loss yet.
     pub has_lost_records: bool,
     /// The member that runs it.

@@ -10,9 +10,11 @@ use crate::options::{
     FIRST_NAME_OPTION, SecretKeys, USING_OPTION, has_stored_secret, refuse_redirected_secrets, secret_names,
     shown_option, written_kind, written_options,
 };
-use crate::sink::statement::{parse_excluded_tables, parse_input};
+use crate::sink::statement::parse_excluded_tables;
 use crate::sink::{BoundOptions, SinkAlteration, SinkOptions};
 
+/// With the value `false`, a sink begins with the next change.
+pub const LOAD_OPTION: &str = "load";
 /// At the start of the name, so that access rules for the prefixes of other views do not match it.
 const VIEW_PREFIX: &str = "(sink) ";
 /// Targets use the name in their own identifiers. This is PostgreSQL's limit.
@@ -27,7 +29,7 @@ const TUNING_OPTIONS: [&str; 20] = [
     "consistent",
     "constraints",
     "format",
-    "load",
+    LOAD_OPTION,
     "overwrite",
     "partition_by",
     "partitions",
@@ -107,16 +109,6 @@ pub fn sink_of_view(view: &str) -> Option<&str> {
 }
 
 impl SinkDefinition {
-    /// Reads a section of the configuration file, where `from` and `into` are options.
-    pub fn from_options(name: &str, mut options: BTreeMap<String, String>) -> Result<Self, SqlError> {
-        let (Some(from), Some(into)) = (options.remove("from"), options.remove("into")) else {
-            return Err(SqlError::invalid_parameter("a sink needs the keys from and into")
-                .with_hint(r#"for example, from = "totals" and into = "postgres""#));
-        };
-
-        Self::new(name.to_owned(), parse_input(&from)?, &into, options)
-    }
-
     pub(crate) fn new(
         name: String,
         input: SinkInput,
@@ -272,6 +264,26 @@ impl SinkDefinition {
 
         let Self { id, name, former_name, reloads, scope, .. } = self.clone();
         Ok(Self { id, name, former_name, reloads, scope, bound: self.bound_for(&other), ..other })
+    }
+
+    /// Returns this sink with the input and the options of `other`, for `CREATE OR REPLACE`. A paused sink stays paused.
+    pub fn replaced_by(&self, other: Self) -> Result<Self, SqlError> {
+        let has_same_form = self.input.has_several_tables() == other.input.has_several_tables();
+        if !has_same_form || (&self.kind, self.mode, &self.key) != (&other.kind, other.mode, &other.key) {
+            let message = format!(
+                "a replacement of sink \"{}\" cannot change its kind of target, its mode, its key, or whether it has several tables",
+                self.name
+            );
+            return Err(SqlError::invalid_parameter(message).with_hint("drop the sink and create it again"));
+        }
+
+        let with_input = Self { input: other.input.clone(), scope: Scope::default(), ..self.clone() };
+        with_input.with_options_of(Self { paused: self.paused || other.paused, ..other })
+    }
+
+    /// Whether it has `load = 'false'`, and so begins without the existing rows.
+    pub fn skips_load(&self) -> bool {
+        SinkOptions::from_iter(&self.options).flag(LOAD_OPTION, true).is_ok_and(|loads| !loads)
     }
 
     /// Whether an option contains a secret, instead of naming one.

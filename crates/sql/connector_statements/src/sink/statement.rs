@@ -1,7 +1,7 @@
 //! Reads the statements about sinks.
 //!
 //! ```sql
-//! CREATE SINK [IF NOT EXISTS] name FROM relation | TOPIC t | (query) INTO kind [CONNECTION c] [(option = value, …)]
+//! CREATE [OR REPLACE] SINK [IF NOT EXISTS] name FROM relation | TOPIC t | (query) INTO kind [CONNECTION c] [(option = value, …)]
 //!   [WITH (members = 'label')];
 //! CREATE SINK [IF NOT EXISTS] name FROM SOURCE s | SCHEMA s | (relation, …) INTO …;
 //! ALTER SINK name PAUSE | RESUME | RELOAD | SET [CONNECTION c] (option = value, …) | RESET (option, …);
@@ -32,6 +32,7 @@ pub enum SinkAction {
     Create {
         definition: Box<SinkDefinition>,
         if_not_exists: bool,
+        or_replace: bool,
         /// The names after `FROM`, if the input is a relation or a list.
         relations: Vec<QualifiedName>,
     },
@@ -77,8 +78,9 @@ pub enum WaitToken {
 impl SinkStatement {
     /// Parses a statement about a sink. Returns `None` if the words begin another kind of statement.
     pub fn read(mut words: TokenCursor<'_>) -> Result<Option<Self>, SqlError> {
-        let (name, action) = if words.accept(&["CREATE", "SINK"]) {
-            let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
+        let or_replace = words.accept(&["CREATE", "OR", "REPLACE", "SINK"]);
+        let (name, action) = if or_replace || words.accept(&["CREATE", "SINK"]) {
+            let if_not_exists = !or_replace && words.accept(&["IF", "NOT", "EXISTS"]);
             let mut input = words.clone();
             let definition = Box::new(read_definition(&mut words)?);
 
@@ -87,7 +89,7 @@ impl SinkStatement {
                 SinkInput::Relation(_) => vec![input.name()?],
                 _ => accept_list(&mut input).unwrap_or_default(),
             };
-            (definition.name.clone(), SinkAction::Create { definition, if_not_exists, relations })
+            (definition.name.clone(), SinkAction::Create { definition, if_not_exists, or_replace, relations })
         } else if words.accept(&["ALTER", "SINK"]) {
             (words.identifier()?, read_alteration(&mut words)?)
         } else if words.accept(&["DROP", "SINK"]) {
@@ -134,13 +136,6 @@ impl SinkDefinition {
         }
         words.expect_end().map(|()| sink)
     }
-}
-
-/// What follows `FROM`, and nothing else.
-pub(crate) fn parse_input(text: &str) -> Result<SinkInput, SqlError> {
-    let tokens = tokenize(text)?;
-    let mut words = TokenCursor::new(text, &tokens);
-    read_input(&mut words).and_then(|input| words.expect_end().map(|()| input))
 }
 
 /// The value of the option `exclude_tables`.

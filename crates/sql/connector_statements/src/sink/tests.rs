@@ -112,9 +112,6 @@ fn keywords_and_parentheses_after_from_keep_their_earlier_meanings() {
         ("(TABLE t)", SinkInput::Query("TABLE t".to_owned())),
     ] {
         assert_eq!(SinkDefinition::parse(&format!("CREATE SINK s FROM {from} INTO redis")).unwrap().input, expected);
-
-        let section = [("from".to_owned(), from.to_owned()), ("into".to_owned(), "redis".to_owned())];
-        assert_eq!(SinkDefinition::from_options("s", section.into()).unwrap().input, expected);
     }
 }
 

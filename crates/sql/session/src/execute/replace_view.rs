@@ -1,20 +1,22 @@
 //! Builds the replacements of materialized views, before the entry that switches to them is proposed.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use daybook_command::ChangeDefinitions;
 use daybook_handle::ShardClient;
 use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
-use daybook_types::Lsn;
-use daybook_view::{Replacement, SnapshotError};
+use daybook_types::{Lsn, TimestampMs};
+use daybook_view::{Draft, Replacement, SnapshotError};
+use tokio::time::timeout;
 
 use crate::context::define_error::{propose, refusal};
 use crate::execute::pending::draft::{sees_view, view_in_message};
 use crate::execute::refuse_data_loss::refuse_loss;
 use crate::execute::session_state::SessionState;
+use crate::execute::sink::sink_control;
 use crate::read::view_progress;
 use crate::scan::scan_error::snapshot_error;
 
@@ -22,6 +24,9 @@ use crate::scan::scan_error::snapshot_error;
 const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 /// A replacement is ready when it reaches the end of the log within this time.
 const LAG_MAX: Duration = Duration::from_secs(1);
+
+/// How long a commit waits for a sink that appends.
+const DELIVERY_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Replacements that are in the log. Those that remain are removed with this value, also if the statement is cancelled.
 pub(super) struct Building {
@@ -38,7 +43,7 @@ pub(super) async fn build_replacements(
 ) -> Result<Building, SqlError> {
     refuse_loss(session, &replacements).await?;
     let started =
-        tokio::spawn(Building::start(session.shared.shard.clone(), session.shared.definitions(), replacements)).await;
+        tokio::spawn(Building::start(session.writing_shard(), session.shared.definitions(), replacements)).await;
     let building = started.map_err(|error| SqlError::internal(error.to_string()))??;
 
     for replacement in &building.replacements {
@@ -53,6 +58,70 @@ pub(super) async fn build_replacements(
         refuse_loss(session, &building.replacements).await?;
     }
     Ok(building)
+}
+
+/// Waits until the sinks that append the rows of a replaced view are between two batches, and keeps them there.
+///
+/// The old and the new view can have different rows for one batch, so a sink could not continue it after the switch.
+pub(super) async fn stop_appends(
+    session: &mut SessionState,
+    draft: &Draft,
+    building: &Building,
+) -> Result<(), SqlError> {
+    let SessionState { shared, privileges, .. } = session;
+    let shard = &shared.shard;
+    let sinks = draft.rebuilt_appends();
+    let replacement_of = |view: &String| building.replacements.iter().find(|replacement| replacement.view == *view);
+    let not_ready = |sink: &str| {
+        let named = view_in_message(privileges, draft.base(), sink);
+        let message = format!("{named} has not delivered the rows of its present query, so nothing was changed");
+        SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint("daybook.sinks has its state; resume it or repair its target, and try again")
+    };
+
+    // The new view then knows which of its rows follow the position of the sink.
+    for (sink, _) in &sinks {
+        let control = sink_control(shared)?;
+        timeout(DELIVERY_WAIT_MAX, control.wait(sink, shard.applied())).await.map_err(|_| not_ready(sink))??;
+    }
+
+    let deadline = Instant::now() + DELIVERY_WAIT_MAX;
+    let until = TimestampMs(shard.now().0 + 2 * DELIVERY_WAIT_MAX.as_millis() as i64);
+    let changes = Vec::from_iter(sinks.iter().filter_map(|(_, view)| Some(replacement_of(view)?.announcement(until))));
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let command = ChangeDefinitions { expected: building.expected().collect(), changes };
+    let applied = shard.propose(command).await.map_err(|error| propose(&error))?;
+    applied.answer.map_err(|error| refusal(&error))?;
+    shard.wait_applied(applied.lsn).await;
+
+    for (sink, view) in &sinks {
+        while replacement_of(view).is_some_and(|new| shared.views.awaits_sink(&new.create.name)) {
+            if Instant::now() >= deadline {
+                return Err(not_ready(sink));
+            }
+            tokio::time::sleep(REPORT_INTERVAL).await;
+        }
+    }
+    Ok(())
+}
+
+/// For a commit whose views cannot be built in advance. Fails if a sink appends the rows of one of them.
+pub(super) fn refuse_rebuilt_appends(session: &SessionState, draft: &Draft) -> Result<(), SqlError> {
+    let Some((sink, _)) = draft.rebuilt_appends().pop() else { return Ok(()) };
+    let named = view_in_message(&session.privileges, draft.base(), &sink);
+    let message = format!("the change would compute rows again that {named} has already appended to its target");
+    Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_hint("replace its input in a transaction that creates and truncates no table, or first drop the sink"))
+}
+
+/// Waits until this member has stored the difference for each sink whose input the committed `draft` has replaced.
+pub(super) async fn wait_for_handovers(session: &mut SessionState, draft: &Draft) {
+    let deadline = Instant::now() + session.settings.wait();
+    while draft.base().sinks().next().is_some() && session.shared.views.is_handing_over() && Instant::now() < deadline {
+        tokio::time::sleep(REPORT_INTERVAL).await;
+    }
 }
 
 async fn wait_until_built(

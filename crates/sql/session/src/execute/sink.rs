@@ -2,6 +2,7 @@
 //!
 //! A sink and the materialized view that belongs to it are created in one entry, and dropped in one entry.
 
+pub(crate) mod create;
 pub(crate) mod results;
 mod tables;
 
@@ -10,29 +11,27 @@ use std::time::Duration;
 
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
-use daybook_command::{
-    AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
-    DropDefinition,
-};
+use daybook_command::{AlterDefinition, ChangeDefinitions, DefinitionChange, DefinitionKind, DropDefinition};
 use daybook_connector_statements::sink::{
     SinkAction, SinkAlteration, SinkControl, SinkDefinition, SinkInput, SinkStatement, SinkStatus, WaitToken,
 };
 use daybook_handle::connection_name;
-use daybook_query::{CreateView, SqlError, StoredQuery};
-use daybook_sql_catalog::{CatalogItem, SqlCatalog, query_of_sink, stored_text, used_connection};
+use daybook_query::SqlError;
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, query_of_sink, used_connection};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use tokio::time::Instant;
 
+use self::create::{create_sink, replace_sink};
 use self::results::{verified, waited};
 use self::tables::{check_sink_tables, wait_for_source_of_sink, warnings_about_tables, with_bound_options};
 use super::connection::{authorize_address, connection_kinds};
 use super::create_and_drop::check_select;
-use super::owner::{check_new_definition, check_new_text, with_owners};
+use super::open_transaction::definition_change::Change;
+use super::owner::check_new_text;
+use super::pending::change_together;
 use super::placement::explain_placement;
 use super::proposal::propose_changes;
-use super::refuse_data_loss::{has_query, refuse_dropped_loss};
-use super::reserved_names::{check_first_name, refuse_system_name};
 use super::source::STORED_SECRET;
 use crate::authorize::privileges::Privileges;
 use crate::authorize::privileges::readable::Readable;
@@ -45,34 +44,7 @@ use crate::execute::source::verify::refuse_missed_changes;
 use crate::execute::source::wait::{has_sources_token, wait_for_sources};
 use crate::plan::catalog::sinks::shown_error;
 use crate::read::choose_read_lsn::{SOURCES_TOKEN, token_lsn};
-use crate::scan::as_of_removed_records::refuse_compacted_versions;
-
-const COMPUTED_IN_UTC: &str = "the query of a sink is computed in UTC, not in the time zone of this session; for local \
-    times, use AT TIME ZONE, or let the sink read a materialized view";
-
-/// Does the work of [`crate::Session::declare_sink`].
-pub(crate) async fn declare_configured_sink(
-    session: &mut SessionState,
-    sink: &SinkDefinition,
-    since: Lsn,
-) -> Result<Vec<String>, SqlError> {
-    session.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
-
-    // The file can have the name from before a rename.
-    let definitions = session.definitions();
-    let found = definitions.get(&sink.name).or(definitions.by_first_name(DefinitionKind::Sink, sink.first_name()));
-    let name = found.map_or(&sink.name, |found| &found.name);
-    let condition = Some(DefinitionChange::ExpectUnchanged { name: name.clone(), since });
-    if found.is_none() {
-        return create_sink(session, sink, condition).await;
-    }
-
-    let (stored, old) = defined_sink(&session.definitions(), name)?;
-    let new = old.with_options_of(SinkDefinition { paused: old.paused || sink.paused, ..sink.clone() })?;
-    let decrypted = session.shared.options.secret_keys().decrypt(&old.options);
-    let is_unchanged = decrypted.is_ok_and(|options| new == SinkDefinition { options, ..old });
-    if is_unchanged { Ok(vec![]) } else { alter_sink(session, &stored, &new, true, condition).await }
-}
+use crate::read::slow_input::name_slow_input;
 
 pub(crate) async fn execute_sink(
     session: &mut SessionState,
@@ -80,8 +52,10 @@ pub(crate) async fn execute_sink(
     parameters: &[ScalarValue],
 ) -> Result<Answer, SqlError> {
     let SinkStatement { name, action } = statement;
-    if !matches!(action, SinkAction::Wait { .. } | SinkAction::Verify { repair: false }) {
-        session.transaction.refuse_in_transaction("a statement that changes a sink")?;
+    match action {
+        SinkAction::Create { .. } | SinkAction::Drop { .. } | SinkAction::Wait { .. } => {}
+        SinkAction::Verify { repair: false } => {}
+        _ => session.transaction.refuse_in_transaction("this statement about a sink")?,
     }
 
     let existing = session.definitions().get(name).map(|found| found.kind);
@@ -89,8 +63,11 @@ pub(crate) async fn execute_sink(
         SinkAction::Create { if_not_exists: true, .. } if existing == Some(DefinitionKind::Sink) => {
             Ok(with_notices("CREATE SINK", &[format!("sink \"{name}\" already exists, skipping")]))
         }
+        SinkAction::Create { definition, or_replace: true, .. } if existing == Some(DefinitionKind::Sink) => {
+            Ok(with_notices("CREATE SINK", &replace_sink(session, definition).await?))
+        }
         SinkAction::Create { definition, .. } => {
-            Ok(with_notices("CREATE SINK", &create_sink(session, definition, None).await?))
+            Ok(with_notices("CREATE SINK", &create_sink(session, definition).await?))
         }
         SinkAction::Alter(alteration) => {
             let (stored, old) = defined_sink(&session.definitions(), name)?;
@@ -131,54 +108,6 @@ pub(crate) async fn execute_sink(
             waited(lsn, wait_for_sink(session, name, lsn, started, timeout).await?.parked_rows)
         }
     }
-}
-
-async fn create_sink(
-    session: &mut SessionState,
-    sink: &SinkDefinition,
-    condition: Option<DefinitionChange>,
-) -> Result<Vec<String>, SqlError> {
-    let mut sink = with_bound_options(session, &sink.with_new_id());
-    let definitions = session.definitions();
-    refuse_system_name(&sink.name)?;
-    if let Some(found) = definitions.get(&sink.name) {
-        let hint = match found.kind {
-            DefinitionKind::Sink => "use ALTER SINK … SET, or choose another name",
-            _ => "give the sink its own name, and name its target with an option such as table",
-        };
-        return Err(refusal(&DefinitionRefusal::Exists { kind: found.kind, name: sink.name }).with_hint(hint));
-    }
-
-    session.privileges.authorize(Operation::Create, Resource::sink(sink.first_name()))?;
-    check_first_name(&session.definitions(), DefinitionKind::Sink, sink.first_name())?;
-    let mut uses = check_sink(session, &sink)?;
-    // A sink of a table or a view follows its columns instead.
-    if let Some(select) = query_of_sink(&sink).filter(|_| matches!(sink.input, SinkInput::Query(_))) {
-        let names = Arc::new(session.names().inspecting());
-        sink.scope = session.context().with_names(names).bind_query(&select).map_err(without_position)?;
-    }
-    let view = view_of_sink(session, &sink).map_err(without_position)?;
-    if view.is_none() && has_query(&sink, &definitions) {
-        session.shared.views.bind_hidden_events(&mut sink).map_err(without_position)?;
-    }
-    let mut warnings = sink_control(&session.shared)?.check(&sink, true).await.map_err(without_position)?;
-    warnings.extend(sink.has_stored_secret().then(|| STORED_SECRET.to_owned()));
-    warnings.extend(warnings_about_tables(&session.privileges, &session.definitions(), &sink));
-    if session.settings.time_zone() != "UTC" && has_query(&sink, &definitions) {
-        warnings.push(COMPUTED_IN_UTC.to_owned());
-    }
-
-    // A sink with several tables does not depend on their columns, which a source can change at any time.
-    let planned = uses.iter().filter(|_| !sink.input.has_several_tables());
-    let expected = planned.filter_map(|name| Some((name.clone(), definitions.get(name)?.altered))).collect();
-    uses.extend(view.as_ref().map(|view| view.name.clone()));
-    sink.bound.topic = if view.is_some() { None } else { session.shared.views.topic_of_query(&sink)? };
-    let text = stored_text(&sink.stored_text(session.shared.options.secret_keys())?, &sink.scope);
-    let create = CreateDefinition { kind: DefinitionKind::Sink, name: sink.name.clone(), text, uses };
-    check_new_definition(&session.privileges, &session.definitions(), &create)?;
-    let creates = view.into_iter().chain([create]).map(DefinitionChange::Create);
-    change_sink(session, expected, condition.into_iter().chain(creates).collect()).await?;
-    Ok(warnings)
 }
 
 /// A sink that begins to use a connection loses its own address and credentials.
@@ -232,7 +161,8 @@ async fn alter_sink(
     if has_new_options {
         check_sink(session, sink)?;
         owners = check_new_text(&session.privileges, &session.definitions(), stored, &alter)?;
-        warnings = sink_control(&session.shared)?.check(sink, false).await.map_err(without_position)?;
+        let definitions = Arc::clone(session.definitions().stored());
+        warnings = sink_control(&session.shared)?.check(sink, definitions).await.map_err(without_position)?;
         warnings.extend(sink.has_stored_secret().then(|| STORED_SECRET.to_owned()));
         warnings.extend(warnings_about_tables(&session.privileges, &session.definitions(), sink));
     }
@@ -278,14 +208,13 @@ async fn finish_sink(session: &mut SessionState, name: &str, timeout: Duration) 
 /// The target keeps its rows.
 async fn drop_sink(session: &mut SessionState, name: &str) -> Result<(), SqlError> {
     let (stored, sink) = defined_sink(&session.definitions(), name)?;
-    let drop = |kind, name| DefinitionChange::Drop(DropDefinition { kind, name, cascade: false });
+    let drop = |kind, name| DropDefinition { kind, name, cascade: false };
 
-    let mut changes = vec![drop(DefinitionKind::Sink, name.to_owned())];
+    let mut drops = vec![drop(DefinitionKind::Sink, name.to_owned())];
     if stored.uses.contains(&sink.view_name()) {
-        changes.push(drop(DefinitionKind::MaterializedView, sink.view_name()));
+        drops.push(drop(DefinitionKind::MaterializedView, sink.view_name()));
     }
-    refuse_dropped_loss(session, &changes).await?;
-    change_sink(session, vec![(sink.name, stored.altered)], changes).await
+    change_together(session, vec![Change::DropAll(drops)]).await
 }
 
 /// Checks the rights for what the sink reads and writes. Returns the definitions that it depends on.
@@ -318,29 +247,12 @@ fn check_sink(session: &mut SessionState, sink: &SinkDefinition) -> Result<Vec<S
     Ok(inputs.definitions.into_iter().chain(check_sink_tables(session, sink)?).chain(connection).collect())
 }
 
-fn view_of_sink(session: &SessionState, sink: &SinkDefinition) -> Result<Option<CreateDefinition>, SqlError> {
-    if sink.input.has_several_tables() {
-        return Ok(None);
-    }
-    let Some(select) = sink_control(&session.shared)?.view_needed(sink)? else { return Ok(None) };
-    let name = sink.view_name();
-    let view = CreateView::materialized(&name, &StoredQuery::new(&select).with_scope(sink.scope.clone()))?;
-
-    let checked = session.shared.views.check_for_sink(&view, session.definitions(), sink.requires_appends())?;
-    if !session.settings.partial_history() {
-        refuse_compacted_versions(&session.shared.shard, &checked.inputs)?;
-    }
-    let text = checked.text(&stored_text(view.text(), &sink.scope));
-    Ok(Some(CreateDefinition { kind: DefinitionKind::MaterializedView, name, text, uses: checked.uses }))
-}
-
 async fn change_sink(
     session: &mut SessionState,
     expected: Vec<(String, Lsn)>,
     changes: Vec<DefinitionChange>,
 ) -> Result<(), SqlError> {
     let before = session.shared.definitions();
-    let changes = with_owners(&session.privileges, changes);
     let (lsn, outcome) = propose_changes(session, ChangeDefinitions { expected, changes }).await?;
     session.saw(lsn).await;
     explain_placement(&session.privileges, &session.at, &before);
@@ -392,9 +304,10 @@ async fn wait_for_sink(
     reached.map_err(|_| {
         let message = format!("sink \"{name}\" has not reached LSN {lsn} after {} ms", timeout.as_millis());
         let cause = status.last_error.clone().map(|error| format!(": {}", shown_error(&session.names(), &sink, error)));
-        SqlError::new(sqlstate::QUERY_CANCELED, message)
+        let error = SqlError::new(sqlstate::QUERY_CANCELED, message)
             .with_detail(format!("its state is {}{}", status.state.name(), cause.unwrap_or_default()))
-            .with_hint("daybook.sinks shows its position and its lag")
+            .with_hint("daybook.sinks shows its position and its lag");
+        name_slow_input(error, &session.names(), &session.shared.views.views_of_sink(&sink), timeout)
     })??;
     Ok(status)
 }
@@ -420,7 +333,7 @@ fn audited_control(
     sink_control(&privileges.shared).inspect(|_| privileges.identity.audit_change(action, Resource::sink(name), None))
 }
 
-fn sink_control(shared: &EngineContext) -> Result<Arc<dyn SinkControl>, SqlError> {
+pub(super) fn sink_control(shared: &EngineContext) -> Result<Arc<dyn SinkControl>, SqlError> {
     shared.sinks.clone().ok_or_else(|| {
         SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "this node was started without sinks")
             .with_hint("start it without --without-sinks, and with node.run_sinks = true")

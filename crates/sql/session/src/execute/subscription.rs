@@ -83,7 +83,7 @@ pub(crate) async fn open_subscription(
     reporting: Reporting,
 ) -> Result<(SchemaRef, Events), SqlError> {
     let subscribe = subscribe_of(kind)?;
-    session.client.count_as(WorkKind::Subscription)?;
+    session.client.count_as(WorkKind::Subscription, &session.client.limits())?;
     let as_of = subscribe.as_of.as_ref().filter(|_| position.is_none());
     if as_of.is_none() {
         wait_for_query(session, kind, &subscribe.query, &subscribe.types_of(parameters)).await?;

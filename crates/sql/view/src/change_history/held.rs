@@ -43,7 +43,8 @@ pub(crate) struct Piece {
     pub rows: Option<Arc<Change>>,
     /// The opening of the store, and the key in it. `None` for a change of the window that is in memory.
     pub location: Option<(u64, u64)>,
-    pub(super) bytes: usize,
+    /// What it counts against the limit of the held changes.
+    pub bytes: usize,
 }
 
 #[derive(Debug, Default)]

@@ -120,7 +120,7 @@ impl Window {
     }
 }
 
-pub(super) fn encode_change(change: &Change, rows: &EncodedRows) -> Vec<u8> {
+pub(crate) fn encode_change(change: &Change, rows: &EncodedRows) -> Vec<u8> {
     let mut out = Vec::<u8>::new();
     out.put_u64(change.lsn.0);
     out.put_i64(change.time.0);
@@ -141,7 +141,7 @@ pub(super) fn decode_head(bytes: &mut Bytes) -> Option<(Lsn, TimestampMs, Lsn, b
     Some((lsn, time, Lsn(bytes.try_get_u64().ok()?), bytes.try_get_u8().ok()? != 0))
 }
 
-pub(super) fn decode_change(mut bytes: Bytes, codec: &RowCodec) -> Option<Change> {
+pub(crate) fn decode_change(mut bytes: Bytes, codec: &RowCodec) -> Option<Change> {
     let (lsn, time, after, skips_lsns) = decode_head(&mut bytes)?;
     let mut rows = Vec::new();
     let mut weights = Vec::new();

@@ -12,10 +12,15 @@ use daybook_handle::DefinitionKind;
 use daybook_sql_catalog::{Binding, CatalogItem, Origin, SqlCatalog, UNCOMMITTED};
 use daybook_table::Relation;
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::Lsn;
+use daybook_types::{Lsn, TimestampMs};
 
 use super::{Draft, DraftError};
 use crate::planner::Planner;
+
+/// The purpose in the temporary name of a state that a statement builds.
+pub(crate) const REPLACEMENT: &str = "replacement";
+/// The property in which [`Replacement::announcement`] stores its time.
+pub(crate) const SWITCH_KEY: &str = "switch until";
 
 /// A state that must be built before a draft is applied.
 #[derive(Clone, Debug)]
@@ -45,6 +50,14 @@ impl Replacement {
         DefinitionChange::Drop(DropDefinition { kind: self.create.kind, name: self.create.name.clone(), cascade: true })
     }
 
+    /// The change that asks the sink which appends the rows of the view to begin no further batch. It ends at `until`, so
+    /// the sink also continues if the statement is lost in a crash.
+    pub fn announcement(&self, until: TimestampMs) -> DefinitionChange {
+        let name = self.create.name.clone();
+        let value = Some(until.0.to_string());
+        DefinitionChange::SetProperty { name, key: SWITCH_KEY.to_owned(), value, must_exist: Vec::new() }
+    }
+
     /// Whether an earlier statement has left a replacement with this name.
     pub fn is_left_in(&self, definitions: &SqlCatalog) -> bool {
         definitions.get(&self.create.name).is_some_and(|found| found.future_name().is_some())
@@ -55,7 +68,7 @@ impl Draft {
     /// Lists the states that must be built before the draft is applied. Inputs come first. If any view is replaced, the
     /// new views of the draft are included, because it can read them.
     pub fn replacements(&self) -> Vec<Replacement> {
-        self.replacements_for("replacement")
+        self.replacements_for(REPLACEMENT)
     }
 
     /// The versions of tables that the views of the draft begin to read with `FOR SYSTEM_TIME AS OF`.

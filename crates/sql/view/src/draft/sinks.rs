@@ -1,15 +1,17 @@
 //! Keeps the definitions of sinks valid when what they read is replaced or renamed.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{Expr, SelectItem, Value};
+use daybook_connector_statements::sink::SinkDefinition;
 use daybook_handle::DefinitionKind;
 use daybook_query::{SqlError, build};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 
 use super::{Draft, DraftError};
-use crate::sink_input::relations::outbox_of;
+use crate::sink_input::relations::{outbox_of, state_of, stored_inputs};
 
 impl Draft {
     /// Fails if the query of the sink can no longer be planned, or has lost a column of the key.
@@ -31,15 +33,73 @@ impl Draft {
         self.store(stored, stored.current_text().to_owned(), uses)
     }
 
-    /// Fails if a growing result that a sink appends would be computed again. The target could not follow the difference.
-    pub(super) fn refuse_changed_appends(&self) -> Result<(), SqlError> {
-        for former in self.base.sinks().filter_map(|sink| outbox_of(sink, &self.base)) {
-            let Some(current) = self.definitions.by_id(former.id) else { continue };
-            if states_of(&former.name, &self.base) != states_of(&current.name, &self.definitions) {
-                let message = "the change would compute rows again that a sink has already appended to its target";
-                return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
-                    "first drop the sink with mode = 'append' that reads this; daybook.sinks lists the sinks",
-                ));
+    /// Gives a new state to each view between a changed relation and a sink that appends.
+    ///
+    /// Otherwise these views would follow the difference, and the target of such a sink cannot remove a row. The new states
+    /// compute the earlier rows again, but the sink takes only those that later input adds.
+    pub(super) fn rebuild_appended_views(&mut self) -> Result<(), DraftError> {
+        let mut appended = BTreeSet::new();
+        let mut ahead = Vec::from_iter(self.definitions.sinks().filter_map(|sink| outbox_of(sink, &self.definitions)));
+        while let Some(view) = ahead.pop() {
+            if appended.insert(view.name.clone()) {
+                let inputs = view.binding().into_iter().flat_map(Binding::results);
+                ahead.extend(inputs.filter_map(|input| self.definitions.get(input)));
+            }
+        }
+        if appended.is_empty() {
+            return Ok(());
+        }
+
+        for name in
+            self.definitions.inputs_first().iter().map(|view| &view.name).filter(|name| appended.contains(*name))
+        {
+            let view = self.get(name)?;
+            let former = self.base.by_id(view.id).and_then(|former| self.base.get(&former.name));
+            let has_other_input =
+                former.is_some_and(|former| input_states(former, &self.base) != input_states(&view, &self.definitions));
+            if has_other_input && state_of(&view).is_some() {
+                let view = self.prepare(name)?;
+                self.rebind(&view, &view, false)?;
+                self.update_dependents()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The existing sinks that append, and whose views get new states: the name of each sink, and that of its view.
+    pub fn rebuilt_appends(&self) -> Vec<(String, String)> {
+        let rebuilt = |sink: &SinkDefinition| {
+            let view = outbox_of(sink, &self.definitions)?;
+            let is_rebuilt = state_of(view).is_none() && self.base.by_id(view.id).is_some();
+            is_rebuilt.then(|| (sink.name.clone(), view.name.clone()))
+        };
+        self.definitions.sinks().filter_map(rebuilt).collect()
+    }
+
+    /// Fails if a sink that must not load its target would get another key. Every row would then be a new one.
+    pub(super) fn refuse_changed_keys(&self) -> Result<(), SqlError> {
+        let key_of = |sink: &SinkDefinition, definitions: &Arc<SqlCatalog>| {
+            let plan = self.views.with_draft(Arc::clone(definitions)).plan_sink(sink, sink.input.select()?).ok()?;
+            let columns = plan.keys.columns().iter().map(|column| plan.keys.schema().field(*column));
+            Some(Vec::from_iter(columns.map(|field| (field.name().clone(), field.data_type().clone()))))
+        };
+
+        let states = |sink: &SinkDefinition, definitions: &SqlCatalog| {
+            Vec::from_iter(stored_inputs(sink, definitions).iter().map(|input| state_of(input)))
+        };
+
+        let has_one_input = |sink: &&SinkDefinition| !sink.requires_appends() && !sink.input.has_several_tables();
+        for sink in self.definitions.sinks().filter(|sink| sink.skips_load()).filter(has_one_input) {
+            let former = self.base.sinks().find(|former| former.id == sink.id);
+            let Some(former) = former.filter(|former| states(former, &self.base) != states(sink, &self.definitions))
+            else {
+                continue;
+            };
+            if key_of(former, &self.base).zip(key_of(sink, &self.definitions)).is_some_and(|(old, new)| old != new) {
+                let message = format!("the change would give sink \"{}\" another key", sink.name);
+                return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_detail("it has load = 'false', so it cannot send all rows with their new keys")
+                    .with_hint("keep the columns of the key and their types, or drop the sink and create it again"));
             }
         }
         Ok(())
@@ -63,15 +123,8 @@ impl Draft {
     }
 }
 
-/// The states of a materialized view and of all materialized views that it reads. `None` stands for a new one.
-fn states_of(view: &str, definitions: &SqlCatalog) -> BTreeSet<Option<String>> {
-    let mut states = BTreeSet::new();
-    let mut ahead = vec![view.to_owned()];
-    while let Some(name) = ahead.pop() {
-        let Some(binding) = definitions.get(&name).map(|view| Binding::of(view)) else { continue };
-        if states.insert(binding.state().map(str::to_owned)) {
-            ahead.extend(binding.results().cloned());
-        }
-    }
-    states
+/// The states of the materialized views that `view` reads. `None` stands for a new one.
+fn input_states(view: &CatalogItem, definitions: &SqlCatalog) -> BTreeSet<Option<String>> {
+    let inputs = view.binding().into_iter().flat_map(Binding::results);
+    inputs.filter_map(|name| definitions.get(name)).map(|input| state_of(input)).collect()
 }

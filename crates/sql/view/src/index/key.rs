@@ -27,8 +27,8 @@ use datafusion::physical_expr::{PhysicalExpr, create_physical_expr, expressions}
 use datafusion::sql::sqlparser::ast;
 use daybook_dataflow::evaluate_rows;
 use daybook_query::{
-    QueryContext, SqlError, adds_time_zone, collated_columns, context_of_rows, is_row_by_row, move_to_utc, on_expr,
-    over_scan, parse_expression, select_from_rows, to_sql_error,
+    QueryContext, SqlError, adds_time_zone, context_of_rows, is_row_by_row, move_to_utc, on_expr, over_scan,
+    parse_expression, select_from_rows, to_sql_error,
 };
 use daybook_sql_catalog::{IndexDefinition, IndexPart};
 use daybook_table::TableDefinition;
@@ -256,7 +256,7 @@ impl KeyPart {
         }
 
         let is_collated = has_collate_clause(&value);
-        let collated = collated_columns(&plan).map_err(to_sql_error)?;
+        let collated = context.collated_columns(&plan)?;
         let locale = Locale::of_field(collated.field(0)).filter(|_| !is_collated);
         let test = if is_collated { ast::BinaryOperator::Lt } else { ast::BinaryOperator::Eq };
         let compared = compared_form(&context, schema, value, test)?;

@@ -20,6 +20,7 @@ pub(super) fn captured_table(
             column.data_type = now.data_type.clone();
             column.pg_type = now.pg_type;
             column.comparison.clone_from(&now.comparison);
+            column.is_varchar = now.is_varchar;
             column.locale = now.locale;
             column.nullable |= now.nullable;
         }

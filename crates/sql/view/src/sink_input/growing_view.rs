@@ -27,10 +27,10 @@ pub struct GrowingView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NextBatch {
     NotNeeded,
-    /// It has further rows, or an erasure needs a later mark.
+    /// It has further rows, or its replacement needs a later mark.
     Needed,
-    /// An erasure is about to give the view a new state, and waits while a batch is sent.
-    AfterErasure,
+    /// An erasure or a statement is about to give the view a new state, and waits while a batch is sent.
+    AfterSwitch,
     /// The view has skipped the mark on this member, so it cannot tell which rows are new.
     Unknown,
 }
@@ -53,13 +53,13 @@ impl GrowingView {
 
     /// Decides whether a batch should begin at the mark `delivered`.
     pub fn next_batch(&self, delivered: Lsn) -> Result<NextBatch, SnapshotError> {
-        let replacement = self.views.replacement_for_erasure(&self.view.name());
+        let replacement = self.views.imminent_replacement(&self.view.name());
         let can_switch =
             replacement.and_then(|new| new.with_outbox(delivered, |new| new.is_divided_at(delivered)).ok());
         let needs_mark = can_switch == Some(false) || delivered < self.view.shared.named_since();
 
         self.view.shared.with_outbox(delivered, |outbox| match can_switch {
-            Some(true) => NextBatch::AfterErasure,
+            Some(true) => NextBatch::AfterSwitch,
             _ if !outbox.is_divided_at(delivered) => NextBatch::Unknown,
             _ if needs_mark || outbox.first_time_after(delivered).is_some() => NextBatch::Needed,
             _ => NextBatch::NotNeeded,

@@ -16,6 +16,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 use super::description::values_from;
 use super::keys::{RowKey, RowKeys, batch_of};
 use crate::change_history::{HistoryGap, Piece};
+use crate::handover::Handover;
 use crate::links::Role;
 use crate::published::Published;
 use crate::row_codec::RowCodec;
@@ -41,13 +42,17 @@ pub struct KeyedView {
     values_from: Option<Lsn>,
     /// The same for the columns that have replaced others. Earlier steps are combined, because their readers would take
     /// the NULL for the value that the former column had.
-    successors_from: Lsn,
+    pub(super) successors_from: Lsn,
     /// For a captured table, the first LSN at which each column has its values.
     columns_from: Option<Vec<Lsn>>,
     /// The codec that the relation had when its changes were last read. It gets another whenever it opens its state.
     opening: Option<Arc<RowCodec>>,
     /// Whether the next changes must include all unfit keys. The scan of a load can lack the rows of those keys.
     begins_load: bool,
+    /// Set if the sink has recently read another relation.
+    pub(super) handover: Option<Arc<Handover>>,
+    /// Whether its changes precede those of this relation.
+    pub(super) continues_earlier_input: bool,
 }
 
 /// The keys that any step up to `lsn` has changed, even if a later one has changed them back.
@@ -118,6 +123,8 @@ impl KeyedView {
             columns_from,
             opening: None,
             begins_load: false,
+            handover: None,
+            continues_earlier_input: false,
         })
     }
 
@@ -177,8 +184,12 @@ impl KeyedView {
     pub fn identity(&self) -> u64 {
         let report = self.view.shared.status.details().report;
         let fingerprint = if self.view.is_table() { 0 } else { report.fingerprint };
-        let parts = [fingerprint, report.missed.checksum].into_iter();
-        let parts = parts.chain(self.keys.columns().iter().map(|column| self.key_column_id(*column)));
+        self.identity_of([fingerprint, report.missed.checksum])
+    }
+
+    /// `result` has the fingerprint of a view, and the checksum of the records that it has missed.
+    pub(super) fn identity_of(&self, result: [u64; 2]) -> u64 {
+        let parts = result.into_iter().chain(self.keys.columns().iter().map(|column| self.key_column_id(*column)));
         xxh3_64(&Vec::from_iter(parts.chain(self.table_version()).flat_map(u64::to_be_bytes)))
     }
 
@@ -242,6 +253,7 @@ impl KeyedView {
     /// Makes the current state the one that later changes must continue.
     pub fn restart(&mut self) {
         self.begins_load = true;
+        self.continues_earlier_input = false;
         self.copies = self.view.shared.status.copies();
     }
 
@@ -298,6 +310,7 @@ impl KeyedView {
         let mut pieces = changes.into_iter().peekable();
         let has_new_rows = self.reads_every_step && !self.uses_index && !self.keys.counts_rows();
         let step = |end: Lsn| {
+            let has_new_rows = has_new_rows && end > self.successors_from;
             let unread = Vec::from_iter(std::iter::from_fn(|| pieces.next_if(|piece| piece.lsn <= end)));
             ChangedKeys {
                 lsn: end,
@@ -471,8 +484,7 @@ impl KeyedView {
     }
 
     fn load(&self, piece: &Piece) -> Result<ZBatch, ArrowError> {
-        let change = self.view.shared.load(piece).map_err(|error| ArrowError::ExternalError(Box::new(error)))?;
-        Ok(change.batch.clone())
+        self.rows_of_piece(piece).map_err(|error| ArrowError::ExternalError(Box::new(error)))
     }
 
     fn readable<'k>(&self, kept: Option<&'k Published>, at: Lsn) -> Result<&'k Published, SnapshotError> {
@@ -487,10 +499,11 @@ impl KeyedView {
 
     fn changes_after(&self, kept: &Published, lsn: Lsn) -> Result<impl Iterator<Item = Piece>, SnapshotError> {
         let shared = &self.view.shared;
+        let (earlier, lsn) = self.earlier_changes(lsn)?;
         if lsn < shared.named_since() || shared.status.copies() != self.copies {
             return Err(shared.gone(lsn, HistoryGap::Before { oldest: kept.lsn }));
         }
-        kept.window.pieces_after(lsn).map_err(|gap| shared.gone(lsn, gap))
+        Ok(earlier.into_iter().chain(kept.window.pieces_after(lsn).map_err(|gap| shared.gone(lsn, gap))?))
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use daybook_connector_statements::sink::{SinkDefinition, SinkInput, sink_of_view};
 use daybook_handle::DefinitionKind;
-use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 
 /// The sinks that read the rows of the view or the table `name` by their keys.
 pub(crate) fn sinks_of<'d>(
@@ -34,6 +34,12 @@ pub(crate) fn view_of(sink: &SinkDefinition, definitions: &SqlCatalog) -> Option
             .is_some_and(|found| found.kind == DefinitionKind::MaterializedView || found.is_stored_table())
     };
     [sink.view_name()].into_iter().chain(named).find(is_stored)
+}
+
+/// The name of the state of a materialized view or a stored table. `None` if the state is not in the log yet.
+pub(crate) fn state_of(relation: &CatalogItem) -> Option<String> {
+    let binding = if relation.is_stored_table() { Binding::of_table(relation) } else { Binding::of(relation) };
+    binding.origin.map(|origin| origin.state)
 }
 
 /// The sink's own view, if the sink appends its rows.

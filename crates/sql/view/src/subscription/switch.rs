@@ -19,7 +19,10 @@ use crate::run_error::{RunError, cannot_encode};
 impl Subscription {
     /// The LSN of the switch and the new view, once the subscription has taken the last change of a replaced view.
     pub(super) fn due_successor(&self) -> Option<(Lsn, ViewHandle)> {
-        match &self.view.links().role {
+        let links = self.view.links();
+        match &links.role {
+            // The view was dropped, and only its sink continues with another one.
+            Role::Replaced { successor, .. } if successor.links().id != links.id => None,
             Role::Replaced { at, successor, .. } if self.at.0 >= at.0.saturating_sub(1) => {
                 Some((*at, ViewHandle { shared: Arc::clone(successor), needed: self.needed.clone() }))
             }

@@ -53,6 +53,7 @@ impl TableHandle {
         shared.stop_at(lsn);
         let mut seen = self.rows.lsn();
         let mut worked_at = Instant::now();
+        let mut waiting = None;
         loop {
             seen.borrow_and_update();
             let reached = check(shared);
@@ -66,6 +67,7 @@ impl TableHandle {
             if worked_at.elapsed() > OPENING_MAX || shared.shard.catalog().topic(&self.topic).is_none() {
                 return Err(shared.unreadable("its rows are not open"));
             }
+            waiting.get_or_insert_with(daybook_account::WaitTimer::start);
             let _ = tokio::time::timeout(CHECK_INTERVAL, seen.changed()).await;
         }
     }

@@ -1,10 +1,23 @@
 //! Prepares the directory of all stored relations, and removes the state of those that are gone.
 
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
-use super::Inner;
+use super::{Inner, Views};
 use crate::error::ViewsError;
-use crate::state_dir::{TEMPORARY, finish_interrupted_rewrites, remove_dir};
+use crate::handle::ViewHandle;
+use crate::handover::HANDOVERS;
+use crate::state_dir::{TEMPORARY, finish_interrupted_rewrites, remove_dir, state_name};
+
+impl Views {
+    /// All tables and views, by the names of their directories. It includes replacements and the views that they have replaced.
+    pub fn by_directory(&self) -> BTreeMap<String, ViewHandle> {
+        let set = self.inner.running.lock();
+        let all = set.replaced.iter().map(|(_, running)| running).chain(set.views.values());
+        all.map(|running| (state_name(&running.dir), ViewHandle::new(Arc::clone(&running.shared)))).collect()
+    }
+}
 
 impl Inner {
     pub(super) fn prepare_dir(&self) -> Result<(), ViewsError> {
@@ -29,8 +42,8 @@ impl Inner {
         let running = self.running.lock();
         for entry in std::fs::read_dir(&self.dir).map_err(fail)? {
             let path = entry.map_err(fail)?.path();
-            if path.is_dir() && !path.ends_with(TEMPORARY) && !running.views.values().any(|running| running.dir == path)
-            {
+            let is_state = path.is_dir() && !path.ends_with(TEMPORARY) && !path.ends_with(HANDOVERS);
+            if is_state && !running.views.values().any(|running| running.dir == path) {
                 tracing::info!(dir = %path.display(), "removing the state of a view that is no longer defined");
                 remove_dir(&path);
             }

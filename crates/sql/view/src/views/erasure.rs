@@ -31,6 +31,7 @@ pub use self::key_spellings::KeySpellings;
 pub use self::plan::{ErasurePlan, ErasureRequest, required_columns};
 pub use self::stored_records::StoredMatches;
 use super::{Inner, Views};
+use crate::handover::HANDOVERS;
 use crate::state_dir::TEMPORARY;
 use crate::table::erases_in_place;
 
@@ -73,7 +74,9 @@ pub(super) async fn follow_erasures(inner: Weak<Inner>, shard: ShardClient) {
     let mut remembered = Remembered::default();
     let mut changed_at = Instant::now();
     while let Some(inner) = inner.upgrade() {
-        let round = tokio::task::spawn_blocking(move || (Views { inner }.erasure_round(&mut remembered), remembered));
+        let round = tokio::task::spawn_blocking(move || {
+            (Views { inner, draft: None }.erasure_round(&mut remembered), remembered)
+        });
         let proposals;
         (proposals, remembered) = round.await.unwrap_or_default();
 
@@ -177,7 +180,8 @@ impl Views {
         locations.extend(table_locations(survey, reported));
 
         let has_replacements = survey.views.values().any(|view| view.is_foreign_outdated());
-        if self.end_temporary_views(survey) || has_replacements || self.has_other_states(survey) {
+        let has_handovers = !self.handovers().erase(&survey.erasures);
+        if self.end_temporary_views(survey) || has_replacements || has_handovers || self.has_other_states(survey) {
             let mut is_awaited = false;
             for location in &mut locations {
                 let earlier = reported.get(&location.place).or(reported.get(OTHER_STATES)).copied().unwrap_or_default();
@@ -216,7 +220,7 @@ impl Views {
         let Ok(entries) = std::fs::read_dir(&self.inner.dir) else { return true };
         let kept = survey.views.values().chain(survey.tables.values()).filter(|view| !view.shared.is_elsewhere());
         let states = kept.map(|view| view.state.clone());
-        let known = BTreeSet::from_iter(states.chain([TEMPORARY.to_owned()]));
+        let known = BTreeSet::from_iter(states.chain([TEMPORARY, HANDOVERS].map(str::to_owned)));
         entries.flatten().any(|entry| entry.path().is_dir() && !known.contains(&*entry.file_name().to_string_lossy()))
     }
 }

@@ -19,6 +19,7 @@ use daybook_types::{Lsn, NodeId};
 use super::{Inner, Running, Set, StateStart};
 use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
+use crate::handover::{NewInput, new_inputs};
 use crate::index::IndexKey;
 use crate::links::{Links, REPLACED_KEPT, Role, UpstreamLink};
 use crate::names::EnumOrders;
@@ -139,7 +140,10 @@ impl Inner {
             set.views.insert(view.name.clone(), running);
         }
 
-        set.definitions = Some(definitions);
+        let before = set.definitions.replace(Arc::clone(&definitions));
+        for input in before.map(|before| new_inputs(&before, &definitions)).unwrap_or_default() {
+            self.hand_over(set, input, &mut by_state);
+        }
         set.temporary.iter().filter_map(|(_, view)| view.upgrade()).for_each(|view| set.link_temporary(&view));
 
         // A relation advances only now, when the holds of its readers are known.
@@ -147,6 +151,26 @@ impl Inner {
 
         by_state.into_values().for_each(|dropped| self.remove(set, dropped));
         set.ending.retain(|job| !job.is_finished());
+    }
+
+    /// Begins the handover of a sink. If its earlier input is a view among the `dropped` relations, that is kept for a while.
+    fn hand_over(&self, set: &mut Set, input: NewInput, dropped: &mut BTreeMap<String, Running>) {
+        let find = |set: &Set, state: &str| {
+            let mut all = set.views.values().chain(set.replaced.iter().map(|(_, old)| old));
+            all.find(|running| running.dir.ends_with(state)).map(|running| Arc::clone(&running.shared))
+        };
+        let Some(new) = find(set, &input.new_state) else { return };
+
+        if dropped.get(&input.old_state).is_some_and(|old| !old.shared.is_table)
+            && let Some(old) = dropped.remove(&input.old_state)
+        {
+            let role = Role::Replaced { since: old.shared.named_since(), at: input.at, successor: Arc::clone(&new) };
+            old.shared.set_links(Links { role, ..Links::clone(&old.shared.links()) });
+            set.replaced.push((Instant::now(), old));
+        }
+        if let Some(old) = find(set, &input.old_state) {
+            self.handovers.begin(input, &old, &new, &self.options);
+        }
     }
 
     /// Whether the view `name` runs with the current definitions of itself and of everything that it reads.
@@ -240,7 +264,10 @@ impl Inner {
     }
 
     pub(super) fn remove_replaced(&self, set: &mut Set, kept: Duration) {
-        let expired: Vec<_> = set.replaced.extract_if(.., |(since, _)| since.elapsed() >= kept).collect();
+        let is_expired = |(since, old): &mut (Instant, Running)| {
+            since.elapsed() >= kept && !self.handovers.is_computing(Some(&old.shared))
+        };
+        let expired: Vec<_> = set.replaced.extract_if(.., is_expired).collect();
         expired.into_iter().for_each(|(_, old)| self.remove(set, old));
     }
 
@@ -324,6 +351,7 @@ impl Inner {
         if let Some(known) = known {
             plan.iter().for_each(|(.., next)| known.shared.pass_subscribers_to(next));
             plan.iter().for_each(|(.., next)| known.shared.pass_result_to(next));
+            plan.iter().for_each(|(.., next)| known.shared.pass_errors_to(next));
             known.shared.requests.set_stop(Stop::Close);
         }
 

@@ -35,6 +35,7 @@ impl Inner {
             ..Default::default()
         };
         let shared = self.shared(&view, Arc::new(Schema::empty()), None, None);
+        shared.note_error(&reason);
         shared.set_state(ViewState::Stalled { reason });
         Running { planned: None, shared, job: None, account: None, dir }
     }

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::{Inner, erasure, moves};
 use crate::Views;
 use crate::error::ViewsError;
+use crate::handover::{HANDOVERS, Handovers};
 use crate::links::REPLACED_KEPT;
 use crate::log_chunks::LogChunks;
 use crate::memory_budget::MemoryBudget;
@@ -34,6 +35,7 @@ impl Views {
             node: shard.node(),
             started: shard.applied(),
             log_chunks: LogChunks::new(options.column_cache.clone(), definitions.clone(), shard.clone()),
+            handovers: Handovers::new(dir.join(HANDOVERS), shard.clone()),
             definitions,
             owner_check: Arc::default(),
             erase_in_sessions: Mutex::default(),
@@ -50,6 +52,7 @@ impl Views {
         let starting = Arc::clone(&inner);
         let started = tokio::task::spawn_blocking(move || {
             starting.prepare_dir()?;
+            starting.handovers.open(&starting.options);
             starting.follow_definitions();
             starting.start_column_cache();
             starting.remove_orphaned_state()
@@ -57,7 +60,7 @@ impl Views {
         started.await.expect("starting views does not panic, and is not cancelled")?;
         let definitions = Box::pin(follow(Arc::downgrade(&inner), inner.shard.watch_definitions()));
         let weak = Arc::downgrade(&inner);
-        let views = move || weak.upgrade().map(|inner| Self { inner });
+        let views = move || weak.upgrade().map(|inner| Self { inner, draft: None });
         let watermarks = Box::pin(crate::watermarks::advance_under_leases(views, inner.options.clone()));
         let erasures = Box::pin(erasure::follow_erasures(Arc::downgrade(&inner), inner.shard.clone()));
         let chunks = Box::pin(inner.log_chunks.clone().maintain(inner.options.clone()));
@@ -65,7 +68,7 @@ impl Views {
         let periodic = select(watermarks, select(chunks, moves));
         let follower = tokio::spawn(async { drop(select(definitions, select(periodic, erasures)).await) });
         *inner.follower.lock() = Some(follower);
-        Ok(Self { inner })
+        Ok(Self { inner, draft: None })
     }
 
     /// Checkpoints and stops all views.
@@ -85,6 +88,7 @@ impl Views {
         let inner = Arc::clone(&self.inner);
         let ended = tokio::task::spawn_blocking(move || {
             inner.options.column_cache.stop_work();
+            inner.handovers.close();
             let mut set = inner.running.lock();
             set.is_closed = true;
             let replaced = std::mem::take(&mut set.replaced);
@@ -114,6 +118,7 @@ async fn follow(inner: Weak<Inner>, mut definitions: watch::Receiver<Arc<Definit
         let mut followed = tokio::task::spawn_blocking(move || {
             following.follow_definitions();
             following.options.column_cache.remove_dropped();
+            following.handovers.remove_passed(&following.definitions.current());
         });
         let followed = loop {
             match select(&mut followed, std::pin::pin!(meanwhile.changed())).await {

@@ -59,7 +59,7 @@ pub(super) async fn follow_placement(inner: Weak<Inner>) {
     let mut moves = Moves::default();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let Some(views) = inner.upgrade().map(|inner| Views { inner }) else { return };
+        let Some(views) = inner.upgrade().map(|inner| Views { inner, draft: None }) else { return };
         if !views.shard().is_replicated() {
             continue;
         }

@@ -11,9 +11,11 @@ use daybook_types::NodeId;
 
 use super::Views;
 use crate::ViewHandle;
+use crate::draft::{REPLACEMENT, SWITCH_KEY};
 use crate::planner::Planner;
 use crate::removed_input::{Completeness, StoredInput, ViewOrigin};
 use crate::run_error::RunError;
+use crate::shared::SharedView;
 use crate::state_dir::state_name;
 
 impl Views {
@@ -85,6 +87,30 @@ impl Views {
             let report = reports.get(node).filter(|report| report.in_sync || leader == Some(*node));
             report.is_some_and(|report| !report.views.get(&state).is_some_and(is_done))
         })
+    }
+
+    /// Whether the sink that appends the rows of the replacement `name` must first send more rows of the old view.
+    pub fn awaits_sink(&self, name: &str) -> bool {
+        let set = self.inner.running.lock();
+        let Some((shared, state)) = set.views.get(name).map(|new| (Arc::clone(&new.shared), state_name(&new.dir)))
+        else {
+            return false;
+        };
+        drop(set);
+        shared.awaits_sink(&self.other_copies(&state))
+    }
+
+    /// The replacement of the view `name`, while its [`crate::Replacement::announcement`] is valid.
+    pub(super) fn announced_replacement(&self, name: &str) -> Option<Arc<SharedView>> {
+        let name = format!("{name} ({REPLACEMENT})");
+        let until_ms: i64 = self.definitions().get(&name)?.properties.get(SWITCH_KEY)?.parse().ok()?;
+        self.running_state(&name).filter(|_| self.inner.shard.now().0 < until_ms)
+    }
+
+    /// Whether this member is comparing the earlier input of a sink with its new one. Waits for planning.
+    pub fn is_handing_over(&self) -> bool {
+        self.inner.follow_definitions();
+        self.inner.handovers.is_computing(None)
     }
 
     /// For a view that is elsewhere, why no other member can read it. `None` if one can, or is still building it.

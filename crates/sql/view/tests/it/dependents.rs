@@ -186,6 +186,7 @@ async fn a_source_that_changes_a_table_does_not_discard_removed_input() {
             lacks_columns: false,
             warning: None,
             lacks_identity: false,
+            default_collation: None,
         };
         CapturedTable::new("shop", &table, &Default::default(), &[]).unwrap().text(name)
     };

@@ -50,9 +50,9 @@ impl Views {
         reasons
     }
 
-    /// The new state that an erasure is building for the view `name`.
-    pub(crate) fn replacement_for_erasure(&self, name: &str) -> Option<Arc<SharedView>> {
-        self.running_state(&format!("{name} ({PURPOSE})"))
+    /// The new state that an erasure is building for the view `name`, or to which a statement is about to switch.
+    pub(crate) fn imminent_replacement(&self, name: &str) -> Option<Arc<SharedView>> {
+        self.running_state(&format!("{name} ({PURPOSE})")).or_else(|| self.announced_replacement(name))
     }
 
     /// Why an outdated view is not rebuilt. The request has checked this, but retention or a restore can have followed.

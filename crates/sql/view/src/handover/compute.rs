@@ -1,0 +1,297 @@
+//! Computes one handover on a thread of its own, so that neither the two relations nor their queries wait for it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use daybook_dataflow::ZBatch;
+use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_types::{Lsn, TimestampMs};
+use parking_lot::Mutex;
+
+use super::{HandedChanges, Handover, PieceHead, SUMMARY, State, Summary, TABLE, described_columns};
+use crate::change_history::{Change, Piece, encode_change};
+use crate::checkpoint::open_tables;
+use crate::columns::{has_same_type, nullable, with_columns};
+use crate::difference::{counted_once, difference};
+use crate::error::SnapshotError;
+use crate::holds::Hold;
+use crate::links::REPLACED_KEPT;
+use crate::options::ViewOptions;
+use crate::row_codec::RowCodec;
+use crate::run_error::{RunError, cannot_encode, state_failed};
+use crate::shared::SharedView;
+use crate::snapshot::Snapshot;
+use crate::state_dir::remove_state;
+use crate::upstream::before;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A comparison has a hash of each row in memory, so only one runs at a time.
+static COMPARING: Mutex<()> = Mutex::new(());
+
+pub(super) struct Computation {
+    pub handover: Arc<Handover>,
+    pub old: Arc<SharedView>,
+    pub new: Arc<SharedView>,
+    /// What the sink has committed.
+    pub position: Lsn,
+    /// The handover to `old`, if the sink has not passed it either.
+    pub earlier: Option<Arc<Handover>>,
+    /// Keeps the changes of `old` until they are copied.
+    pub hold: Arc<Hold>,
+    pub options: ViewOptions,
+}
+
+/// Stores the pieces of a handover.
+struct Writer<'a> {
+    computation: &'a Computation,
+    tables: Tables,
+    table: Table,
+    /// Has the columns of the new input.
+    codec: RowCodec,
+    /// The columns that both inputs have.
+    common: SchemaRef,
+    heads: Vec<PieceHead>,
+    bytes: usize,
+}
+
+impl Computation {
+    pub fn run(self) {
+        let computed = self.compute();
+        let mut state = self.handover.state.lock();
+        match (computed, &*state) {
+            (Ok(changes), State::Computing) => *state = State::Ready(Arc::new(changes)),
+            (Err(cause), State::Computing) => {
+                tracing::warn!(view = %self.new.name(), %cause, "a sink cannot get only the difference to its earlier input");
+            }
+            _ => {}
+        }
+    }
+
+    fn compute(&self) -> Result<HandedChanges, RunError> {
+        let subject = self.handover.subject.clone();
+        let last = before(subject.at);
+        self.old.stop_at(last);
+        let deadline = Instant::now() + REPLACED_KEPT;
+        let old_rows = self.when_readable(&self.old, last, Some(deadline), || self.old.snapshot(Some(last)))?;
+
+        let earlier = self.earlier_changes()?;
+        let mut writer = Writer::new(self, earlier.as_deref())?;
+        writer.copy_steps(earlier.as_deref(), last)?;
+        self.hold.release();
+
+        self.new.stop_at(subject.at);
+        let new_rows = self.when_readable(&self.new, subject.at, None, || self.new_rows())?;
+        let end = new_rows[0].lsn;
+        writer.compare(old_rows, new_rows)?;
+
+        let earlier = earlier.as_ref().map(|earlier| &earlier.summary);
+        let has_same_columns = nullable(&self.old.schema) == nullable(&self.new.schema)
+            && earlier.is_none_or(|earlier| earlier.common_columns.is_none());
+        let mut earlier_results = Vec::new();
+        if has_same_columns && !self.old.is_table {
+            earlier_results.extend(earlier.iter().flat_map(|earlier| &earlier.earlier_results));
+            let report = self.old.status.details().report;
+            earlier_results.push([report.fingerprint, report.missed.checksum]);
+        }
+
+        let common = writer.common.fields().iter().map(|field| field.name().clone());
+        let summary = Summary {
+            subject,
+            oldest: self.position,
+            end,
+            columns: described_columns(&self.new.schema),
+            common_columns: (!has_same_columns).then(|| BTreeSet::from_iter(common)),
+            earlier_results,
+            pieces: std::mem::take(&mut writer.heads),
+        };
+        writer.finish(summary)
+    }
+
+    /// Two scans of the new input: at the LSN of the switch, or else at the latest one.
+    fn new_rows(&self) -> Result<[Snapshot; 2], SnapshotError> {
+        let at = self.handover.subject.at;
+        let guard = self.new.kept.read();
+        let kept = self.new.readable(guard.as_ref(), at)?;
+        let lsn = if kept.window.after(at).is_ok() { at } else { kept.lsn };
+        Ok([self.new.snapshot_of(kept, lsn)?, self.new.snapshot_of(kept, lsn)?])
+    }
+
+    fn earlier_changes(&self) -> Result<Option<Arc<HandedChanges>>, RunError> {
+        let Some(earlier) = &self.earlier else { return Ok(None) };
+        loop {
+            match earlier.state() {
+                State::Computing => self.pause()?,
+                State::Ready(changes) => return Ok(Some(changes)),
+                _ => return Err(RunError::Blocked("the difference of an earlier replacement is missing".to_owned())),
+            }
+        }
+    }
+
+    /// Repeats `read` until `view` has reached `lsn`.
+    fn when_readable<T>(
+        &self,
+        view: &SharedView,
+        lsn: Lsn,
+        deadline: Option<Instant>,
+        read: impl Fn() -> Result<T, SnapshotError>,
+    ) -> Result<T, RunError> {
+        loop {
+            view.request(lsn);
+            match read() {
+                Err(SnapshotError::NotYet { .. }) if deadline.is_none_or(|end| Instant::now() < end) => self.pause()?,
+                // The reason can quote values, and the caller logs it.
+                Err(SnapshotError::Stalled { view, .. }) => {
+                    return Err(RunError::Blocked(format!("view \"{view}\" is stalled")));
+                }
+                result => return result.map_err(blocked),
+            }
+        }
+    }
+
+    fn pause(&self) -> Result<(), RunError> {
+        std::thread::sleep(POLL_INTERVAL);
+        self.check_cancelled()
+    }
+
+    fn check_cancelled(&self) -> Result<(), RunError> {
+        if matches!(self.handover.state(), State::Computing) { Ok(()) } else { Err(RunError::Stopped) }
+    }
+}
+
+impl Drop for Computation {
+    /// This also runs after a panic, and if the thread could not be started.
+    fn drop(&mut self) {
+        let mut state = self.handover.state.lock();
+        if !matches!(*state, State::Ready(_)) {
+            remove_state(&self.handover.dir);
+            *state = State::Unavailable;
+        }
+    }
+}
+
+impl<'a> Writer<'a> {
+    fn new(computation: &'a Computation, earlier: Option<&HandedChanges>) -> Result<Self, RunError> {
+        let Computation { handover, old, new, options, .. } = computation;
+        let schema = nullable(&new.schema);
+
+        let earlier_columns = earlier.and_then(|earlier| earlier.summary.common_columns.as_ref());
+        let mut common = schema.fields().to_vec();
+        common.retain(|field| {
+            let former = old.schema.field_with_name(field.name());
+            former.is_ok_and(|former| former.data_type() == field.data_type() && has_same_type(former, field))
+                && earlier_columns.is_none_or(|columns| columns.contains(field.name()))
+        });
+        if common.is_empty() {
+            return Err(RunError::Blocked("the two inputs have no column in common".to_owned()));
+        }
+
+        let tables = open_tables(&handover.dir, options)?;
+        Ok(Self {
+            computation,
+            table: tables.table(TABLE).map_err(state_failed)?,
+            tables,
+            codec: RowCodec::new(schema, None).map_err(cannot_encode)?,
+            common: Arc::new(Schema::new(common)),
+            heads: Vec::new(),
+            bytes: 0,
+        })
+    }
+
+    /// Stores the changes of the old input after the position of the sink and up to `last`.
+    fn copy_steps(&mut self, earlier: Option<&HandedChanges>, last: Lsn) -> Result<(), RunError> {
+        let Computation { old, position, .. } = self.computation;
+        let mut position = *position;
+        if let Some(earlier) = earlier {
+            let codec = RowCodec::new(nullable(&old.schema), None).map_err(cannot_encode)?;
+            for piece in earlier.pieces_after(position).map_err(|gap| blocked(old.gone(position, gap)))? {
+                let change = earlier.load(&piece, &codec).expect("a handover has its own pieces")?;
+                self.add(PieceHead::of(&piece), &change.batch)?;
+            }
+            position = earlier.summary.end;
+        }
+
+        let later = || -> Result<Vec<Piece>, SnapshotError> {
+            let guard = old.kept.read();
+            let pieces = old.readable(guard.as_ref(), last)?.window.pieces_after(position);
+            Ok(pieces.map_err(|gap| old.gone(position, gap))?.take_while(|piece| piece.lsn <= last).collect())
+        };
+        if position < old.named_since() || position > last {
+            return Err(RunError::Blocked("the sink is not at an LSN of its earlier input".to_owned()));
+        }
+        for piece in self.computation.when_readable(old, last, None, later)? {
+            self.add(PieceHead::of(&piece), &old.load(&piece)?.batch)?;
+        }
+        Ok(())
+    }
+
+    /// Stores the step from the `old` rows to the `new` ones.
+    fn compare(&mut self, old: Snapshot, new: [Snapshot; 2]) -> Result<(), RunError> {
+        let computation = self.computation;
+        let at = computation.handover.subject.at;
+        let lsn = new[0].lsn;
+        let head = PieceHead { lsn, time: TimestampMs::NONE, after: before(at), skips_lsns: lsn > at, is_empty: false };
+
+        let common = Arc::clone(&self.common);
+        let codec = RowCodec::new(Arc::clone(&common), None).map_err(cannot_encode)?;
+        let narrow = |rows: Result<RecordBatch, SnapshotError>| {
+            computation.check_cancelled()?;
+            with_columns(&rows.map_err(blocked)?, &common)
+        };
+
+        let _turn = COMPARING.lock();
+        let steps = self.heads.len();
+        let old = counted_once(&codec, old.map(narrow));
+        difference(&codec, old, new.map(|rows| rows.map(narrow)), |change| self.add(head, &change))?;
+
+        // Even without rows, the step tells the sink which LSNs were skipped.
+        if self.heads.len() == steps {
+            self.add(head, &ZBatch::inserts(RecordBatch::new_empty(Arc::clone(&common))))?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, head: PieceHead, change: &ZBatch) -> Result<(), RunError> {
+        self.computation.check_cancelled()?;
+        let rows = with_columns(&with_columns(&change.rows, &self.common)?, self.codec.schema())?;
+        let encoded = self.codec.encode(&rows).map_err(cannot_encode)?;
+
+        let PieceHead { lsn, time, after, skips_lsns, .. } = head;
+        let batch = ZBatch { rows, weights: change.weights.clone() };
+        let stored = encode_change(&Change { lsn, time, after, skips_lsns, batch }, &encoded);
+        self.bytes += stored.len();
+        if self.bytes > self.computation.options.held_bytes_max {
+            return Err(RunError::Blocked("the difference exceeds sql.held_changes_bytes_max".to_owned()));
+        }
+
+        self.put(&(self.heads.len() as u64).to_be_bytes(), stored, false)?;
+        self.heads.push(PieceHead { is_empty: change.is_empty(), ..head });
+        Ok(())
+    }
+
+    /// The summary is written last, so a directory without it has an incomplete handover.
+    fn finish(self, summary: Summary) -> Result<HandedChanges, RunError> {
+        self.put(SUMMARY, serde_json::to_vec(&summary).expect("plain values become JSON"), true)?;
+        Ok(HandedChanges::new(summary, self.tables, self.table))
+    }
+
+    fn put(&self, key: &[u8], value: Vec<u8>, is_durable: bool) -> Result<(), RunError> {
+        let mut batch = TablesBatch::default();
+        batch.put(&self.table, key, value).map_err(state_failed)?;
+        self.tables.commit(batch, is_durable).map_err(state_failed)
+    }
+}
+
+impl PieceHead {
+    fn of(piece: &Piece) -> Self {
+        let Piece { lsn, time, after, skips_lsns, is_empty, .. } = *piece;
+        Self { lsn, time, after, skips_lsns, is_empty }
+    }
+}
+
+fn blocked(error: SnapshotError) -> RunError {
+    RunError::Blocked(error.to_string())
+}

@@ -1,0 +1,190 @@
+//! The handovers of this member: when one begins, and when it is removed.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+
+use daybook_handle::{DefinitionKind, Erasures, ShardClient};
+use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
+use daybook_types::Lsn;
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use super::compute::Computation;
+use super::{Handover, State, Subject};
+use crate::holds::Hold;
+use crate::options::ViewOptions;
+use crate::shared::SharedView;
+use crate::sink_batch_marks::SinkProgress;
+use crate::sink_input::relations::{state_of, stored_inputs};
+use crate::state_dir::remove_dir;
+
+/// The directory of all handovers, beside those of the relations.
+pub(crate) const HANDOVERS: &str = "handovers";
+
+pub(crate) struct Handovers {
+    dir: PathBuf,
+    shard: ShardClient,
+    /// Each with the relation whose rows it compares with the new ones.
+    all: Mutex<Vec<(Arc<Handover>, Weak<SharedView>)>>,
+}
+
+/// A sink that reads another state from the LSN `at` on.
+pub(crate) struct NewInput {
+    sink: Uuid,
+    sink_name: String,
+    pub old_state: String,
+    pub new_state: String,
+    pub at: Lsn,
+}
+
+/// Finds the sinks of upserts whose input has another state in the definitions `after`.
+pub(crate) fn new_inputs(before: &SqlCatalog, after: &SqlCatalog) -> Vec<NewInput> {
+    let mut found = Vec::new();
+    for item in after.of_kind(DefinitionKind::Sink) {
+        let earlier = before.by_id(item.id).and_then(|earlier| before.get(&earlier.name)?.sink().ok());
+        let Some((sink, earlier)) = item.sink().ok().filter(|sink| !sink.requires_appends()).zip(earlier) else {
+            continue;
+        };
+
+        for new in stored_inputs(sink, after) {
+            let old = match sink.input.has_several_tables() {
+                true => before.by_id(new.id).and_then(|old| before.get(&old.name)).cloned(),
+                false => stored_inputs(earlier, before).pop(),
+            };
+            let Some(old) = old.filter(|old| !Arc::ptr_eq(old, &new)) else { continue };
+            let Some((old_state, new_state)) = state_of(&old).zip(state_of(&new)) else { continue };
+
+            let at = if old.id == new.id { replaced_at(&new, &old_state) } else { Some(item.altered) };
+            let sink_name = item.name.clone();
+            found.extend(at.map(|at| NewInput { sink: sink.id, sink_name, old_state, new_state, at }));
+        }
+    }
+    found
+}
+
+/// The LSN at which `view` has replaced the state `old`. After an erasure, the old rows must not be kept.
+fn replaced_at(view: &CatalogItem, old: &str) -> Option<Lsn> {
+    let binding = Binding::of(view);
+    binding.switched.filter(|_| binding.replaces.as_deref() == Some(old) && binding.rebuilt_at().is_none())
+}
+
+impl Handovers {
+    pub fn new(dir: PathBuf, shard: ShardClient) -> Self {
+        Self { dir, shard, all: Mutex::default() }
+    }
+
+    /// Finds those of an earlier process.
+    pub fn open(&self, options: &ViewOptions) {
+        for entry in std::fs::read_dir(&self.dir).into_iter().flatten().flatten() {
+            let dir = entry.path();
+            // A directory with an extension was being removed.
+            match dir.extension().is_none().then(|| Handover::open(&dir, options)).flatten() {
+                Some(handover) => self.all.lock().push((Arc::new(handover), Weak::new())),
+                None => remove_dir(&dir),
+            }
+        }
+    }
+
+    pub fn find(&self, sink: Uuid, input: &str) -> Option<Arc<Handover>> {
+        let all = self.all.lock();
+        let of_sink = all.iter().map(|(handover, _)| handover).filter(|handover| handover.subject.sink == sink);
+        of_sink.filter(|handover| handover.subject.input == input).max_by_key(|handover| handover.subject.at).cloned()
+    }
+
+    /// Begins to compute a handover. Call it before `old` learns that the sink no longer reads it.
+    pub fn begin(&self, input: NewInput, old: &Arc<SharedView>, new: &Arc<SharedView>, options: &ViewOptions) {
+        let NewInput { sink, sink_name, old_state, new_state, at } = input;
+        let Some(position) = self.position_of(sink_name).filter(|position| *position < at) else { return };
+        if old.is_elsewhere() || new.is_elsewhere() {
+            return;
+        }
+
+        let earlier = self.find(sink, &old_state).filter(|earlier| position < earlier.subject.at);
+        let mut subject = Subject { sink, input: new_state, at, topics: Default::default(), free_of_erased_up_to: at };
+        for relation in old.with_all_upstreams() {
+            subject.topics.extend(relation.status.details().names.keys());
+        }
+        subject.free_of_erased_up_to = match old.is_table {
+            true => self.shard.erasures().last_lsn(),
+            false => old.registration.free_of_erased_up_to().max(old.links().origin),
+        };
+        if let Some(earlier) = &earlier {
+            subject.topics.extend(&earlier.subject.topics);
+            subject.free_of_erased_up_to = subject.free_of_erased_up_to.min(earlier.subject.free_of_erased_up_to);
+        }
+        if subject.has_erased_rows(&self.shard.erasures()) {
+            return;
+        }
+
+        let dir = self.dir.join(Uuid::new_v4().to_string());
+        let handover = Arc::new(Handover { subject, dir, state: Mutex::new(State::Computing) });
+        self.all.lock().push((Arc::clone(&handover), Arc::downgrade(old)));
+
+        let hold = Arc::<Hold>::default();
+        old.holders.add_view(&hold);
+        let old = Arc::clone(old);
+        let new = Arc::clone(new);
+        let computation = Computation { handover, old, new, position, earlier, hold, options: options.clone() };
+        if let Err(error) = std::thread::Builder::new().name("handover".to_owned()).spawn(|| computation.run()) {
+            tracing::warn!(%error, "cannot start a thread, so a sink will load its target again");
+        }
+    }
+
+    /// Whether any is being computed, or one that needs the rows of `old`.
+    pub fn is_computing(&self, old: Option<&Arc<SharedView>>) -> bool {
+        self.all.lock().iter().any(|(handover, own)| {
+            matches!(handover.state(), State::Computing) && old.is_none_or(|old| own.as_ptr() == Arc::as_ptr(old))
+        })
+    }
+
+    /// Removes those whose sinks have passed them, or were dropped.
+    pub fn remove_passed(&self, definitions: &SqlCatalog) {
+        self.remove_where(|handover| {
+            let Some(sink) = definitions.sinks().find(|sink| sink.id == handover.subject.sink) else { return true };
+            match handover.state() {
+                State::Computing => false,
+                State::Ready(changes) => self.position_of(sink.name.clone()) >= Some(changes.summary.end),
+                State::Cancelled | State::Unavailable => true,
+            }
+        });
+    }
+
+    /// Removes those that can have erased values. Returns false if some files remain for now.
+    pub fn erase(&self, erasures: &Erasures) -> bool {
+        self.remove_where(|handover| handover.subject.has_erased_rows(erasures))
+    }
+
+    /// Ends the computations, and closes the files of the others.
+    pub fn close(&self) {
+        for (handover, _) in std::mem::take(&mut *self.all.lock()) {
+            let mut state = handover.state.lock();
+            *state = if matches!(*state, State::Computing) { State::Cancelled } else { State::Unavailable };
+        }
+    }
+
+    /// Returns whether all chosen ones are gone.
+    fn remove_where(&self, is_chosen: impl Fn(&Handover) -> bool) -> bool {
+        let all = Vec::from_iter(self.all.lock().iter().map(|(handover, _)| Arc::clone(handover)));
+        let mut are_gone = true;
+        for handover in all.iter().filter(|handover| is_chosen(handover)) {
+            if handover.discard() {
+                self.all.lock().retain(|(other, _)| !Arc::ptr_eq(other, handover));
+            } else {
+                are_gone = false;
+            }
+        }
+        are_gone
+    }
+
+    /// The LSN of the last commit of a sink.
+    fn position_of(&self, sink: String) -> Option<Lsn> {
+        let progress: SinkProgress = serde_json::from_slice(&self.shard.sink(sink).progress).ok()?;
+        progress.committed.or(progress.partial).map(|commit| commit.lsn)
+    }
+}
+
+impl Subject {
+    fn has_erased_rows(&self, erasures: &Erasures) -> bool {
+        self.topics.iter().any(|topic| erasures.last_of(*topic) > self.free_of_erased_up_to)
+    }
+}

@@ -1,0 +1,171 @@
+"""When the query of a view or a sink is replaced, the sink keeps its position and sends only what differs."""
+
+import json
+
+from deployment import WAIT_MS_MAX, Deployment
+from harness import wait_until
+from webhooks import Receiver
+
+ITEMS = ("CREATE TABLE items (id int PRIMARY KEY, label text, n int)",
+         "INSERT INTO items SELECT i, 'item ' || i, i FROM generate_series(1, 200) i",
+         "CREATE MATERIALIZED VIEW listed AS SELECT id, label FROM items")
+
+
+def wait(app, sink="feed"):
+    app.sql(f"WAIT FOR SINK {sink} TIMEOUT {WAIT_MS_MAX}")
+
+
+def start(app, definition, options=""):
+    receiver = Receiver()
+    app.sql(*ITEMS, f"CREATE SINK feed FROM {definition} INTO {receiver.target(options)}")
+    wait(app)
+    receiver.take()
+    return receiver
+
+
+def delivered(app, receiver):
+    wait(app)
+    return receiver.take()
+
+
+def replace(query):
+    return f"CREATE OR REPLACE MATERIALIZED VIEW listed AS {query}"
+
+
+def test_a_webhook_gets_the_difference_between_the_two_results():
+    for options in "", "load = 'false'", "load = 'false', changes = 'all'":
+        with Deployment() as app:
+            receiver = start(app, "listed", options)
+            app.sql(replace("SELECT id, CASE id WHEN 7 THEN 'seven' ELSE label END AS label FROM items WHERE id <> 9"))
+            assert delivered(app, receiver) == [("deleted", 9), ("upserted", 7, "seven")], options
+
+            app.sql("UPDATE items SET label = 'new' WHERE id = 1")
+            assert delivered(app, receiver) == [("upserted", 1, "new")], options
+
+
+def test_a_paused_sink_gets_its_unsent_changes_after_two_replacements_and_a_crash():
+    with Deployment() as app:
+        receiver = start(app, "listed", "load = 'false', changes = 'all'")
+        app.sql("ALTER SINK feed PAUSE", "UPDATE items SET label = 'a' WHERE id = 1", "UPDATE items SET label = 'b' WHERE id = 1",
+                replace("SELECT id, label FROM items WHERE id <> 2"), "UPDATE items SET label = 'c' WHERE id = 3",
+                replace("SELECT id, label FROM items WHERE id NOT IN (2, 4)"), "UPDATE items SET label = 'd' WHERE id = 5")
+        app.kill()
+        app.start()
+
+        app.sql("ALTER SINK feed RESUME")
+        assert delivered(app, receiver) == [("deleted", 2), ("deleted", 4), ("upserted", 1, "a"), ("upserted", 1, "b"), ("upserted", 3, "c"),
+                                            ("upserted", 5, "d")]
+
+
+def test_a_new_column_is_a_change_of_every_row_unless_the_sink_omits_existing_rows():
+    with Deployment() as app:
+        receiver = start(app, "listed", "load = 'false'")
+        app.sql(f"CREATE SINK copy FROM listed INTO POSTGRES (connection = '{app.replica.url}', table = 'listed')")
+        app.sql(replace("SELECT id, nullif(label, 'item 7') AS label, n FROM items"))
+        assert delivered(app, receiver) == [("upserted", 7, None, 7)]
+
+        wait(app, "copy")
+        assert app.replica.sql("SELECT count(n), count(label) FROM listed") == [(200, 199)]
+
+        error = app.refusal(replace("SELECT label, count(*) FROM items GROUP BY label"))
+        assert 'sink "feed" another key' in str(error), error
+
+
+def test_a_replaced_sink_keeps_its_position_with_each_kind_of_input():
+    with Deployment() as app:
+        receiver = start(app, "listed")
+        for statements, expected in [
+            (["listed"], []),
+            (["(SELECT id, label FROM listed WHERE id > 1)"], [("deleted", 1)]),
+            (["(SELECT id, label FROM listed WHERE id > 2)"], [("deleted", 2)]),
+            (["listed"], [("upserted", 1, "item 1"), ("upserted", 2, "item 2")]),
+        ]:
+            app.sql(*(f"CREATE OR REPLACE SINK feed FROM {source} INTO {receiver.target()}" for source in statements))
+            assert delivered(app, receiver) == expected, statements
+
+        app.sql("BEGIN", "CREATE MATERIALIZED VIEW next AS SELECT id, label FROM items WHERE id <> 5",
+                f"CREATE OR REPLACE SINK feed FROM next INTO {receiver.target()}", "DROP MATERIALIZED VIEW listed", "COMMIT")
+        assert delivered(app, receiver) == [("deleted", 5)]
+
+        app.sql("BEGIN", "DROP SINK feed", f"CREATE SINK other FROM next INTO POSTGRES (connection = '{app.replica.url}')", "ROLLBACK")
+        assert app.sql("SELECT name FROM daybook.sinks") == [("feed",)]
+        assert app.replica.sql("SELECT to_regclass('other')") == [(None,)]
+        assert "cannot change its kind" in str(app.refusal("CREATE OR REPLACE SINK feed FROM next INTO TOPIC"))
+
+
+def test_a_sink_follows_an_exchange_of_names_with_the_difference():
+    with Deployment() as app:
+        receiver = start(app, "listed", "load = 'false'")
+        app.sql("CREATE MATERIALIZED VIEW next AS SELECT id, label FROM items WHERE id <> 5", "BEGIN",
+                "ALTER MATERIALIZED VIEW listed RENAME TO old", "ALTER MATERIALIZED VIEW next RENAME TO listed", "COMMIT")
+        assert delivered(app, receiver) == [("deleted", 5)]
+
+
+def test_a_sink_that_appends_continues_with_new_input():
+    with Deployment() as app:
+        receiver = Receiver()
+        pairs = "SELECT a.id, b.n {} AS n FROM clicks a JOIN clicks b USING (id)"
+        app.sql("CREATE TABLE clicks (id int, n int) ENVELOPE APPEND", "INSERT INTO clicks VALUES (1, 1)",
+                f"CREATE MATERIALIZED VIEW pairs AS {pairs.format('')}",
+                f"CREATE SINK feed FROM pairs INTO {receiver.target('''mode = 'append' ''')}")
+        assert delivered(app, receiver) == [("appended", 1, 1)]
+
+        app.sql(f"CREATE OR REPLACE MATERIALIZED VIEW pairs AS {pairs.format('* 10')}", "INSERT INTO clicks VALUES (2, 2)")
+        assert delivered(app, receiver) == [("appended", 2, 20)]
+
+        app.sql(f"CREATE OR REPLACE SINK feed FROM (SELECT id, -n AS n FROM pairs) INTO {receiver.target('''mode = 'append' ''')}",
+                "INSERT INTO clicks VALUES (3, 3)")
+        assert delivered(app, receiver) == [("appended", 3, -30)]
+
+
+def test_a_sink_of_records_continues_at_its_offsets():
+    with Deployment() as app:
+        receiver = Receiver()
+        app.sql("CREATE TABLE clicks (id int) ENVELOPE APPEND", "CREATE TABLE others (id int) ENVELOPE APPEND",
+                "INSERT INTO clicks VALUES (1)", f"CREATE SINK feed FROM (SELECT id FROM clicks) INTO {receiver.target()}")
+        assert delivered(app, receiver) == [("appended", 1)]
+
+        app.sql(f"CREATE OR REPLACE SINK feed FROM (SELECT id * 10 AS id FROM clicks) INTO {receiver.target()}", "INSERT INTO clicks VALUES (2)")
+        assert delivered(app, receiver) == [("appended", 20)]
+        error = app.refusal(f"CREATE OR REPLACE SINK feed FROM (SELECT id FROM others) INTO {receiver.target()}")
+        assert "could not keep its position" in str(error), error
+
+
+def test_every_sink_can_begin_without_the_existing_rows():
+    with Deployment() as app:
+        app.sql(*ITEMS, "CREATE SINK feed FROM listed INTO TOPIC (load = 'false')",
+                f"CREATE SINK copy FROM items INTO POSTGRES (connection = '{app.replica.url}', load = 'false', check_interval = '1 second')",
+                "UPDATE items SET label = 'new' WHERE id = 1", "DELETE FROM items WHERE id = 2")
+        wait(app)
+        wait(app, "copy")
+
+        values = [value and json.loads(value) for (value,) in app.sql("SELECT value FROM records('feed') ORDER BY key")]
+        assert values == [{"id": 1, "label": "new"}, None], values
+        assert app.replica.sql("SELECT id, label FROM copy") == [(1, "new")]
+
+
+def test_dropping_and_creating_a_view_keeps_its_sink_or_fails():
+    with Deployment() as app:
+        receiver = start(app, "listed")
+        app.create_user("ann")
+        app.sql("GRANT SELECT ON listed TO ann", "CREATE INDEX by_label ON listed (label)")
+        app.sql("BEGIN", "DROP MATERIALIZED VIEW IF EXISTS listed CASCADE",
+                "CREATE MATERIALIZED VIEW IF NOT EXISTS listed AS SELECT id, label FROM items WHERE id <> 3", "CREATE INDEX by_label ON listed (label)", "COMMIT")
+        assert delivered(app, receiver) == [("deleted", 3)]
+        assert app.refusal("SELECT * FROM listed", user="ann").sqlstate == "42501"
+
+        error = app.refusal("BEGIN", "DROP TABLE items CASCADE", "COMMIT")
+        assert 'sink "feed"' in str(error), error
+
+
+def test_an_erasure_removes_the_stored_difference():
+    with Deployment() as app:
+        start(app, "listed")
+        app.sql("ALTER SINK feed PAUSE", "UPDATE items SET label = 'Xq7person' WHERE id = 1", replace("SELECT id, label FROM items WHERE id > 1"))
+        handovers = app.directory / "data" / "shard-0" / "views" / "handovers"
+        assert list(handovers.iterdir())
+
+        app.sql("ERASE FROM items WHERE id = 1")
+        wait_until("the erasure has removed the difference", lambda: not list(handovers.iterdir()))
+        app.sql("ALTER SINK feed RESUME")
+        wait(app)

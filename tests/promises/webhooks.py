@@ -1,0 +1,41 @@
+"""A receiver of webhooks that keeps the events."""
+
+import base64
+import http.server
+import json
+import threading
+
+SECRET = "whsec_" + base64.b64encode(b"only-for-these-tests-0123456789a").decode()
+
+
+class Receiver:
+    def __init__(self):
+        self.events = []
+        self.is_down = False
+        receiver = self
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_POST(self):
+                event = json.loads(self.rfile.read(int(self.headers["content-length"])))
+                is_down = receiver.is_down
+                if not is_down:
+                    receiver.events.append(event)
+                self.send_response(503 if is_down else 200)
+                self.send_header("content-length", "0")
+                self.end_headers()
+
+            def log_message(self, *_):
+                pass
+
+        self.server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server.server_port}/"
+        threading.Thread(target=self.server.serve_forever, daemon=True).start()
+
+    def target(self, options=""):
+        return f"WEBHOOK (url = '{self.url}', secret = '{SECRET}'{options and ', '}{options})"
+
+    def take(self):
+        """Returns the events about rows since the last call, each as its kind followed by its values, and sorted."""
+        taken = self.events[:]
+        del self.events[:len(taken)]
+        return sorted((event["type"].removeprefix("row."), *event.get("data", event.get("key")).values()) for event in taken if event["type"].startswith("row."))
