@@ -1,10 +1,8 @@
 """A shop writes only to PostgreSQL. Daybook keeps its search index, its cache, its data lake and its courier up to date."""
 
-import json
 import os
 import pathlib
-import string
-import urllib.request
+import subprocess
 
 import psycopg
 import readers
@@ -16,7 +14,7 @@ WAIT_SECONDS_MAX = 120
 def main():
     postgres = psycopg.connect(os.environ["SHOP_POSTGRES"], autocommit=True)
     daybook = psycopg.connect(f"postgresql://shop@{os.environ['DAYBOOK_SQL']}/daybook", autocommit=True)
-    set_up(postgres, daybook)
+    set_up(postgres)
 
     for order, product in enumerate(["sencha", "kettle", "sencha"], start=1):
         place(postgres, order, "ann", product)
@@ -42,13 +40,10 @@ def main():
     print("All four targets equal PostgreSQL.")
 
 
-def set_up(postgres, daybook):
+def set_up(postgres):
     postgres.execute((HERE / "postgres.sql").read_text())
-
-    # The first event would create this topic, but the webhook needs it earlier.
-    topic = {"name": "order", "configs": {"daybook.streams": "true"}}
-    urllib.request.urlopen(f"http://{os.environ['DAYBOOK_HTTP']}/topics", json.dumps(topic).encode()).close()
-    daybook.execute(string.Template((HERE / "daybook.sql").read_text()).substitute(os.environ))
+    for command in "test", "apply":
+        subprocess.run([os.environ.get("DAYBOOK", "daybook"), command, HERE / "project"], check=True)
 
 
 def place(postgres, order, customer, product):

@@ -32,10 +32,9 @@ class Soak:
         # Holding the lock pauses the load.
         self.writing, self.ended = threading.Lock(), threading.Event()
 
-        os.environ.update(servers.variables(), DAYBOOK_HTTP=self.daybook.member.addresses["http"])
+        os.environ.update(servers.variables(), **self.daybook.member.variables(), DAYBOOK=str(self.daybook.member.program))
         self.postgres = psycopg.connect(os.environ["SHOP_POSTGRES"], autocommit=True)
-        with self.connect() as sql:
-            shop.set_up(self.postgres, sql)
+        shop.set_up(self.postgres)
         self.compare()
         self.shorten_retention()
         # A refresh for each transaction would make OpenSearch the busiest process.

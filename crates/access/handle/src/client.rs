@@ -10,7 +10,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use daybook_catalog::{Catalog, MemberRoles};
-use daybook_command::{Acknowledged, Applied, Command, LeaseId, Outcome, Proposable, ProposeError, Stage};
+use daybook_command::{Acknowledged, Applied, Command, LeaseId, LockHolder, Outcome, Proposable, ProposeError, Stage};
 use daybook_state::access::AccessState;
 use daybook_state::definition::Definitions;
 use daybook_types::{Lsn, NodeId, SendSync, ShardId, Term, TopicId};
@@ -56,6 +56,7 @@ pub trait ShardConnection: Debug + Send + Sync {
 pub struct ProposalTerms {
     term: Option<Term>,
     lease: Option<LeaseId>,
+    lock_holder: Option<LockHolder>,
     stage: Stage,
     /// Whether to answer at `stage` if that is before apply.
     answers_early: bool,
@@ -85,7 +86,8 @@ impl std::ops::Deref for ShardClient {
 
 impl ShardClient {
     pub fn new(connection: Arc<dyn ShardConnection>) -> Self {
-        let terms = ProposalTerms { term: None, lease: None, stage: Stage::Applied, answers_early: false };
+        let terms =
+            ProposalTerms { term: None, lease: None, lock_holder: None, stage: Stage::Applied, answers_early: false };
         Self { connection, terms, lease: None }
     }
 
@@ -145,6 +147,11 @@ impl ShardClient {
     pub fn under(&self, lease: &HeldLease) -> Self {
         let terms = ProposalTerms { term: lease.term, lease: Some(lease.id), ..self.terms };
         Self { terms, lease: Some(lease.clone()), ..self.clone() }
+    }
+
+    /// A client whose proposals fail with `LocksLost` unless `holder` still has its advisory locks when they are applied.
+    pub fn holding(&self, holder: Option<LockHolder>) -> Self {
+        Self { terms: ProposalTerms { lock_holder: holder, ..self.terms }, ..self.clone() }
     }
 
     /// Whether the lease of [`Self::under`] is known to have ended.

@@ -22,6 +22,7 @@ use crate::commands::log::LogArguments;
 use crate::commands::man_pages::ManPagesArguments;
 use crate::commands::produce::ProduceArguments;
 use crate::commands::profile::ProfileArguments;
+use crate::commands::project::{ApplyArguments, FolderArguments, TestArguments};
 use crate::commands::restore::RestoreArguments;
 use crate::commands::role::RoleArguments;
 use crate::commands::schema::SchemaArguments;
@@ -112,7 +113,13 @@ pub enum Command {
     Erase(EraseArguments),
     /// List, describe and export the erasures that `daybook erase` has started.
     Erasure(ErasureArguments),
-    /// Print all definitions, users and rights as SQL that recreates them on an empty server.
+    /// Show what `apply` would create, replace, build and drop. It changes nothing.
+    Plan(FolderArguments),
+    /// Make the definitions of the server equal to those in a folder of SQL files.
+    Apply(ApplyArguments),
+    /// Run the tests of such a folder, each on a temporary server. Exits with 1 if one fails.
+    Test(TestArguments),
+    /// Print all definitions, users and rights as SQL, or write the definitions to a folder for `apply`.
     Dump(DumpArguments),
     /// Back up a running server to a directory, or update that backup.
     Backup(BackupArguments),

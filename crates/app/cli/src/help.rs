@@ -14,8 +14,8 @@ use crate::arguments::Arguments;
 const EXAMPLES: &str = include_str!("help/examples.txt");
 const FOOTER: &str = "`daybook --help` lists the options for JSON output, for selecting a server and for signing in.";
 /// These commands do not connect to a server, so their pages have no footer.
-const LOCAL_COMMANDS: [&str; 9] =
-    ["serve", "demo", "config", "profile", "cert", "restore", "log", "completions", "man-pages"];
+const LOCAL_COMMANDS: [&str; 10] =
+    ["serve", "demo", "test", "config", "profile", "cert", "restore", "log", "completions", "man-pages"];
 
 /// Prints the help page or the usage error that the command line has caused, and ends the process.
 pub fn exit(error: clap::Error) -> ! {

@@ -54,7 +54,9 @@ fn main() -> ExitCode {
 fn parse_arguments() -> anyhow::Result<Arguments> {
     let mut arguments = Arguments::try_parse().unwrap_or_else(|error| help::exit(error));
     // These commands are not clients of a running server.
-    if matches!(arguments.command, Command::Serve(_) | Command::SqlProcess | Command::Demo(_) | Command::Profile(_)) {
+    if let Command::Serve(_) | Command::SqlProcess | Command::Demo(_) | Command::Profile(_) | Command::Test(_) =
+        arguments.command
+    {
         arguments.flags.profile = None;
     }
     profiles::apply(arguments, |arguments| &mut arguments.flags)
@@ -85,6 +87,9 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::View(arguments) => commands::view::run(&session, arguments),
         Command::Connection(arguments) => commands::connection::run(&session, arguments),
         Command::HelpJson => help::print_as_json(),
+        Command::Plan(arguments) => commands::project::plan(&session, &arguments),
+        Command::Apply(arguments) => commands::project::apply(&session, &arguments),
+        Command::Test(arguments) => commands::project::test(&session, &arguments),
         Command::Dump(arguments) => commands::dump::run(&session, &arguments),
         Command::Backup(arguments) => commands::backup::backup(&session, &arguments),
         Command::Restore(arguments) => commands::restore::run(&session, &arguments),

@@ -132,12 +132,6 @@ impl SqlProcess {
         link.open(call).and_then(|stream| stream.with_timeout(METRICS_TIMEOUT)?.receive()).ok()
     }
 
-    /// Creates the sink of a `CREATE SINK` statement, or gives the existing one its options. Fails if the sink has changed
-    /// after `since`.
-    pub async fn declare_sink(self, statement: String, since: Lsn) -> Result<(), SqlError> {
-        self.call(ToChild::declare_sink(statement, since)).await.map_err(SqlError::internal)?
-    }
-
     /// Lets all tables and views that are not stalled store their input up to `lsn`. Returns false if that takes longer
     /// than a few seconds. With `topics`, only the readers of these do.
     pub async fn store_views(&self, lsn: Lsn, topics: Option<Vec<daybook_types::TopicId>>) -> bool {

@@ -1,11 +1,16 @@
 //! The clock.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// A shorter suspension of the machine is counted together with later ones.
 const SUSPENSION_MS_MIN: u64 = 1000;
+
+/// The environment variable with which `daybook test` sets the time of its server. It names a file that contains the
+/// milliseconds since the Unix epoch. The time stands still until that file changes.
+pub const CLOCK_FILE_VARIABLE: &str = "_DAYBOOK_CLOCK_FILE";
 
 /// Wall-clock time.
 pub trait Clock: Send + Sync + fmt::Debug + 'static {
@@ -33,13 +38,26 @@ pub trait Clock: Send + Sync + fmt::Debug + 'static {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealClock;
 
+impl RealClock {
+    /// Microseconds since the Unix epoch.
+    pub fn now_us() -> i64 {
+        // A clock before 1970 is wrong, but not a reason to stop.
+        let system_us = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as i64);
+        time_of_test_ms().map_or_else(system_us, |ms| ms.saturating_mul(1000))
+    }
+}
+
 impl Clock for RealClock {
     fn now_ms(&self) -> i64 {
-        // A clock before 1970 is wrong, but not a reason to stop.
-        SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
+        Self::now_us() / 1000
     }
 
     fn elapsed_ms(&self) -> i64 {
+        // When a test sets a later time, that time has passed. Otherwise the log would take the clock for a wrong one.
+        if let Some(ms) = time_of_test_ms() {
+            return ms;
+        }
+
         static ORIGIN: LazyLock<(Instant, Option<i64>)> = LazyLock::new(|| (Instant::now(), uptime_ms()));
         static LAST_CHECK: Mutex<(i64, i64)> = Mutex::new((0, 0));
 
@@ -54,6 +72,12 @@ impl Clock for RealClock {
         }
         awake_ms + *suspended_ms
     }
+}
+
+/// The time that `daybook test` has set, if it runs this process. See [`CLOCK_FILE_VARIABLE`].
+pub fn time_of_test_ms() -> Option<i64> {
+    static FILE: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::var_os(CLOCK_FILE_VARIABLE).map(PathBuf::from));
+    std::fs::read_to_string(FILE.as_ref()?).ok()?.parse().ok()
 }
 
 fn uptime_ms() -> Option<i64> {

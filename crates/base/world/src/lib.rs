@@ -22,7 +22,7 @@ mod priority;
 mod thread;
 
 pub use backoff::Backoff;
-pub use clock::{Clock, RealClock};
+pub use clock::{CLOCK_FILE_VARIABLE, Clock, RealClock, time_of_test_ms};
 pub use descriptor_shares::DescriptorShares;
 pub use disk::{Disk, DiskError, DiskFile, Verb, is_damage};
 pub use durable_file::{durable_copies, read_durable, repair_durable, write_durably};

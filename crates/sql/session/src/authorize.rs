@@ -105,6 +105,8 @@ pub(crate) fn authorize_statement(
             .authorize_administrator("changing connections")
             .map_err(|denied| permission_denied(&denied)),
         Kind::Sink(sink) => authorize_sink(privileges, sink),
+        // Each of its statements is checked.
+        Kind::Project(_) => Ok(()),
         // They are checked when their objects and roles are known.
         Kind::Grant(_) | Kind::Role(_) => Ok(()),
         Kind::Query(_)
@@ -175,6 +177,7 @@ fn refuse_internal_target(definitions: &SqlCatalog, kind: &Kind) -> Result<(), S
 /// The rights on the sink itself. `check_sink` adds those that depend on its definition.
 pub(crate) fn authorize_sink(privileges: &Privileges, statement: &SinkStatement) -> Result<(), SqlError> {
     let needed: &[Operation] = match statement.action {
+        SinkAction::Create { or_replace: true, .. } => &[Operation::Create, Operation::Alter],
         SinkAction::Create { .. } => &[Operation::Create],
         SinkAction::Alter(_) | SinkAction::Retry(_) | SinkAction::Skip(_) | SinkAction::Finish { .. } => {
             &[Operation::Alter]

@@ -3,6 +3,7 @@
 //! They share `session_state` and `open_transaction`, and return an `answer`. `write` has INSERT, UPDATE, DELETE, MERGE,
 //! COPY FROM and ALTER TABLE, `pending` the commit of definitions, and `forward` the queries that another member runs.
 
+mod advisory_locks;
 pub(crate) mod alter;
 pub(crate) mod answer;
 mod audit;
@@ -21,15 +22,16 @@ pub(crate) mod grant;
 pub(crate) mod index;
 pub(crate) mod open_transaction;
 pub(crate) mod own_changes;
-mod owner;
+pub(crate) mod owner;
 pub(crate) mod owner_statements;
 pub(crate) mod pending;
 mod placement;
 pub(crate) mod policy;
 pub(crate) mod prepared_statements;
+pub(crate) mod project;
 mod proposal;
 pub(crate) mod query;
-mod refuse_data_loss;
+pub(crate) mod refuse_data_loss;
 pub(crate) mod rename;
 mod replace_view;
 mod reserved_names;

@@ -49,6 +49,7 @@ use crate::context::stale_source_notices::CapturedInputs;
 use crate::plan::applied_policies::AppliedPolicies;
 use crate::plan::captured_columns::CapturedColumns;
 use crate::plan::catalog::pg::{complete_name_casts, fill, nothing, replace_table_oids};
+use crate::plan::functions::advisory_locks::{key_parameters, lock_columns};
 use crate::plan::functions::set_config::{SET_CONFIG, check_calls};
 use crate::plan::functions::signal_backend::refuse_misplaced_calls;
 use crate::plan::inputs::{PlanTopics, Uses};
@@ -80,6 +81,8 @@ pub(crate) struct Planned {
     pub reads_clock: bool,
     /// Whether the plan calls `set_config`.
     pub sets_config: bool,
+    /// The columns that are calls of the functions for advisory locks.
+    pub lock_columns: Vec<usize>,
     /// Whether parameters are the offsets of window frames. Such a plan only describes its query; see [`frame_offsets`].
     pub lacks_frame_offsets: bool,
     /// Whether it computes materialized views from their inputs.
@@ -217,10 +220,11 @@ pub(crate) fn plan(
         crate::plan::functions::sequences::refuse_nested_setval(&plan)?;
     }
     let sets_config = !keep && check_calls(&plan)?;
+    let lock_columns = if keep { Vec::new() } else { lock_columns(&plan)? };
 
     let (plan, schema) = match context.optimize(&plan) {
         Ok(optimized) => {
-            let planned = daybook_query::collated_columns(&plan).map_err(to_sql_error)?;
+            let planned = context.collated_columns(&plan)?;
             let schema = output::schema(&result_columns(&planned, optimized.schema().as_arrow()));
             (optimized, schema)
         }
@@ -249,6 +253,7 @@ pub(crate) fn plan(
         keep,
         reads_clock,
         sets_config,
+        lock_columns,
         lacks_frame_offsets: !frame_parameters.is_empty(),
         is_rebuilt: names.from_log,
         locking: None,
@@ -355,7 +360,8 @@ fn computed_parameters(plan: &LogicalPlan) -> Result<HashSet<String>, SqlError> 
     visited.map(|_| names).map_err(to_sql_error)
 }
 
-/// Infers the parameter in `x = ANY($1)` as an array of the type of `x`, and the last one of `set_config` as a boolean.
+/// Infers the parameter in `x = ANY($1)` as an array of the type of `x`, the last one of `set_config` as a boolean, and
+/// the keys of advisory locks as integers.
 fn arguments(plan: &LogicalPlan) -> Result<Vec<(usize, FieldRef)>, SqlError> {
     let mut found = Vec::new();
     visit_plan_expressions(plan, &mut |node, expr| {
@@ -376,6 +382,8 @@ fn arguments(plan: &LogicalPlan) -> Result<Vec<(usize, FieldRef)>, SqlError> {
         {
             found.push((number, Arc::new(Field::new("", DataType::Boolean, true))));
         }
+        let keys = key_parameters(expr).into_iter();
+        found.extend(keys.map(|(number, kind)| (number, Arc::new(Field::new("", kind, true)))));
         Ok(TreeNodeRecursion::Continue)
     })
     .map_err(to_sql_error)?;

@@ -72,10 +72,18 @@ fn resolved_kind(resolver: &Resolver<'_>, kind: &Kind, text: &str) -> Result<Opt
         Kind::TableOfSource(table) => {
             Kind::TableOfSource(TableOfSource { name: path().new_name(&table.written_name, text)?, ..table.clone() })
         }
-        Kind::Sink(SinkStatement { name, action: SinkAction::Create { definition, if_not_exists, relations } }) => {
+        Kind::Sink(SinkStatement {
+            name,
+            action: SinkAction::Create { definition, if_not_exists, or_replace, relations },
+        }) => {
             let definition = Box::new(resolved_sink(resolver, definition, relations));
             refuse_temporary_input(&definition)?;
-            let action = SinkAction::Create { definition, if_not_exists: *if_not_exists, relations: Vec::new() };
+            let action = SinkAction::Create {
+                definition,
+                if_not_exists: *if_not_exists,
+                or_replace: *or_replace,
+                relations: Vec::new(),
+            };
             Kind::Sink(SinkStatement { name: name.clone(), action })
         }
         Kind::Explain { analyze, verbose, statement } => {

@@ -1,8 +1,10 @@
 //! The interface of one connection's session. It starts and ends statements, and leaves their work to `execute/`.
 
+mod apply_project;
 mod dispatch;
 pub(crate) mod engine;
 mod live_query;
+mod measure;
 mod producer_constraints;
 mod refresh_schedule;
 pub(crate) mod replica;
@@ -18,11 +20,10 @@ use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::scalar::ScalarValue;
 use daybook_account::WorkKind;
 use daybook_auth::{Limit, RoleLimits};
-use daybook_connector_statements::sink::SinkDefinition;
 use daybook_query::SqlError;
 use daybook_statement::{CursorStatement, Kind, Statement};
 use daybook_text::sqlstate;
-use daybook_types::{Lsn, Timelines};
+use daybook_types::Timelines;
 
 use crate::authorize::read_only_request::allow_only_reads;
 use crate::context::backend::Backend;
@@ -36,9 +37,10 @@ use crate::execute::prepared_statements::PreparedStatements;
 use crate::execute::session_state::SessionState;
 use crate::execute::setting::end_settings;
 use crate::execute::shared_query;
-use crate::execute::sink::declare_configured_sink;
 use crate::execute::transaction::roll_back;
 use crate::execute::write::copy_in::{add_copied_rows, complete_copy};
+use crate::read::slow_input::explain_wait;
+use crate::session::measure::measure_answer;
 use crate::session::replica::{catch_up, note_role};
 
 /// Runs the statements of one connection, by passing each one to the handler of its kind.
@@ -65,7 +67,7 @@ impl Session {
         self.state.client.check_input("text", text.len(), Limit::QueryBytes)?;
 
         // The text is not shown yet, because it can contain a password.
-        let running = self.start_work(Arc::default());
+        let running = self.start_work(Arc::default(), &self.limits());
         let split = || shared_query::parse(&self.state, text);
         let statements = running.account.poll(|| self.state.client.account.keep(split));
         running.check().and(statements)
@@ -110,17 +112,24 @@ impl Session {
 
         // A statement that has failed can have left them.
         *self.state.at.setting_changes.lock() = None;
+        *self.state.at.lock_calls.lock() = None;
+        *self.state.at.awaited.lock() = None;
         self.state.at.files.clear();
         self.state.at.notices.set_level(self.state.settings.client_min_messages());
         let running = self.start_execution(statement).inspect_err(|_| self.fail())?;
         if !statement.is_empty() {
             self.state.privileges.identity.audit_statement(&running.text);
         }
-        catch_up(&mut self.state, &self.prepared, statement).await.inspect_err(|_| self.fail())?;
+        self.measure(&running, statement);
+        let caught_up = catch_up(&mut self.state, &self.prepared, statement).await;
+        caught_up.inspect_err(|error| running.measure_error(error)).inspect_err(|_| self.fail())?;
 
         let answer = running.run(pin!(self.execute_in_request(statement, &parameters))).await;
+        self.state.locks.confirm_release().await;
+        let answer = answer.inspect(|answer| measure_answer(&running, answer));
         let answer = answer.map(|answer| answer.continuing(running, Some(self.backend())));
         answer.map_err(|error| {
+            let error = explain_wait(error, &self.state.at, || self.state.names());
             let error = self.fail_with(error);
             self.state.privileges.redact(error, &[]).moved_by(statement.offset)
         })
@@ -141,7 +150,10 @@ impl Session {
         self.state.request.is_partly_committed = false;
         match self.state.transaction.state {
             // A commit that fails has already ended its transaction.
-            TransactionState::Idle => end_settings(&mut self.state, false),
+            TransactionState::Idle => {
+                end_settings(&mut self.state, false);
+                self.state.locks.end_transaction();
+            }
             _ if self.state.transaction.is_implicit => roll_back(&mut self.state),
             _ => self.state.transaction.state = TransactionState::Failed,
         }
@@ -194,13 +206,7 @@ impl Session {
 
     /// The schema of an open cursor.
     pub fn cursor_schema(&self, name: &str) -> Option<SchemaRef> {
-        self.state.cursors.get(name).ok().map(Cursor::schema)
-    }
-
-    /// Creates a sink of the configuration file, or gives the existing one its options. A paused sink stays paused.
-    /// Fails if the sink has changed after `since`. Returns warnings.
-    pub async fn declare_sink(&mut self, sink: &SinkDefinition, since: Lsn) -> Result<Vec<String>, SqlError> {
-        declare_configured_sink(&mut self.state, sink, since).await
+        self.state.cursors.find(name).map(Cursor::schema)
     }
 
     /// Like [`Self::fail`], and returns the error for the client. A commit continues after an interruption.
@@ -228,7 +234,7 @@ impl Session {
 
     /// Inserts the remaining rows of a COPY, and commits them unless the transaction continues.
     pub async fn finish_copy(&mut self, copy: &mut CopyIn) -> Result<Answer, SqlError> {
-        complete_copy(&mut self.state, copy).await
+        complete_copy(&mut self.state, copy).await.inspect(|answer| measure_answer(&copy.statement, answer))
     }
 
     /// Checks that `statements` is one statement that only reads, and disables the functions that have effects outside this
@@ -238,36 +244,43 @@ impl Session {
     }
 
     pub(crate) fn start_statement(&self, statement: &Statement) -> Result<Arc<RunningStatement>, SqlError> {
-        let running = self.start_work(match &*statement.kind {
-            Kind::Sink(sink) if sink.has_options() => "<a statement about a sink, which can contain a password>".into(),
-            Kind::Connection(_) => "<a statement about a connection, which can contain a password>".into(),
-            Kind::Role(role) if role.has_password() => "<a statement about a user, which contains a password>".into(),
-            Kind::Source(_) => "<a statement about a source, which can contain a password>".into(),
-            Kind::Erase(_) => "<an ERASE statement, which identifies a person>".into(),
-            _ => Arc::clone(&statement.text),
-        });
-
-        if counts_against_limits(statement) {
-            self.state.client.count_as(WorkKind::Statement)?;
-            self.state.client.check_resources()?;
-        }
-        Ok(running)
+        self.start_within(statement, &self.limits())
     }
 
     /// Starts a statement that counts against the rate of its user. Describing or forwarding it does not count again.
     pub(crate) fn start_execution(&self, statement: &Statement) -> Result<Arc<RunningStatement>, SqlError> {
-        let running = self.start_statement(statement)?;
+        let limits = self.limits();
+        let running = self.start_within(statement, &limits)?;
         if counts_against_limits(statement) {
-            self.state.client.count_start()?;
+            self.state.client.count_start(&limits)?;
         }
         Ok(running)
     }
 
-    pub(crate) fn start_work(&self, text: Arc<str>) -> Arc<RunningStatement> {
-        let account = self.state.client.open_account();
-        account.set_timeout(self.state.statement_timeout());
+    fn start_within(&self, statement: &Statement, limits: &RoleLimits) -> Result<Arc<RunningStatement>, SqlError> {
+        let shown_text = match &*statement.kind {
+            Kind::Sink(sink) if sink.has_options() => "<a statement about a sink, which can contain a password>".into(),
+            Kind::Connection(_) => "<a statement about a connection, which can contain a password>".into(),
+            Kind::Role(role) if role.has_password() => "<a statement about a user, which contains a password>".into(),
+            Kind::Source(_) => "<a statement about a source, which can contain a password>".into(),
+            Kind::Project(_) => "<an APPLY PROJECT statement, which can contain a password>".into(),
+            Kind::Erase(_) => "<an ERASE statement, which identifies a person>".into(),
+            _ => Arc::clone(&statement.text),
+        };
+        let running = self.start_work(shown_text, limits);
 
-        let running = Arc::new(RunningStatement { account, text });
+        if counts_against_limits(statement) {
+            self.state.client.count_as(WorkKind::Statement, limits)?;
+            self.state.client.check_resources(limits)?;
+        }
+        Ok(running)
+    }
+
+    pub(crate) fn start_work(&self, text: Arc<str>, limits: &RoleLimits) -> Arc<RunningStatement> {
+        let account = self.state.client.open_account(limits);
+        account.set_timeout(self.state.statement_timeout_within(limits));
+
+        let running = Arc::new(RunningStatement::new(account, text));
         self.state.client.backend.set_active(&running);
         running
     }

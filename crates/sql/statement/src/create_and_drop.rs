@@ -80,7 +80,6 @@ pub fn create(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result
     let hint = match what.as_str() {
         "INDEX" | "UNIQUE" => "use CREATE [UNIQUE] INDEX without OR REPLACE",
         "DATABASE" => "there is one database, daybook; use CREATE SCHEMA",
-        "SINK" => "use CREATE SINK without OR REPLACE, or ALTER SINK … SET",
         _ => "use CREATE TABLE, CREATE VIEW, CREATE MATERIALIZED VIEW or CREATE SOURCE",
     };
     Err(SqlError::unsupported(format!("CREATE {what} is not supported")).with_hint(hint).at_byte(words.text, at))

@@ -92,13 +92,16 @@ impl Statement {
                 InquiryAction::Wait { .. } | InquiryAction::Verify { repairs: false, .. } => Effect::NeedsCommit,
                 InquiryAction::Verify { repairs: true, .. } => Effect::ChangesConnector,
             },
+            Kind::Project(project) if project.is_dry_run => Effect::NeedsCommit,
+            Kind::Project(_) => Effect::ChangesConnector,
             Kind::Erase(erase) if erase.options.is_dry_run => Effect::NeedsCommit,
             Kind::Erase(_) => Effect::ChangesConnector,
             Kind::Sink(sink) => match sink.action {
                 SinkAction::Wait { .. } | SinkAction::Verify { repair: false } => Effect::NeedsCommit,
-                SinkAction::Create { .. }
-                | SinkAction::Alter(_)
-                | SinkAction::Drop { .. }
+                SinkAction::Create { or_replace: true, .. } => Effect::Changes,
+                // These two can also be a part of a transaction that BEGIN has opened.
+                SinkAction::Create { .. } | SinkAction::Drop { .. } => Effect::ChangesConnector,
+                SinkAction::Alter(_)
                 | SinkAction::Retry(_)
                 | SinkAction::Skip(_)
                 | SinkAction::Finish { .. }

@@ -14,8 +14,10 @@ mod grant;
 mod index;
 mod index_parts;
 mod merge;
+mod normalized;
 mod owner;
 mod policy;
+mod project;
 pub mod query;
 mod rename;
 mod role;
@@ -48,8 +50,10 @@ pub use cursor::{Count, CursorStatement};
 pub use effect::Effect;
 pub use erase::{Erase, EraseOptions};
 pub use grant::{Grant, GrantTarget, ObjectClass, Objects, Rules};
+pub use normalized::Normalized;
 pub use owner::{AlterOwner, OwnerStatement};
 pub use policy::{PolicyAction, PolicyStatement};
+pub use project::Project;
 pub use query::QueryStatement;
 pub use rename::Rename;
 pub use role::{Password, RoleOptions, RoleStatement};
@@ -74,6 +78,8 @@ pub struct Statement {
     /// The character offset of the statement in the query text.
     pub offset: usize,
     pub kind: Arc<Kind>,
+    /// `None` if `pg_stat_statements` does not count the statement.
+    pub normalized: Option<Arc<Normalized>>,
 }
 
 /// The kind and contents of a statement. Until it is resolved, its stored names are those in the schema `public`.
@@ -134,6 +140,7 @@ pub enum Kind {
     CreateTopic(NewTopic),
     AlterTopic(AlterTopic),
     Policy(Box<PolicyStatement>),
+    Project(Project),
     Role(RoleStatement),
     /// SET SESSION AUTHORIZATION.
     SetSessionUser(String),
@@ -169,7 +176,7 @@ impl Statement {
             statements.push(Self::of(text, part, source_kinds)?);
         }
         if statements.is_empty() {
-            statements.push(Self { text: "".into(), offset: 0, kind: Arc::new(Kind::Empty) });
+            statements.push(Self { text: "".into(), offset: 0, kind: Arc::new(Kind::Empty), normalized: None });
         }
         Ok(statements)
     }
@@ -185,7 +192,16 @@ impl Statement {
             .map(|word| SpannedToken { start: word.start - start, end: word.end - start, ..word.clone() })
             .collect();
         let kind = parse(TokenCursor::new(own, &moved), source_kinds).map_err(|error| error.moved_by(offset))?;
-        Ok(Self { text: own.into(), offset, kind: Arc::new(kind) })
+        let normalized = is_counted(&kind).then(|| {
+            let tokens = Vec::from_iter(moved.iter().map(|word| word.start..word.end));
+            Arc::new(Normalized::of(own, &tokens))
+        });
+        Ok(Self { text: own.into(), offset, kind: Arc::new(kind), normalized })
+    }
+
+    /// Keeps a statement that the server itself has written out of `pg_stat_statements`.
+    pub fn uncounted(self) -> Self {
+        Self { normalized: None, ..self }
     }
 
     /// The statement's text, without the semicolon.
@@ -206,6 +222,15 @@ impl Statement {
     /// Whether the statement is empty.
     pub fn is_empty(&self) -> bool {
         matches!(*self.kind, Kind::Empty)
+    }
+}
+
+/// A subscription runs for as long as its client wants, so its duration is not a cost. A FETCH counts for its cursor.
+fn is_counted(kind: &Kind) -> bool {
+    match kind {
+        Kind::Empty | Kind::Subscribe(_) | Kind::Cursor(CursorStatement::Fetch { .. }) => false,
+        Kind::Cursor(CursorStatement::Declare { statement, .. }) => is_counted(&statement.kind),
+        _ => true,
     }
 }
 
@@ -245,10 +270,12 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
         "SUBSCRIBE" => Ok(Kind::Subscribe(Subscribe::parse(words)?)),
         "EXPLAIN" => explain(words, source_kinds),
         "COPY" => copy::parse(words),
+        "APPLY" => Project::parse(words, source_kinds).map(Kind::Project),
         _ if RoleStatement::begins(&words) => RoleStatement::parse(words).map(Kind::Role),
         "ALTER" if words.sees(&["ALTER", "DEFAULT", "PRIVILEGES"]) => Grant::parse_defaults(words).map(Kind::Grant),
         verb @ ("CREATE" | "DROP") if words.sees(&[verb, "ACL"]) => AclStatement::parse(words).map(Kind::Acl),
         "CREATE" if words.sees(&["CREATE", "TOPIC"]) => NewTopic::parse(words).map(Kind::CreateTopic),
+        "CREATE" if words.sees(&["CREATE", "EXTENSION"]) => create_extension(words),
         "CREATE" => create_and_drop::create(words, source_kinds),
         "DROP" | "ALTER" | "PREVIEW"
             if words.remaining().get(1).is_some_and(|word| is_keyword(&word.token, "SOURCE")) =>
@@ -301,6 +328,25 @@ fn lock(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     words.accept(&["NOWAIT"]);
     words.expect_end()?;
     Ok(Kind::Nothing { tag: "LOCK TABLE" })
+}
+
+/// `pg_stat_statements` always exists, but instructions for PostgreSQL begin by creating it.
+fn create_extension(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
+    words.expect_all(&["CREATE", "EXTENSION"])?;
+    words.accept(&["IF", "NOT", "EXISTS"]);
+    let at = words.byte();
+    let name = words.identifier()?;
+    if name != "pg_stat_statements" {
+        let error = SqlError::unsupported(format!("extension \"{name}\" is not available"));
+        return Err(error.with_hint("remove this statement; extensions cannot be installed").at_byte(words.text, at));
+    }
+
+    words.accept(&["WITH"]);
+    if words.accept(&["SCHEMA"]) {
+        words.identifier()?;
+    }
+    words.expect_end()?;
+    Ok(Kind::Nothing { tag: "CREATE EXTENSION" })
 }
 
 fn refused(verb: &str, words: &TokenCursor<'_>) -> SqlError {

@@ -32,6 +32,8 @@ pub enum Show {
     Dump {
         with_secrets: bool,
     },
+    /// `SHOW DUMP AS PROJECT`.
+    Project,
     SourcePosition {
         source: String,
         position: String,
@@ -57,7 +59,7 @@ impl Show {
             Self::Tables { .. } => &["schema", "name", "topic"],
             Self::Views { .. } => &["schema", "name", "kind"],
             Self::Create { .. } => &["name", "definition"],
-            Self::Dump { .. } => &["statement"],
+            Self::Dump { .. } | Self::Project => &["statement"],
             Self::SourcePosition { .. } => &["commit_position"],
             Self::Columns { .. } => &["column", "type", "nullable", "key"],
         }
@@ -75,6 +77,8 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         Show::Views { schema: schema(&mut words)?, only_materialized: false }
     } else if words.accept(&["SHOW", "MATERIALIZED", "VIEWS"]) {
         Show::Views { schema: schema(&mut words)?, only_materialized: true }
+    } else if words.accept(&["SHOW", "DUMP", "AS", "PROJECT"]) {
+        Show::Project
     } else if words.accept(&["SHOW", "DUMP"]) {
         Show::Dump { with_secrets: words.accept(&["WITH", "SECRETS"]) }
     } else if words.accept(&["SHOW", "SOURCE"]) {

@@ -59,6 +59,7 @@ pub struct Column {
     /// The PostgreSQL type, if the Arrow type does not determine it.
     pub pg_type: Option<&'static str>,
     pub comparison: Option<Comparison>,
+    pub is_varchar: bool,
     /// The order that its clause `COLLATE` declares.
     pub locale: Option<Locale>,
     pub nullable: bool,
@@ -269,6 +270,7 @@ impl TableDefinition {
             *own == Column {
                 identity: own.identity,
                 comparison: own.comparison.clone(),
+                is_varchar: own.is_varchar,
                 locale: own.locale,
                 ..for_writes
             }
@@ -333,8 +335,9 @@ impl Column {
     pub fn field(&self) -> Field {
         let pg_type = self.pg_type.map(|pg_type| (PG_TYPE_KEY.to_owned(), pg_type.to_owned()));
         let comparison = self.comparison.as_ref().map(|comparison| (COMPARISON_KEY.to_owned(), comparison.encode()));
+        let varchar = self.is_varchar.then(|| (daybook_value::VARCHAR_KEY.to_owned(), String::new()));
         let field = Field::new(&self.name, self.data_type.clone(), self.nullable)
-            .with_metadata(Metadata::from_iter(pg_type.into_iter().chain(comparison)));
+            .with_metadata(Metadata::from_iter(pg_type.into_iter().chain(comparison).chain(varchar)));
         Locale::annotate(self.locale, field)
     }
 }

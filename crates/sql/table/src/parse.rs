@@ -25,6 +25,7 @@ mod alter_table;
 mod check;
 mod constraints;
 mod create_table;
+mod difference;
 mod format;
 mod identity;
 mod own_topic;
@@ -282,6 +283,7 @@ impl Body {
             data_type,
             pg_type,
             comparison: types::read_comparison(cursor, &sql_type)?,
+            is_varchar: types::is_varchar(&sql_type),
             locale: None,
             nullable: true,
             origin: ColumnOrigin::Value(JsonPath::default()),

@@ -118,6 +118,7 @@ pub const TOO_MANY_ARGUMENTS: &str = "54023";
 pub const OBJECT_NOT_IN_PREREQUISITE_STATE: &str = "55000";
 pub const OBJECT_IN_USE: &str = "55006";
 pub const CANT_CHANGE_RUNTIME_PARAM: &str = "55P02";
+pub const LOCK_NOT_AVAILABLE: &str = "55P03";
 
 pub const QUERY_CANCELED: &str = "57014";
 pub const ADMIN_SHUTDOWN: &str = "57P01";

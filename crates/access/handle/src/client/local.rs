@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use daybook_catalog::{Catalog, MemberRoles};
-use daybook_command::{Acknowledged, CheckLease, Command, LeaseId, Outcome, ProposeError, Stage};
+use daybook_command::{Acknowledged, CheckAdvisoryLocks, CheckLease, Command, Outcome, ProposeError, Stage};
 use daybook_state::access::AccessState;
 use daybook_state::definition::Definitions;
 use daybook_types::{Lsn, ShardId};
@@ -76,7 +76,12 @@ impl ShardConnection for ShardHandle {
         if let Some(lease) = terms.lease
             && (terms.term.is_none() || self.is_replicated())
         {
-            return Box::pin(propose_under(shard, lease, commands));
+            let check = CheckLease { lease, commands: commands.len() as u32 };
+            return Box::pin(propose_after(shard, check.into(), commands));
+        }
+        if let Some(holder) = terms.lock_holder {
+            let check = CheckAdvisoryLocks { holder, commands: commands.len() as u32 };
+            return Box::pin(propose_after(shard, check.into(), commands));
         }
 
         let answer_at = if terms.answers_early { terms.stage } else { Stage::Applied };
@@ -89,17 +94,18 @@ impl ShardConnection for ShardHandle {
     }
 }
 
-async fn propose_under(
+/// Proposes commands that apply skips if `check` fails.
+async fn propose_after(
     shard: ShardHandle,
-    lease: LeaseId,
+    check: Command,
     mut commands: Vec<Command>,
 ) -> Result<Acknowledged<Vec<Outcome>>, ProposeError> {
-    let check = CheckLease { lease, commands: commands.len() as u32 };
-    commands.insert(0, check.into());
+    commands.insert(0, check);
 
     let mut applied = shard.submit_all(commands).await?.await?;
     match applied.answer.remove(0) {
-        Outcome::CheckLease(true) => Ok(Acknowledged::Applied(applied)),
+        Outcome::CheckLease(true) | Outcome::CheckAdvisoryLocks(true) => Ok(Acknowledged::Applied(applied)),
+        Outcome::CheckAdvisoryLocks(false) => Err(ProposeError::LocksLost),
         _ => Err(ProposeError::NotLeader),
     }
 }

@@ -6,8 +6,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use daybook_command::{CompactionBounds, DefinitionId, Leadership, MemberId, SubjectRefusal, WatermarkId};
+use daybook_command::{
+    AdvisoryLock, CompactionBounds, DefinitionId, Leadership, MemberId, SubjectRefusal, WatermarkId,
+};
 use daybook_record::EXPANDED_BYTES_MAX;
+use daybook_state::apply::StoredLockHolder;
 use daybook_state::definition::{SequencesOfDefinition, StoredLease, StoredParkedRow, StoredSink};
 use daybook_state::subject::SubjectState;
 use daybook_types::{
@@ -138,6 +141,12 @@ daybook_net::ipc::requests! {
 
     /// The last lease that was taken for each definition. The leader runs those that have none.
     Leases pub fn leases() -> BTreeMap<DefinitionId, StoredLease> = shard.derived.leases();
+    /// The sessions of all members that hold advisory locks.
+    AdvisoryLockHolders pub fn advisory_lock_holders() -> Vec<StoredLockHolder> =
+        shard.derived.advisory_lock_holders(TimestampMs(shard.clock().now_ms()));
+    /// Whether a holder with another id than `own` has a lock that conflicts with `lock`.
+    IsAdvisoryLockTaken pub fn is_advisory_lock_taken(lock: AdvisoryLock, own: u64) -> bool =
+        shard.derived.is_advisory_lock_taken(lock, own, TimestampMs(shard.clock().now_ms()));
     Abilities pub fn abilities() -> Abilities = shard.abilities();
     ReportAbilities pub(crate) fn report_abilities(kind: WorkKind, results: BTreeMap<Work, Ability>) -> () =
         shard.report_abilities(kind, results);

@@ -1,6 +1,4 @@
 //! `daybook demo`: a server in a child process, and a shop that uses it as any other client would.
-//!
-//! The server stops when its standard input closes, so it never outlives this process.
 
 mod consumers;
 mod setup;
@@ -10,7 +8,7 @@ mod shop;
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -26,6 +24,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use self::consumers::Consumer;
 use self::shipping::Shipping;
 use self::shop::Shop;
+use super::child_server::{self, address};
 use crate::standard_error;
 
 /// Names and passwords.
@@ -82,8 +81,7 @@ pub async fn run(arguments: &DemoArguments) -> anyhow::Result<()> {
 }
 
 fn start_server(arguments: &DemoArguments, data: &Path) -> anyhow::Result<Child> {
-    let mut command = Command::new(std::env::current_exe()?);
-    command.args(["serve", "--supervised", "--data"]).arg(data);
+    let mut command = child_server::command(data)?;
     command.args([
         "--set=log.level=warn",
         "--set=distance.interval_ms=1000",
@@ -97,10 +95,8 @@ fn start_server(arguments: &DemoArguments, data: &Path) -> anyhow::Result<Child>
         command.args(address.iter().map(|address| format!("--{flag}={address}")));
     }
 
-    // The settings of a real server could make this one join its cluster or write to its bucket.
-    command.env_clear().envs(std::env::vars_os().filter(|(name, _)| !name.as_encoded_bytes().starts_with(b"DAYBOOK_")));
     command.envs(arguments.sign_in.then_some(("DAYBOOK_SECURITY_ADMIN_PASSWORD", ADMINISTRATOR.1)));
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("can't start the server")
+    command.spawn().context("can't start the server")
 }
 
 async fn run_shop(server: &mut Child, signs_in: bool) -> anyhow::Result<()> {
@@ -143,11 +139,6 @@ async fn run_shop(server: &mut Child, signs_in: bool) -> anyhow::Result<()> {
         _ = parts => Ok(()),
         result = watch(server) => result,
     }
-}
-
-fn address(ready_line: &str, prefix: &str) -> anyhow::Result<SocketAddr> {
-    let address = ready_line.split(' ').find_map(|field| field.strip_prefix(prefix)?.parse().ok());
-    address.with_context(|| format!("the server's line has no {prefix}ADDRESS: {ready_line}"))
 }
 
 fn announce(http: SocketAddr, signs_in: bool) -> anyhow::Result<()> {

@@ -1,4 +1,6 @@
-//! `daybook dump`: prints the result of `SHOW DUMP`, which is a script.
+//! `daybook dump`: prints the result of `SHOW DUMP`, which is a script, or writes the files of a project.
+
+use std::path::PathBuf;
 
 use clap::Args;
 use daybook_client::output::{print_json, print_line};
@@ -11,9 +13,16 @@ pub struct DumpArguments {
     /// Include the verifiers of passwords, and the secrets that statements contain.
     #[arg(long)]
     with_secrets: bool,
+    /// Write a project for `daybook apply` to this new folder. It omits users and access rules, and has variables for secrets.
+    #[arg(long, value_name = "FOLDER", conflicts_with = "with_secrets")]
+    folder: Option<PathBuf>,
 }
 
 pub fn run(session: &Session, arguments: &DumpArguments) -> anyhow::Result<()> {
+    if let Some(folder) = &arguments.folder {
+        return super::project::dump(session, folder);
+    }
+
     let statement = if arguments.with_secrets { "SHOW DUMP WITH SECRETS" } else { "SHOW DUMP" };
     let lines = Vec::from_iter(Client::new(session)?.rows(statement)?.into_iter().flatten().flatten());
 

@@ -364,6 +364,10 @@ fn describe(command: &Command) -> String {
             format!("{name} id {} columns {}", register.topic, register.columns.columns.len())
         }
         Command::CheckLease(check) => format!("{name} definition {}", check.lease.definition),
+        Command::HoldAdvisoryLocks(hold) => {
+            format!("{name} holder {} node {} locks {}", hold.holder.id, hold.node, hold.locks.len())
+        }
+        Command::CheckAdvisoryLocks(check) => format!("{name} holder {}", check.holder.id),
         Command::StopJob(stop) => format!("{name} job {}", stop.job),
         Command::SetDownShards(down) => format!("{name} {:?}", Vec::from_iter(down.shards.iter().map(|shard| shard.0))),
         Command::AbandonShard(abandon) => format!("{name} shard {} successor {}", abandon.shard, abandon.successor),

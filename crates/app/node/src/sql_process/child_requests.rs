@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use super::child_metrics::of_views_and_sinks;
 use super::http::{self, ResponsePart};
 use super::messages::{Page, send_pages};
-use super::{readers, sinks};
+use super::readers;
 
 daybook_net::ipc::requests! {
     pub(super) enum ToChild;
@@ -33,9 +33,6 @@ daybook_net::ipc::requests! {
 
     VerifySink fn verify_sink(name: String, repair: bool) -> Result<Verification, SqlError> =
         child.verify_sink(&name, repair);
-    /// `statement` defines a sink in the configuration file.
-    DeclareSink fn declare_sink(statement: String, since: Lsn) -> Result<(), SqlError> =
-        child.runtime.block_on(child.runtime.spawn(sinks::declare(child.sql.clone(), statement, since)))?;
     /// Answers with the index of the first record that violates a constraint.
     CheckBatch fn check_batch(topic: String, batch: Bytes) -> Result<Option<(usize, SqlError)>, SqlError> = {
         let sql = child.sql.clone();

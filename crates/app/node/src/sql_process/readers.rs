@@ -1,13 +1,18 @@
 //! Reports the positions of stored tables, views and sinks to the sampler of the node.
 
+use std::time::Duration;
+
 use daybook_connector_statements::sink::{SinkState, SinkStatus, sink_of_view};
 use daybook_distance::{Flow, FlowEnd, ReaderKind, Subject};
 use daybook_handle::ShardClient;
-use daybook_sampler::{Activity, Counted, Fault, Hold, Observation, Progress, ReaderPosition, SqlReaders};
+use daybook_sampler::{Activity, Counted, Delay, Fault, Hold, Observation, Progress, ReaderPosition, SqlReaders};
 use daybook_session::Sql;
 use daybook_sql_catalog::{RefreshStatus, has_row_security};
 use daybook_types::PartitionId;
 use daybook_view::{HeldBytes, ViewHandle, Views};
+
+/// A relation that keeps up can be behind by this much, so its cause is not searched.
+const DELAY_MIN: Duration = Duration::from_secs(1);
 
 pub(super) fn observe(shard: &ShardClient, views: &Views, sql: &Sql, sinks: &[SinkStatus]) -> SqlReaders {
     let mut flows = Vec::new();
@@ -47,8 +52,15 @@ fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Opt
         fault,
         hold,
         has_lost_records,
+        delay: delay_of(view),
         ..Observation::new(kind_of(view), name, subject, activity, progress)
     })
+}
+
+fn delay_of(view: &ViewHandle) -> Option<Delay> {
+    let delay = view.delay();
+    let age = delay.age.filter(|age| *age >= DELAY_MIN)?;
+    Some(Delay { seconds: age.as_secs_f64(), is_own: delay.cause().relation.is_same(view) && !view.awaits_source() })
 }
 
 fn hold_of(HeldBytes { bytes, bytes_max, is_lost }: HeldBytes) -> Hold {

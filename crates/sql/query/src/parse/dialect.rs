@@ -166,7 +166,8 @@ fn is_at_l1_distance(parser: &Parser<'_>) -> bool {
         .all(|(at, token)| parser.peek_nth_token_ref(at).token == *token)
 }
 
-/// Reads `VARIADIC x`, `TRIM(BOTH FROM x)`, `INTERVAL(2) '…'`, and constants such as `name '…'` and `inet '…'`.
+/// Reads `VARIADIC x`, `TRIM(BOTH FROM x)`, `INTERVAL(2) '…'`, `current_schema` without parentheses, and constants such as
+/// `name '…'` and `inet '…'`.
 fn missing_prefix(parser: &mut Parser<'_>) -> Result<Option<Expr>, ParserError> {
     let token = |at: usize| &parser.peek_nth_token_ref(at).token;
     let word = |at: usize| match token(at) {
@@ -197,6 +198,10 @@ fn missing_prefix(parser: &mut Parser<'_>) -> Result<Option<Expr>, ParserError> 
         (0..2).for_each(|_| parser.advance_token());
         let read = if first == "json_object" { json_constructors::object } else { json_constructors::array };
         return read(parser).map(Some);
+    }
+    if first == "current_schema" && !matches!(token(1), Token::LParen | Token::Period) {
+        parser.advance_token();
+        return Ok(Some(call("current_schema", Vec::new())));
     }
     if first == "variadic" {
         parser.advance_token();

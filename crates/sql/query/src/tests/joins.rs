@@ -213,6 +213,31 @@ fn statistics_change_no_answer() {
 }
 
 #[test]
+fn equal_aggregates_are_computed_once() {
+    let totals = "WITH t AS (SELECT k, sum(id) AS total FROM large GROUP BY k)";
+    let is_shared = |plan: &Plan| plan.exists(|node| Ok(node.name() == "SharedExec")).unwrap();
+    let written = context(Claim::Nothing, 2, AMPLE_BYTES);
+    let ordered = context(Claim::Rows(100.0), 2, AMPLE_BYTES);
+    for (select, expected) in [
+        ("SELECT m.id FROM medium m JOIN t ON m.id = t.k WHERE total < (SELECT max(total) FROM t)", true),
+        ("SELECT a.k, b.total FROM t a JOIN t b ON a.total = b.k", true),
+        ("SELECT a.k, b.total FROM t a JOIN t b ON a.total = b.k WHERE a.k < 500", false),
+    ] {
+        let query = format!("{totals} {select}");
+        assert_eq!(is_shared(&executed(&ordered, &query)), expected, "{query}");
+        assert_eq!(sorted_rows(&ordered, &query), sorted_rows(&written, &query), "{query}");
+    }
+}
+
+#[test]
+fn equal_aggregates_with_too_many_rows_are_computed_separately() {
+    let query = "WITH t AS (SELECT id, max(repeat('x', 20000) || id) AS long FROM large GROUP BY id) \
+                 SELECT count(*), count(*) FILTER (WHERE a.long = b.long) FROM t a JOIN t b ON a.id = b.id";
+    let context = context(Claim::Rows(100.0), 2, AMPLE_BYTES);
+    assert_eq!(sorted_rows(&context, query), ["1200|1200"]);
+}
+
+#[test]
 fn every_kind_of_join_continues_on_disk() {
     let mut queries = Vec::new();
     for kind in ["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"] {

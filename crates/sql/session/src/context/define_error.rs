@@ -54,7 +54,7 @@ pub(crate) fn refusal(refusal: &DefinitionRefusal) -> SqlError {
 
 pub(crate) fn propose(error: &ProposeError) -> SqlError {
     match error {
-        ProposeError::Closed => SqlError::new(sqlstate::ADMIN_SHUTDOWN, error.to_string()),
+        ProposeError::Closed | ProposeError::LocksLost => SqlError::new(sqlstate::ADMIN_SHUTDOWN, error.to_string()),
         ProposeError::DiskFull => SqlError::new(sqlstate::DISK_FULL, error.to_string()),
         ProposeError::Backlog { .. } | ProposeError::TooFewReplicas { .. } => {
             SqlError::new(sqlstate::INSUFFICIENT_RESOURCES, error.to_string())

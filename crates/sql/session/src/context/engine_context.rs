@@ -23,6 +23,7 @@ use tokio::sync::{Semaphore, watch};
 use crate::context::backend::Backends;
 use crate::context::options::SqlOptions;
 use crate::context::owner_cache::OwnerRights;
+use crate::context::statement_statistics::StatementStatistics;
 
 /// The subscriptions that are planned again at the same time. One changed policy can affect thousands.
 pub(crate) const CONCURRENT_RESTARTS_MAX: usize = 4;
@@ -64,6 +65,7 @@ pub(crate) struct EngineContext {
     pub source_statuses: crate::context::stale_source_notices::RecentStatuses,
     pub awaited_sources: crate::context::seen_changes::AwaitedSources,
     pub backends: Backends,
+    pub statement_statistics: Arc<StatementStatistics>,
     pub members: crate::context::members::Members,
     /// See [`Self::isolations`].
     pub isolations: OnceLock<watch::Receiver<()>>,
@@ -93,6 +95,7 @@ impl EngineContext {
         let shared = Arc::new_cyclic(|shared| Self {
             follows_bucket: shard.follows_bucket(),
             role: Default::default(),
+            statement_statistics: Arc::new(StatementStatistics::new(options.log_min_duration)),
             shard,
             access,
             views,

@@ -19,6 +19,8 @@ pub struct SqlOptions {
     pub statement_bytes_max: usize,
     /// How long a statement waits for its token before it fails, unless the session says otherwise.
     pub wait_max: Duration,
+    /// A statement that takes at least this long is logged. With `None`, no statement is.
+    pub log_min_duration: Option<Duration>,
     /// Threads that one query may use.
     pub query_threads: usize,
     /// The running statements and open cursors of one user who is not an administrator, unless a role has a limit.
@@ -29,6 +31,8 @@ pub struct SqlOptions {
     pub temporary_bytes_per_user_max: usize,
     /// Where large transactions keep their records until they commit, and large queries their rows.
     pub temporary_directory: std::path::PathBuf,
+    /// What `daybook.disk_usage` measures.
+    pub data_directory: Option<std::path::PathBuf>,
     /// What `CREATE SOURCE … FROM` can name.
     pub source_kinds: Vec<SourceKind>,
     /// What `CREATE CONNECTION … TO` can name. A system can have one entry for sinks and one for sources.
@@ -54,11 +58,13 @@ impl Default for SqlOptions {
             user_share_percent: 75,
             statement_bytes_max: 1 << 20,
             wait_max: Duration::from_secs(10),
+            log_min_duration: Some(Duration::from_secs(1)),
             query_threads: std::thread::available_parallelism().map_or(1, usize::from).min(8),
             statements_per_user_max: 100,
             subscriptions_per_user_max: 500,
             temporary_bytes_per_user_max: 1 << 30,
             temporary_directory: std::env::temp_dir(),
+            data_directory: None,
             source_kinds: Vec::new(),
             connection_kinds: Vec::new(),
             sinks_require_connection: true,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use daybook_handle::{Cut, ShardClient};
 use daybook_query::SqlError;
@@ -14,6 +15,7 @@ use daybook_types::{Lsn, TimestampMs};
 use daybook_view::{IndexKey, ViewHandle};
 use parking_lot::Mutex;
 
+use crate::context::advisory_locks::LockCall;
 use crate::context::engine_context::EngineContext;
 use crate::context::notices::Notices;
 use crate::context::temporary::Temporary;
@@ -29,6 +31,8 @@ pub(crate) struct ReadAt {
     pub notices: Notices,
     /// For EXPLAIN: the keys and indexes that those scans have used.
     pub indexes: Mutex<Vec<String>>,
+    /// If the statement has stopped waiting for its position: the relations that it waited for, and for how long.
+    pub awaited: Mutex<Option<(Vec<ViewHandle>, Duration)>>,
     /// The rows that the open transaction has written.
     pub writes: Mutex<Option<Writes>>,
     pub temporary: Arc<Temporary>,
@@ -51,6 +55,8 @@ pub(crate) struct ReadAt {
     pub uncommitted: Mutex<Option<Arc<SqlCatalog>>>,
     /// Set during a query that may call `set_config`, which adds to it.
     pub setting_changes: Mutex<Option<Vec<SettingChange>>>,
+    /// Set during a query that may call the functions for advisory locks, which add to it.
+    pub lock_calls: Mutex<Option<Vec<LockCall>>>,
     pub cursors: Mutex<Vec<Arc<Declaration>>>,
     pub files: daybook_files::StatementFiles,
 }

@@ -10,6 +10,7 @@ use daybook_command::Stage;
 use daybook_query::{QuerySettings, SqlError};
 use daybook_statement::ROLE;
 use daybook_text::sqlstate;
+use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::time_zone::checked_time_zone;
@@ -17,6 +18,9 @@ use self::time_zone::zone;
 
 /// The setting that shows the mode of the transaction.
 pub(crate) const TRANSACTION_READ_ONLY: &str = "transaction_read_only";
+
+/// Shows the server setting `sql.log_min_duration_statement_ms`.
+const LOG_MIN_DURATION: &str = "log_min_duration_statement";
 
 /// The setting with the claims of the JWT with which the client has signed in. PostgREST has the same name.
 const CLAIMS: &str = "request.jwt.claims";
@@ -27,7 +31,8 @@ const TOKEN_PREFIX: &str = "request.jwt.";
 const BYTES_MAX: usize = 64 * 1024;
 
 /// By the name in [`ROWS`]. The settings of an application have a period in their name, which is stored in lower case.
-type Values = BTreeMap<Cow<'static, str>, String>;
+/// Even a read by key looks up about 20 of them, which takes too long in a tree.
+type Values = HashMap<Cow<'static, str>, String>;
 
 /// A setting's name, default, description and allowed values.
 struct Row {
@@ -195,7 +200,8 @@ const ROWS: &[Row] = &[
     row("lc_monetary", "C", Kind::Text, "Accepted for client compatibility."),
     row("lc_numeric", "C", Kind::Text, "Accepted for client compatibility."),
     row("lc_time", "C", Kind::Text, "Accepted for client compatibility."),
-    row("lock_timeout", "0", Kind::Milliseconds, "Has no effect: statements take no locks."),
+    row("lock_timeout", "0", Kind::Milliseconds, "The longest wait for an advisory lock; 0 disables the timeout."),
+    row(LOG_MIN_DURATION, "-1", Kind::Fixed, "The server logs statements that take this long; -1 if it logs none."),
     row("max_identifier_length", "249", Kind::Fixed, "The maximum identifier length."),
     row("password_encryption", "scram-sha-256", Kind::OneOf(&["scram-sha-256"]), "How passwords are stored."),
     row(ROLE, "none", Kind::Text, "The role whose rights the session uses instead of those of its user."),
@@ -242,6 +248,13 @@ impl Settings {
         initial.insert("session_authorization".into(), user.to_owned());
         initial.insert("daybook.wait_ms".into(), wait.as_millis().to_string());
         Self { values: initial.clone(), initial, last_reported: BTreeMap::new(), has_unreported: true }
+    }
+
+    pub fn with_log_min_duration(mut self, duration: Option<Duration>) -> Self {
+        for values in [&mut self.values, &mut self.initial] {
+            values.extend(duration.map(|duration| (Cow::from(LOG_MIN_DURATION), duration.as_millis().to_string())));
+        }
+        self
     }
 
     /// Adds the claims of the client's JWT as the setting `request.jwt.claims`. `claims` is a JSON object.
@@ -359,8 +372,8 @@ impl Settings {
 
     /// Whether only the token differs. It changes with every client write and is not part of any plan.
     pub fn has_same_plans(&self, other: &Self) -> bool {
-        let mut pairs = self.values.iter().zip(&other.values);
-        self.values.len() == other.values.len() && pairs.all(|(own, other)| own == other || own.0 == "daybook.token")
+        self.values.len() == other.values.len()
+            && self.values.iter().all(|(name, value)| name == "daybook.token" || other.values.get(name) == Some(value))
     }
 
     pub fn get(&self, name: &str) -> Result<&str, SqlError> {
@@ -412,6 +425,10 @@ impl Settings {
     /// How long a statement may run, or `None` if there is no limit.
     pub fn statement_timeout(&self) -> Option<Duration> {
         Some(self.milliseconds("statement_timeout")).filter(|timeout| !timeout.is_zero())
+    }
+
+    pub fn lock_timeout(&self) -> Option<Duration> {
+        Some(self.milliseconds("lock_timeout")).filter(|timeout| !timeout.is_zero())
     }
 
     pub fn stale_reads(&self) -> bool {

@@ -19,13 +19,17 @@ const SHORT_INPUT_BYTES_MAX: usize = 100;
 
 /// The value that applies to `identity` on this server. `None` if any amount is allowed.
 pub(crate) fn limit_of(identity: &Identity, limit: Limit, options: &SqlOptions) -> Option<usize> {
+    limit_with_settings(&identity.limits(), limit, options)
+}
+
+fn limit_with_settings(limits: &RoleLimits, limit: Limit, options: &SqlOptions) -> Option<usize> {
     let setting = match limit {
         Limit::Statements => options.statements_per_user_max,
         Limit::Subscriptions => options.subscriptions_per_user_max,
         Limit::TemporaryBytes => options.temporary_bytes_per_user_max,
         _ => usize::MAX,
     };
-    identity.limits().with_default(limit, setting)
+    limits.with_default(limit, setting)
 }
 
 impl ClientConnection {
@@ -34,26 +38,24 @@ impl ClientConnection {
     }
 
     /// Opens the account of a statement.
-    pub fn open_account(&self) -> Account {
+    pub fn open_account(&self, limits: &RoleLimits) -> Account {
         let owner = Owner::Statement { pid: self.backend.pid, user: self.name().into(), socket: self.socket };
-        let limits = self.limits();
         if limits.is_administrator() {
             return Account::open(owner);
         }
 
-        self.apply(&limits);
+        self.apply(limits);
         Account::open_for(Some(Arc::clone(&self.account)), owner)
     }
 
     /// Fails if the user has no memory or no processor time for more work. An idle cursor frees no memory when it is
     /// interrupted, so its user must not open more and more of them.
-    pub fn check_resources(&self) -> Result<(), SqlError> {
-        let limits = self.limits();
+    pub fn check_resources(&self, limits: &RoleLimits) -> Result<(), SqlError> {
         if limits.is_administrator() {
             return Ok(());
         }
 
-        self.apply(&limits);
+        self.apply(limits);
         if self.account.lacks_processor_time() {
             return Err(interrupted(Interruption::UserProcessorTime));
         }
@@ -68,28 +70,29 @@ impl ClientConnection {
     /// Fails unless the user may send `bytes` of `what`, such as its query text.
     pub fn check_input(&self, what: &str, bytes: usize, limit: Limit) -> Result<(), SqlError> {
         self.refuse_suspended()?;
-        if let Some(max) = self.limits().get(limit).filter(|max| bytes > *max) {
+        let limits = self.limits();
+        if let Some(max) = limits.get(limit).filter(|max| bytes > *max) {
             let message = format!("the statement has {bytes} bytes of {what}, but the limit of this user is {max}");
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint(limit.hint()));
         }
-        if bytes > SHORT_INPUT_BYTES_MAX { self.check_resources() } else { Ok(()) }
+        if bytes > SHORT_INPUT_BYTES_MAX { self.check_resources(&limits) } else { Ok(()) }
     }
 
     /// Counts the start of a statement against the rate.
-    pub fn count_start(&self) -> Result<(), SqlError> {
-        match self.limits().get(Limit::Rate) {
+    pub fn count_start(&self, limits: &RoleLimits) -> Result<(), SqlError> {
+        match limits.get(Limit::Rate) {
             Some(max) if !self.account.try_start(max) => Err(self.reached(Limit::Rate, max, "statements per minute")),
             _ => Ok(()),
         }
     }
 
     /// Counts the running statement as only this kind of work, until all its threads have stopped.
-    pub fn count_as(&self, kind: WorkKind) -> Result<(), SqlError> {
+    pub fn count_as(&self, kind: WorkKind, limits: &RoleLimits) -> Result<(), SqlError> {
         let (limit, what) = match kind {
             WorkKind::Statement => (Limit::Statements, "concurrent statements and cursors"),
             WorkKind::Subscription => (Limit::Subscriptions, "concurrent subscriptions"),
         };
-        let max = limit_of(&self.backend.identity, limit, &self.listing.shared.options).unwrap_or(usize::MAX);
+        let max = limit_with_settings(limits, limit, &self.listing.shared.options).unwrap_or(usize::MAX);
         let permit = self.account.take_permit(kind, max).ok_or_else(|| self.reached(limit, max, what))?;
         self.running_statement()?.account.hold(permit);
         Ok(())

@@ -71,7 +71,7 @@ pub(super) fn audited_changes(session: &SessionState, command: Command) -> Vec<A
         DefinitionChange::SetSequence { name, column, .. } => {
             vec![AuditedChange::with_detail("set_sequence", name, column)]
         }
-        DefinitionChange::ExpectId { .. } | DefinitionChange::ExpectUnchanged { .. } => vec![],
+        DefinitionChange::ExpectId { .. } => vec![],
     });
     records.collect()
 }

@@ -1,11 +1,11 @@
 //! CREATE and DROP: definitions become commands of the log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::Schema;
 use datafusion::logical_expr::LogicalPlan;
-use daybook_auth::{Operation, Resource};
+use daybook_auth::{Grantee, Operation, Privilege, Resource};
 use daybook_catalog::Topic;
 use daybook_command::{
     AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DropDefinition, Stage,
@@ -19,11 +19,13 @@ use daybook_types::Lsn;
 use daybook_value::type_of_field;
 use daybook_view::table_option_change;
 
+use super::owner::default_grants_of;
 use super::pending::{change_definition, change_together, commit_pending};
 use super::proposal::wait_for_view;
 use super::reserved_names::{refuse_relation_name, refuse_system_name};
 use super::scheduled_view::{other_maintenance, suggest_schedule};
 use super::schema::check_dropped_schemas;
+use super::sink::create::cascaded_sinks;
 use super::write::{Work, execute_write};
 use crate::authorize::privileges::Privileges;
 use crate::authorize::privileges::readable::Readable;
@@ -38,6 +40,7 @@ use crate::execute::definition_inputs::authorize_inputs;
 use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::draft::take_pending;
 use crate::execute::session_state::SessionState;
+use crate::plan::functions::advisory_locks::misplaced_lock_call;
 use crate::plan::functions::set_config::misplaced_call;
 use crate::plan::inputs::Uses;
 use crate::plan::plan;
@@ -141,7 +144,8 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
     };
 
     // The statement is stored with the zone, so that it has the same meaning in every session and on every member.
-    let zoned = in_time_zone(&session.settings, view)?;
+    let mut zoned = in_time_zone(&session.settings, view)?;
+    zoned.or_replace |= keep_sinks_of_dropped(session, view).await?;
     let notice = notice_of_other_zone(&session.definitions(), view, zoned.time_zone());
     let view = &zoned;
 
@@ -195,6 +199,38 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
     }
     let create = CreateDefinition { kind, name: view.name.clone(), text: stored, uses };
     create_definition(session, create, view.if_not_exists, tag, None).await
+}
+
+/// If the previous statement of the transaction has dropped the materialized view with this name, and thereby a sink, takes
+/// that back and returns true. The caller then replaces the view, so the sink continues. dbt refreshes a view in this way.
+///
+/// As after a drop, the view has no indexes and no grants. It keeps its row policies and its dependents.
+async fn keep_sinks_of_dropped(session: &mut SessionState, view: &CreateView) -> Result<bool, SqlError> {
+    let pending = &session.transaction.pending;
+    let Some(last) = pending.len().checked_sub(1).filter(|_| view.materialized) else { return Ok(false) };
+    let is_dropped = matches!(&pending[last].change, Change::Drop(drop)
+        if drop.name == view.name && drop.kind == DefinitionKind::MaterializedView);
+    if !is_dropped || view.options.contains_key(REFRESH_OPTION) || cascaded_sinks(pending, last).is_empty() {
+        return Ok(false);
+    }
+
+    take_pending(&session.privileges, &mut session.transaction, &session.at, last);
+    let Some(old) = session.definitions().get(&view.name).cloned() else { return Ok(false) };
+    let name = || old.name.clone();
+    let mut changes = Vec::from_iter(old.indexes().into_keys().map(|index| Change::DropIndex { name: name(), index }));
+    let revoke = |(grantee, privileges): (&Grantee, &BTreeSet<Privilege>)| DefinitionChange::Revoke {
+        name: name(),
+        grantee: grantee.clone(),
+        privileges: privileges.iter().copied().collect(),
+    };
+    let create = CreateDefinition { kind: old.kind, name: name(), text: String::new(), uses: Vec::new() };
+    changes.push(Change::Annotate(old.grants.iter().map(revoke).chain(default_grants_of(session, &create)).collect()));
+    change_together(session, changes).await?;
+
+    let notice =
+        format!("materialized view \"{}\" is replaced instead of dropped, so that its sinks continue", view.name);
+    session.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, notice));
+    Ok(true)
 }
 
 /// Fails unless the `columns` of a materialized view have the types that its `query` returns to a client.
@@ -262,6 +298,9 @@ pub(super) fn check_select(session: &mut SessionState, select: &StoredQuery) -> 
     }
     if planned.sets_config {
         return Err(misplaced_call());
+    }
+    if !planned.lock_columns.is_empty() {
+        return Err(misplaced_lock_call());
     }
     if planned.uses.system {
         return Err(SqlError::unsupported("a view cannot read catalog relations")

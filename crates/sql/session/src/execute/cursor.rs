@@ -92,7 +92,11 @@ impl std::fmt::Debug for Cursor {
 
 impl Cursors {
     pub fn get(&self, name: &str) -> Result<&Cursor, SqlError> {
-        self.open.get(name).ok_or_else(|| unknown(name))
+        self.find(name).ok_or_else(|| unknown(name))
+    }
+
+    pub fn find(&self, name: &str) -> Option<&Cursor> {
+        self.open.get(name)
     }
 
     /// The rows of `pg_cursors`.

@@ -7,6 +7,7 @@
 //! - The output depends on neither ids nor LSNs, so a restored server has the same dump.
 
 mod definitions;
+mod project;
 mod rights;
 
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use daybook_auth::{AccessState, Resource};
 use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
-use daybook_text::{canonical, sqlstate};
+use daybook_text::{canonical, quote_identifier, sqlstate, written_name};
 
 use crate::context::define_error::{permission_denied, propose};
 use crate::context::engine_context::EngineContext;
@@ -42,6 +43,8 @@ struct Dump<'a> {
     definitions: &'a SqlCatalog,
     access: &'a AccessState,
     with_secrets: bool,
+    /// Whether it has only what a project can contain.
+    is_project: bool,
     /// Statements with their semicolons, and comments. A statement that cannot be printed fails the whole dump, because
     /// it could be one that restricts rights.
     lines: Vec<Result<String, SqlError>>,
@@ -49,17 +52,49 @@ struct Dump<'a> {
 
 /// Returns the statements and comments in order. Changes of an open transaction are not included.
 pub(crate) async fn dump(session: &mut SessionState, with_secrets: bool) -> Result<Vec<String>, SqlError> {
-    session.privileges.identity.authorize_administrator("a dump").map_err(|denied| permission_denied(&denied))?;
-    session.shared.shard.catch_up_for_read().await.map_err(|error| propose(&error))?;
-    let action = if with_secrets { "dump_with_secrets" } else { "dump" };
-    session.privileges.identity.audit_change(action, Resource::CLUSTER, None);
+    begin_dump(session, if with_secrets { "dump_with_secrets" } else { "dump" }).await?;
 
     let (definitions, access) = definitions_and_access(&session.shared)?;
     let lines =
         Vec::from([HEADER, if with_secrets { WITH_SECRETS } else { WITHOUT_SECRETS }].map(|line| Ok(line.to_owned())));
-    let mut dump = Dump { session, definitions: &definitions, access: &access, with_secrets, lines };
+    let mut dump = Dump { session, definitions: &definitions, access: &access, with_secrets, is_project: false, lines };
     dump.write()?;
     dump.lines.into_iter().collect()
+}
+
+/// The same for the files of a project.
+pub(crate) async fn dump_project(session: &mut SessionState) -> Result<Vec<String>, SqlError> {
+    begin_dump(session, "dump").await?;
+    let (definitions, access) = definitions_and_access(&session.shared)?;
+    let lines = Vec::new();
+    let mut dump =
+        Dump { session, definitions: &definitions, access: &access, with_secrets: false, is_project: true, lines };
+    dump.write_project()?;
+    dump.lines.into_iter().collect()
+}
+
+/// The kind and the name of a definition, as `ALTER`, `DROP` and `COMMENT ON` have them.
+pub(crate) fn object_in_sql(definitions: &SqlCatalog, item: &CatalogItem) -> String {
+    format!("{} {}", item.shown_kind().to_string().to_uppercase(), sql_name(definitions, item))
+}
+
+/// The name of a definition as a statement has it.
+pub(crate) fn sql_name(definitions: &SqlCatalog, item: &CatalogItem) -> String {
+    let qualified = |name: &str| written_name(definitions.split_name(name));
+    match (item.kind, item.as_policy()) {
+        (_, Some((relation, policy))) => format!("{} ON {}", quote_identifier(policy), qualified(relation)),
+        (DefinitionKind::Function, _) => qualified(item.name.strip_suffix("()").unwrap_or(&item.name)),
+        (kind, _) if kind.is_relation() => qualified(&item.name),
+        _ => quote_identifier(item.shown_name()),
+    }
+}
+
+/// `action` is for the audit topic.
+async fn begin_dump(session: &mut SessionState, action: &str) -> Result<(), SqlError> {
+    session.privileges.identity.authorize_administrator("a dump").map_err(|denied| permission_denied(&denied))?;
+    session.shared.shard.catch_up_for_read().await.map_err(|error| propose(&error))?;
+    session.privileges.identity.audit_change(action, Resource::CLUSTER, None);
+    Ok(())
 }
 
 /// Both at the same moment.
@@ -106,7 +141,7 @@ impl Dump<'_> {
         // An owner needs its grants, or its views would stop.
         created.iter().for_each(|item| self.owner(item));
 
-        of_ranks(Rank::Sink..=Rank::Sink).try_for_each(|sink| self.sink(sink))
+        of_ranks(Rank::Sink..=Rank::Sink).try_for_each(|sink| self.sink(sink).map(drop))
     }
 
     fn statement(&mut self, text: &str) {

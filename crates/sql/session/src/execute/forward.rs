@@ -53,6 +53,7 @@ const SESSION_FUNCTIONS: &[&str] = &[
     "pg_backend_pid",
     "pg_cancel_backend",
     "pg_terminate_backend",
+    "pg_stat_statements_reset",
 ];
 
 /// A statement for another member.

@@ -31,6 +31,8 @@ pub(crate) struct Transaction {
     /// The sources for which it has waited before the snapshot, by name.
     pub sources: BTreeMap<String, CaughtUp>,
     pub savepoints: Vec<Savepoint>,
+    /// Set from a `CREATE TABLE` until the next statement that is not `ALTER`.
+    pub created_table: Option<Box<CreatedTable>>,
     pub modes: Modes,
     /// The setting `daybook.snapshot_per_query` when it began.
     pub allows_snapshot_per_query: bool,
@@ -59,12 +61,24 @@ pub(crate) struct Transaction {
     pub reservation: Option<daybook_table::write::Reservation>,
 }
 
+/// A `CREATE TABLE` statement, with what is needed to take it back. See `write/add_primary_key.rs`.
+#[derive(Debug)]
+pub(crate) struct CreatedTable {
+    pub text: String,
+    pub table: daybook_statement::NewTable,
+    /// The indexes of its changes in `Transaction::pending`.
+    pub changes: std::ops::Range<usize>,
+    /// The writes before it.
+    pub writes: daybook_table::write::Savepoint,
+}
+
 /// How much of each part of a transaction a rollback keeps.
 #[derive(Debug)]
 pub(crate) struct Savepoint {
     pub name: String,
     pub pending: usize,
     pub inputs: usize,
+    pub advisory_locks: usize,
     pub writes: daybook_table::write::Savepoint,
     pub temporary: daybook_table::write::TemporarySavepoint,
     /// `None` if the transaction had not changed any setting.
@@ -86,6 +100,7 @@ impl Transaction {
             reads_history: false,
             sources: BTreeMap::new(),
             savepoints: vec![],
+            created_table: None,
             modes: Modes::default(),
             allows_snapshot_per_query: false,
             is_implicit: false,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind};
+use daybook_connector_statements::sink::{SinkDefinition, sink_of_view};
 use daybook_handle::Definition;
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
@@ -51,6 +52,12 @@ pub(super) fn settle_owner(
     draft: &mut Draft,
 ) -> Result<(), SqlError> {
     let (name, owner) = match change {
+        // The view of a sink gets its owner with the change of that sink, which follows.
+        Change::Create(CreateDefinition { name, .. }) | Change::Alter(AlterDefinition { name, .. })
+            if sink_of_view(name).is_some() =>
+        {
+            return Ok(());
+        }
         Change::Create(create) => (&create.name, ownership_changes(privileges, create)),
         Change::Alter(AlterDefinition { name, .. })
         | Change::AddColumn { name, .. }
@@ -64,6 +71,16 @@ pub(super) fn settle_owner(
     if let Some(owner) = owner {
         draft.annotate(owner).map_err(|error| draft_error(privileges, definitions, error))?;
     }
+
+    let all = Arc::clone(draft.definitions());
+    if let Some((sink, view)) = all.get(name).zip(all.get(&SinkDefinition::name_of_view(name)))
+        && sink.owner != view.owner
+    {
+        let owner =
+            DefinitionChange::SetOwner { name: view.name.clone(), owner: sink.owner.clone(), must_exist: false };
+        draft.annotate(owner).map_err(|error| draft_error(privileges, definitions, error))?;
+    }
+
     let all = draft.definitions();
     all.get(name).map_or(Ok(()), |new| check_owner_rights(privileges, new, all))
 }
@@ -117,7 +134,7 @@ fn claim(privileges: &Privileges, old: &CatalogItem) -> Result<Option<Definition
 }
 
 /// Records the denial.
-pub(super) fn must_be_owner(privileges: &Privileges, definition: &CatalogItem) -> SqlError {
+pub(crate) fn must_be_owner(privileges: &Privileges, definition: &CatalogItem) -> SqlError {
     let _ = privileges.identity.deny(Operation::Alter, resource_of(definition));
     SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied: must be owner of {}", described(definition)))
         .with_hint("its owner or an administrator can give it to one of your roles with ALTER … OWNER TO")
@@ -145,10 +162,7 @@ pub(super) fn transfer_ownership(
     definition: &CatalogItem,
     owner: Option<&str>,
 ) -> Vec<DefinitionChange> {
-    let view = definition
-        .uses
-        .iter()
-        .filter(|used| daybook_connector_statements::sink::sink_of_view(used) == Some(&definition.name[..]));
+    let view = definition.uses.iter().filter(|used| sink_of_view(used) == Some(&definition.name[..]));
     view.chain([&definition.name]).map(|name| set_owner(shared, name.clone(), owner.map(str::to_owned))).collect()
 }
 
@@ -179,7 +193,8 @@ pub(super) fn default_grants_of(session: &SessionState, create: &CreateDefinitio
     }
 
     let creator = session.privileges.identity.current_user();
-    let class = ObjectClass::of(create.kind).filter(|_| !is_temporary(&create.name));
+    let class =
+        ObjectClass::of(create.kind).filter(|_| !is_temporary(&create.name) && sink_of_view(&create.name).is_none());
     let grant = |DefaultGrant { grantee, privileges, .. }| DefinitionChange::Grant {
         name: create.name.clone(),
         must_exist: grantee.name().is_some_and(|name| state.knows(name)),

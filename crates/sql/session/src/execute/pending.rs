@@ -24,7 +24,8 @@ use super::owner::{check_new_definition, default_grants_of, settle_owner, with_o
 use super::placement::explain_placement;
 use super::proposal::{propose_changes, propose_until_stage};
 use super::refuse_data_loss::{refuse_dropped_loss, refuse_loss};
-use super::replace_view::build_replacements;
+use super::replace_view::{build_replacements, refuse_rebuilt_appends, stop_appends, wait_for_handovers};
+use super::sink::create::check_targets;
 use crate::context::define_error::refusal;
 use crate::context::read_at::ReadAt;
 use crate::context::sequences::Counter;
@@ -39,7 +40,7 @@ use crate::execute::write::commit_rows::{RowChanges, add_topic_changes, commit_r
 use crate::scan::as_of_removed_records::refuse_compacted_versions;
 
 /// Each change keeps a copy of the map of definitions.
-const CHANGES_MAX: usize = 256;
+const CHANGES_MAX: usize = 2048;
 
 /// Proposes the change, or keeps it for COMMIT if a transaction is open.
 pub(super) async fn change_definition(session: &mut SessionState, change: Change) -> Result<Outcome, SqlError> {
@@ -125,7 +126,7 @@ fn involves_temporary(session: &SessionState, change: &Change) -> bool {
 }
 
 /// Like `change_definition`, for changes that take effect together or not at all.
-pub(super) async fn change_together(session: &mut SessionState, changes: Vec<Change>) -> Result<(), SqlError> {
+pub(crate) async fn change_together(session: &mut SessionState, changes: Vec<Change>) -> Result<(), SqlError> {
     let kept = session.transaction.pending.len();
     for change in changes {
         if let Err(error) = defer(session, change).and_then(|outcome| outcome.map_err(|error| refusal(&error))) {
@@ -259,14 +260,18 @@ async fn write_changes(
         refuse_compacted_versions(&session.shared.shard, &draft.newly_read_versions())?;
     }
 
+    check_targets(session, &pending, draft.definitions()).await?;
+
     let replacements = draft.replacements();
     let mut building = None;
     add_topic_changes(session, &draft, &mut rows)?;
     if rows.replaces_topics() {
         // Their input exists only after the commit, so they are built then.
+        refuse_rebuilt_appends(session, &draft)?;
         refuse_loss(session, &replacements).await?;
     } else if !replacements.is_empty() {
         let building = building.insert(build_replacements(session, replacements).await?);
+        stop_appends(session, &draft, building).await?;
         expected = validate::validate(session, &pending, &draft)?;
         expected.extend(building.expected());
         draft
@@ -278,6 +283,7 @@ async fn write_changes(
     if !rows.is_empty() {
         commit_rows(session, rows, Some(command)).await?;
         building.iter_mut().for_each(|building| building.replacements.clear());
+        wait_for_handovers(session, &draft).await;
         return Ok(());
     }
 
@@ -292,6 +298,7 @@ async fn write_changes(
     if let Some(building) = &mut building {
         building.replacements.clear();
     }
+    wait_for_handovers(session, &draft).await;
     Ok(())
 }
 

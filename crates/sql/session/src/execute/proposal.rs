@@ -23,7 +23,7 @@ where
         return propose_changes(session, command).await.map(Some);
     }
 
-    let applied = session.shared.shard.propose_until(command, session.settings.stage()).await;
+    let applied = session.writing_shard().propose_until(command, session.settings.stage()).await;
     Ok(applied.map_err(|error| propose(&error))?.map(|applied| (applied.lsn, applied.answer)))
 }
 
@@ -38,7 +38,7 @@ where
 {
     let identity = session.privileges.identity.clone();
     let changes = audited_changes(session, command.clone().into());
-    let shard = session.shared.shard.acknowledging(session.settings.stage());
+    let shard = session.writing_shard().acknowledging(session.settings.stage());
     let recorded = tokio::spawn(async move {
         let applied = shard.propose(command).await;
         let error: Option<&dyn std::fmt::Display> = match &applied {

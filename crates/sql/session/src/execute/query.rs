@@ -19,6 +19,7 @@ use daybook_types::{Lsn, TimestampMs};
 use daybook_view::ViewHandle;
 use futures::TryStreamExt;
 
+use super::advisory_locks::make_calls;
 use super::own_changes::with_own_changes;
 use super::placement::has_moved_input;
 use super::setting::{change_setting, end_settings};
@@ -73,16 +74,22 @@ pub(super) async fn select_planned(
         planned = planned_for_client(session, kind, query, parameters).await?;
     }
 
-    if !planned.sets_config {
+    if !planned.sets_config && planned.lock_columns.is_empty() {
         let (_, (schema, rows)) = rows_of_plan(session, planned, kind, query, parameters, Purpose::Read).await?;
         return Ok(Answer::Rows { schema, rows, tag: RowsTag::Select });
     }
 
-    // The query runs to its end now, so that the settings do not depend on how many rows the client fetches.
+    // The query runs to its end now, so that its effects do not depend on how many rows the client fetches.
     *session.at.setting_changes.lock() = Some(Vec::new());
-    let (_, (schema, rows)) = rows_of_plan(session, planned, kind, query, parameters, Purpose::Read).await?;
-    let batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
+    *session.at.lock_calls.lock() = (!planned.lock_columns.is_empty()).then(Vec::new);
+    let had_snapshot = session.transaction.snapshot.is_some();
+    let (planned, (schema, rows)) = rows_of_plan(session, planned, kind, query, parameters, Purpose::Read).await?;
+    let mut batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
     apply_setting_changes(session)?;
+
+    if !planned.lock_columns.is_empty() {
+        batches = vec![Box::pin(make_calls(session, &planned.lock_columns, &batches, had_snapshot)).await?];
+    }
 
     let rows = RecordBatchStreamAdapter::new(Arc::clone(&schema), futures::stream::iter(batches.into_iter().map(Ok)));
     Ok(Answer::Rows { schema, rows: Box::pin(rows), tag: RowsTag::Select })

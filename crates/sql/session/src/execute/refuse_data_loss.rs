@@ -62,7 +62,7 @@ pub(super) async fn refuse_dropped_loss(
     for view in views {
         let name = view.name.clone();
         let sink = daybook_connector_statements::sink::sink_of_view(&name);
-        if sink.is_some_and(|sink| reads_no_query(sink, &definitions) || session.shared.views.copies_rows(&name)) {
+        if can_be_recreated(&session.shared, &name) {
             continue;
         }
         let Some(cause) = rebuild_loss(&session.shared, &name).await? else { continue };
@@ -82,6 +82,25 @@ pub(super) async fn refuse_dropped_loss(
     tables.into_iter().try_for_each(|table| refuse_dropped_rows(&session.shared, table))
 }
 
+/// What is lost if `dropped` is dropped. Unlike a statement that names it, a project must also ask before it drops a table
+/// with its own topic.
+pub(crate) async fn loss_by_drop(shared: &EngineContext, dropped: &CatalogItem) -> Result<Option<String>, SqlError> {
+    if dropped.shown_kind() == DefinitionKind::Table {
+        let has_only_copy = dropped.is_stored_table() && refuse_dropped_rows(shared, dropped).is_err();
+        return Ok((has_only_copy || dropped.own_topic().is_some()).then(|| "its rows".to_owned()));
+    }
+    if dropped.kind != DefinitionKind::MaterializedView || can_be_recreated(shared, &dropped.name) {
+        return Ok(None);
+    }
+    Ok(rebuild_loss(shared, &dropped.name).await?.map(|cause| format!("a part of its result, because {cause}")))
+}
+
+/// Whether `view` belongs to a sink, and a new sink would write no wrong rows even if records are gone.
+fn can_be_recreated(shared: &EngineContext, view: &str) -> bool {
+    let sink = daybook_connector_statements::sink::sink_of_view(view);
+    sink.is_some_and(|sink| reads_no_query(sink, &shared.definitions()) || shared.views.copies_rows(view))
+}
+
 /// A table that owns its topic is meant to be dropped with its data.
 fn refuse_dropped_rows(shared: &EngineContext, table: &CatalogItem) -> Result<(), SqlError> {
     let shard = &shared.shard;
@@ -98,7 +117,7 @@ fn refuse_dropped_rows(shared: &EngineContext, table: &CatalogItem) -> Result<()
 }
 
 /// Why the log cannot produce the view `name` again, if that is so.
-async fn rebuild_loss(shared: &EngineContext, name: &str) -> Result<Option<String>, SqlError> {
+pub(crate) async fn rebuild_loss(shared: &EngineContext, name: &str) -> Result<Option<String>, SqlError> {
     let views = shared.views.clone();
     let name = name.to_owned();
     let check = move || views.rebuild_loss(&name, &|| check_interruption().is_err());

@@ -6,13 +6,14 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use daybook_auth::{Identity, Limit};
-use daybook_handle::Cut;
+use daybook_auth::{Identity, Limit, RoleLimits};
+use daybook_handle::{Cut, ShardClient};
 use daybook_query::{Extras, QueryContext};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_types::Lsn;
 
 use crate::authorize::privileges::Privileges;
+use crate::context::advisory_locks::AdvisoryLocks;
 use crate::context::client_connection::ClientConnection;
 use crate::context::engine_context::EngineContext;
 use crate::context::internal_relations::named_definition;
@@ -43,6 +44,7 @@ pub(crate) struct SessionState {
     /// Those of the engine, if the session is a client's.
     pub shared_plans: Arc<SharedPlans>,
     pub cursors: Cursors,
+    pub locks: AdvisoryLocks,
     /// The LSN of the last result.
     pub last_lsn: Option<Lsn>,
     /// If a query reads before an earlier write or result of the session, its token must still include that LSN.
@@ -70,12 +72,14 @@ pub(crate) struct RequestState {
 impl SessionState {
     pub fn new(shared: Arc<EngineContext>, identity: Identity, user: &str, database: &str, application: &str) -> Self {
         let settings = Settings::new(daybook_auth::name_in_sql(user), application, shared.options.wait_max)
+            .with_log_min_duration(shared.options.log_min_duration)
             .with_claims(identity.claims());
         let client = ClientConnection::open(&shared, identity.clone(), user, database);
         client.backend.set_application(application);
 
         Self {
             privileges: Privileges::new(identity, Arc::clone(&shared)),
+            locks: AdvisoryLocks::new(shared.shard.clone(), Arc::clone(&client.backend)),
             shared,
             client,
             settings,
@@ -92,6 +96,11 @@ impl SessionState {
         }
     }
 
+    /// The shard for the changes of this session. It refuses them if the session has lost its advisory locks.
+    pub fn writing_shard(&self) -> ShardClient {
+        self.shared.shard.holding(self.locks.holder())
+    }
+
     /// Makes the write at `lsn` visible to later statements.
     pub async fn saw(&mut self, lsn: Lsn) {
         let _ = tokio::time::timeout(self.settings.wait(), self.shared.shard.wait_applied(lsn)).await;
@@ -100,13 +109,22 @@ impl SessionState {
 
     /// How long a statement may run. The setting of the session can only shorten the limit of its user.
     pub fn statement_timeout(&self) -> Option<Duration> {
-        self.settings.statement_timeout().into_iter().chain(self.client.limits().time(Limit::StatementTime)).min()
+        self.statement_timeout_within(&self.client.limits())
+    }
+
+    /// Like [`Self::statement_timeout`], for a caller that has read the limits of the user.
+    pub fn statement_timeout_within(&self, limits: &RoleLimits) -> Option<Duration> {
+        self.settings.statement_timeout().into_iter().chain(limits.time(Limit::StatementTime)).min()
     }
 
     /// The planning context with the timeout of a statement, and the time of its transaction.
     pub fn statement_context(&mut self) -> QueryContext {
         let context = self.context().with_timeout(self.statement_timeout());
-        self.transaction.now_ms.map(|now_ms| context.with_now(now_ms)).unwrap_or(context)
+        self.transaction
+            .now_ms
+            .or_else(daybook_world::time_of_test_ms)
+            .map(|now_ms| context.with_now(now_ms))
+            .unwrap_or(context)
     }
 
     /// Gives the session the rights of its setting `role`, which a rollback can also change.

@@ -70,6 +70,7 @@ pub(crate) fn execute_setting(
             session.settings_changed();
             prepared.clear();
             session.cursors.clear();
+            session.locks.release_of_session();
             remove_temporary(&session.at);
             *session.at.sequences.lock() = Default::default();
             Ok(done("DISCARD ALL"))

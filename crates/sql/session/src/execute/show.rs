@@ -42,14 +42,19 @@ pub(crate) async fn execute_show(session: &mut SessionState, show: &Show) -> Res
         Show::Dump { with_secrets } => {
             Ok(dump::dump(session, *with_secrets).await?.into_iter().map(|line| vec![line]).collect())
         }
+        Show::Project => Ok(dump::dump_project(session).await?.into_iter().map(|line| vec![line]).collect()),
         Show::SourcePosition { source, position } => {
             Ok(vec![vec![map_position(&session.privileges, source, position).await?.to_string()]])
         }
         Show::Columns { schema, name } => show_columns(session, schema.as_deref(), name),
     }?;
+    text_rows(show.columns(), rows)
+}
 
+/// An answer whose columns are all texts.
+pub(crate) fn text_rows(names: &[&'static str], rows: Rows) -> Result<Answer, SqlError> {
     let column = |(at, name): (usize, &&'static str)| (*name, rows.iter().map(|row| Some(row[at].clone())).collect());
-    let (schema, rows) = output::one(output::texts(&Vec::from_iter(show.columns().iter().enumerate().map(column))));
+    let (schema, rows) = output::one(output::texts(&Vec::from_iter(names.iter().enumerate().map(column))));
     Ok(Answer::Rows { schema, rows, tag: RowsTag::Show })
 }
 

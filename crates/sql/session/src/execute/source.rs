@@ -173,12 +173,7 @@ async fn alter_source(session: &mut SessionState, name: &str, alteration: &Alter
         _ => notices = source_control(&session.shared)?.examine(&source, false).await?,
     }
 
-    if let (Some(old), Ok(new)) = (database, DatabaseSource::of(&source)) {
-        notices.extend(new.new_mask_notices(&old, |table| {
-            let topic = old.topic_of(table);
-            session.shared.shard.catalog().topic(&topic).is_some().then_some(topic)
-        }));
-    }
+    notices.extend(new_mask_notices(&session.shared, &before, &source));
 
     let has_secret = matches!(alteration, Alteration::Set(_)) && source.has_stored_secret();
     notices.extend(has_secret.then(|| STORED_SECRET.to_owned()));
@@ -195,6 +190,31 @@ async fn alter_source(session: &mut SessionState, name: &str, alteration: &Alter
         wait_for_promotion(&session.shared, &session.settings, name).await?;
     }
     Ok(notices)
+}
+
+/// Gives an existing source all options of `source`.
+pub(crate) async fn replace_source(
+    session: &mut SessionState,
+    source: &SourceDefinition,
+) -> Result<Vec<String>, SqlError> {
+    let (before, altered) = defined_source(&session.shared, &source.name)?;
+    let uses = uses_of_source(&session.definitions(), source)?;
+    let mut notices = source_control(&session.shared)?.examine(source, false).await?;
+    notices.extend(new_mask_notices(&session.shared, &before, source));
+
+    let name = source.name.clone();
+    let text = source.stored_text(session.shared.options.secret_keys())?;
+    let alter = AlterDefinition { kind: DefinitionKind::Source, name: name.clone(), text, uses };
+    change_source(session, vec![(name, altered)], vec![DefinitionChange::Alter(alter)]).await?;
+    Ok(notices)
+}
+
+fn new_mask_notices(shared: &EngineContext, before: &SourceDefinition, after: &SourceDefinition) -> Notices {
+    let (Ok(old), Ok(new)) = (shared.database_source(before), DatabaseSource::of(after)) else { return Vec::new() };
+    new.new_mask_notices(&old, |table| {
+        let topic = old.topic_of(table);
+        shared.shard.catalog().topic(&topic).is_some().then_some(topic)
+    })
 }
 
 /// Waits as long as the source works, and for `daybook.wait_ms` while it retries.

@@ -36,7 +36,7 @@ pub(crate) async fn create_topic(session: &mut SessionState, topic: &NewTopic) -
     check_configs(&configs, |_| true)?;
 
     let create = CreateTopic { id: TopicId(uuid::Uuid::new_v4()), name, partitions, configs: Vec::from_iter(configs) };
-    let applied = session.shared.shard.propose(create).await.map_err(|error| propose(&error))?;
+    let applied = session.writing_shard().propose(create).await.map_err(|error| propose(&error))?;
     session.saw(applied.lsn).await;
 
     match applied.answer {
@@ -82,14 +82,14 @@ pub(crate) async fn alter_topic(session: &mut SessionState, alter: &AlterTopic) 
         let checked = session.shared.shard.check_conversion(&command).await;
         checked.map_err(|error| SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string()))?;
 
-        let applied = session.shared.shard.propose(command).await;
+        let applied = session.writing_shard().propose(command).await;
         let applied = applied.map_err(|error| propose(&error))?;
         applied.answer.map_err(refused)?;
         session.privileges.identity.audit_change("alter_configs", resource(), None);
         session.saw(applied.lsn).await;
     }
     if let Some(total) = total.filter(|total| *total > topic.partitions) {
-        let applied = session.shared.shard.propose(CreatePartitions { id, total }).await;
+        let applied = session.writing_shard().propose(CreatePartitions { id, total }).await;
         let applied = applied.map_err(|error| propose(&error))?;
         applied.answer.map_err(refused)?;
         session.privileges.identity.audit_change("create_partitions", resource(), None);

@@ -88,6 +88,7 @@ pub(crate) async fn transact(session: &mut SessionState, statement: &Transaction
                 name: name.clone(),
                 pending,
                 inputs,
+                advisory_locks: session.locks.savepoint(),
                 writes,
                 temporary,
                 settings,
@@ -102,11 +103,13 @@ pub(crate) async fn transact(session: &mut SessionState, statement: &Transaction
         TransactionStatement::RollbackTo(name) => {
             let at = session.transaction.savepoint(name)?;
             session.transaction.savepoints.truncate(at + 1);
-            let Savepoint { pending, inputs, writes, temporary, .. } = session.transaction.savepoints[at];
+            let Savepoint { pending, inputs, advisory_locks, writes, temporary, .. } =
+                session.transaction.savepoints[at];
             session.at.writes.lock().as_mut().map_or(Ok(()), |all| all.roll_back(writes))?;
             session.at.temporary.rows.lock().roll_back(temporary);
             take_pending(&session.privileges, &mut session.transaction, &session.at, pending);
             session.transaction.inputs.truncate(inputs);
+            session.locks.roll_back(advisory_locks);
             session.transaction.state = TransactionState::Open;
 
             match session.transaction.savepoints[at].settings.clone() {
@@ -133,6 +136,7 @@ fn set_default_modes(session: &mut SessionState, modes: Modes) -> Result<Answer,
 
 pub(crate) fn roll_back(session: &mut SessionState) {
     discard_work(session);
+    session.locks.end_transaction();
     end_settings(session, false);
     session.request.is_partly_committed = false;
 }

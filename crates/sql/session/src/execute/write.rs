@@ -1,5 +1,6 @@
 //! Statements that write rows (`docs/reference/sql/writing.md`). Each runs in a transaction, which is implicit unless BEGIN came first.
 
+mod add_primary_key;
 mod alter_table;
 mod append_only;
 mod begin;

@@ -1,6 +1,8 @@
 //! Session functions: settings, identity, and the functions that clients call in catalog queries.
 
+pub(crate) mod advisory_locks;
 mod has_privilege;
+mod reset_statements;
 pub(crate) mod sequences;
 pub(crate) mod set_config;
 pub(crate) mod signal_backend;
@@ -23,6 +25,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_query::{SqlError, with_public_schema};
 use daybook_text::{PUBLIC, TEMPORARY, parse_name, quoted, sqlstate};
 
+use crate::context::advisory_locks::LockAction;
 use crate::context::settings::refuse_show_only;
 use crate::plan::catalog::pg::{
     Oids, Roles, catalog_oid, check_definition, default_acl, description, index_definition, pg_type, schema_oid,
@@ -38,6 +41,7 @@ enum Kind {
     Setting(BTreeMap<String, String>),
     SetConfig(Arc<SessionNames>),
     Sequence(Arc<SessionNames>),
+    AdvisoryLock(Arc<SessionNames>, LockAction),
     FormatType,
     /// Its first argument, because the catalog has expressions as text.
     Expression,
@@ -110,7 +114,12 @@ pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<Sca
     for (name, arguments, returns) in sequences::FUNCTIONS {
         functions.push(function(name, arguments, returns, Kind::Sequence(Arc::clone(names))));
     }
+    for (name, action) in advisory_locks::FUNCTIONS {
+        let (arguments, returns) = advisory_locks::signature(action);
+        functions.push(function(name, arguments, returns, Kind::AdvisoryLock(Arc::clone(names), action)));
+    }
     functions.extend(signal_backend::functions(names));
+    functions.push(reset_statements::function(names));
     let none = ScalarValue::Utf8(None);
     for (name, arguments) in NO_TEXT {
         functions.push(function(name, arguments, DataType::Utf8, Kind::Value(none.clone())));
@@ -158,7 +167,7 @@ const SIZES: &[(&str, &[usize])] = &[
 fn function(name: &'static str, arguments: &[usize], returns: DataType, kind: Kind) -> Arc<ScalarUDF> {
     let signature = |count: &usize| if *count == 0 { TypeSignature::Nullary } else { TypeSignature::Any(*count) };
     // A volatile function is not called during planning.
-    let is_volatile = matches!(kind, Kind::SetConfig(_) | Kind::Sequence(_));
+    let is_volatile = matches!(kind, Kind::SetConfig(_) | Kind::Sequence(_) | Kind::AdvisoryLock(..));
     let volatility = if is_volatile { Volatility::Volatile } else { Volatility::Stable };
     let signature = Signature::one_of(arguments.iter().map(signature).collect(), volatility);
     Arc::new(ScalarUDF::new_from_impl(SessionFunction { name, signature, returns, kind }))
@@ -221,6 +230,7 @@ impl ScalarUDFImpl for SessionFunction {
             Kind::Value(value) => return Ok(ColumnarValue::Scalar(value.clone())),
             Kind::SetConfig(names) => set_config::call(names, &args)?,
             Kind::Sequence(names) => sequences::call(&names.now(), self.name, &args).map_err(external)?,
+            Kind::AdvisoryLock(names, action) => return advisory_locks::call(names, self.name, *action, &args),
             Kind::Setting(values) => {
                 let names = array(0, &DataType::Utf8)?;
                 names.as_string::<i32>().iter().flatten().try_for_each(refuse_show_only).map_err(external)?;

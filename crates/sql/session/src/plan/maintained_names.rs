@@ -8,7 +8,7 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{Expr, Function};
 use daybook_query::{CreateFunction, Finality, Named, Names, SqlError, Versions};
 use daybook_text::{PresentColumn, stored_name};
-use daybook_value::{EnumName, EnumOrder, EnumType};
+use daybook_value::{EnumName, EnumOrder, EnumType, Locale};
 
 use crate::authorize::row_security::RowAccess;
 use crate::plan::names::SessionNames;
@@ -56,6 +56,10 @@ impl Names for MaintainedNames {
 
     fn enum_order(&self, name: &EnumName) -> Option<EnumOrder> {
         self.view.enum_order(name)
+    }
+
+    fn default_locale(&self, table: &dyn TableProvider) -> Option<Locale> {
+        self.view.default_locale(table)
     }
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {

@@ -15,7 +15,7 @@ use daybook_query::{
 use daybook_sql_catalog::{CatalogItem, RefreshStatus, SqlCatalog, UNCOMMITTED, has_row_security};
 use daybook_table::{Relation, watermark_id};
 use daybook_text::{PresentColumn, SYSTEM_SCHEMAS, quoted, sqlstate};
-use daybook_value::{EnumName, EnumOrder, EnumType};
+use daybook_value::{EnumName, EnumOrder, EnumType, Locale};
 use daybook_view::{TableHandle, ViewHandle};
 use parking_lot::Mutex;
 
@@ -377,6 +377,14 @@ impl Names for SessionNames {
 
     fn enum_order(&self, name: &EnumName) -> Option<EnumOrder> {
         self.definitions.enum_order(name)
+    }
+
+    fn default_locale(&self, table: &dyn TableProvider) -> Option<Locale> {
+        if let Some(scan) = table.downcast_ref::<ViewScan>() {
+            return self.definitions.default_locale(&scan.view.name());
+        }
+        let Relation::Table { definition, .. } = &*table.downcast_ref::<TopicScan>()?.relation else { return None };
+        self.definitions.default_locale(&definition.name)
     }
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {

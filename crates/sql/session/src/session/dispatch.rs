@@ -52,6 +52,7 @@ impl Session {
             Kind::Explain { .. } | Kind::ExplainView(_) => texts(&["QUERY PLAN"]),
             Kind::Setting(SettingStatement::Show(name)) => texts(&[setting::shown_name(name)]),
             Kind::Show(show) => texts(show.columns()),
+            Kind::Project(_) => texts(&crate::execute::project::changes::COLUMNS),
             Kind::Setting(SettingStatement::ShowAll) => texts(&["name", "setting", "description"]),
             Kind::Cursor(CursorStatement::Fetch { name, moves_only: false, .. }) => {
                 Described { parameters: vec![], schema: Some(self.state.cursors.get(name)?.schema()) }
@@ -146,6 +147,7 @@ impl Session {
             Kind::Setting(setting) => setting::execute_setting(state, &mut self.prepared, setting),
             Kind::Transaction(transaction) => transaction::transact(state, transaction).await,
             Kind::Cursor(cursor) => Box::pin(self.cursor_statement(&statement.text, cursor, parameters)).await,
+            Kind::Project(project) => Box::pin(self.apply_project(project)).await,
             Kind::Prepare { name, statement } => self.prepared.prepare(name, statement),
             Kind::Execute { name, arguments } => Box::pin(self.execute_prepared(name, arguments.as_ref())).await,
             Kind::Nothing { tag } => Ok(done(tag)),

@@ -150,6 +150,7 @@ impl Sql {
         let name = written_name(self.shared.definitions().split_name(&view.name));
         let statements = session.parse(&format!("REFRESH MATERIALIZED VIEW {name}"))?;
         let running = session.start_statement(&statements[0])?;
+        session.measure(&running, &statements[0]);
         statement.get_or_init(|| running.account.clone());
         let work = Work::Refresh { view: view.id, writes_all_rows };
         running.run(pin!(execute_write(&mut session.state, work))).await.map(drop)

@@ -5,12 +5,14 @@
 //! which are then committed before them.
 
 use std::pin::pin;
+use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
-use daybook_statement::{Effect, Kind, Modes, Statement, TransactionStatement};
+use daybook_statement::{Effect, Kind, Modes, Normalized, Statement, TransactionStatement};
 use daybook_text::sqlstate;
 
+use crate::context::statement_statistics::Category;
 use crate::context::transaction_state::TransactionState;
 use crate::execute::answer::Answer;
 use crate::execute::transaction::lifecycle::{begin_implicit, refuse_in_read_only};
@@ -58,7 +60,10 @@ impl Session {
             return Ok(());
         }
 
-        let committed = self.start_work("COMMIT".into()).run(pin!(commit_implicit(&mut self.state))).await;
+        let running = self.start_work("COMMIT".into(), &self.limits());
+        self.measure_as(&running, Arc::new(Normalized::new("COMMIT".to_owned())), Category::Transaction);
+        let committed = running.run(pin!(commit_implicit(&mut self.state))).await;
+        self.state.locks.confirm_release().await;
         committed.map_err(|error| self.fail_with(error))
     }
 
@@ -98,6 +103,10 @@ impl Session {
         }
         self.state.transaction.has_run_query |=
             effect != Effect::Session && self.state.transaction.state == TransactionState::Open;
+
+        if !matches!(&*statement.kind, Kind::Alter(_)) {
+            self.state.transaction.created_table = None;
+        }
 
         let answer = self.execute_resolved(statement, parameters).await?;
         if self.state.transaction.is_implicit {

@@ -39,6 +39,7 @@ use crate::execute::query::planned_rows;
 use crate::execute::subscription::event::{LiveEvent, Reporting};
 use crate::execute::write::reads::reads_of_views;
 use crate::read::choose_read_lsn::{token_lsn, without_offsets};
+use crate::read::slow_input::explain_wait;
 use crate::session::Session;
 use crate::session::engine::Sql;
 
@@ -263,7 +264,9 @@ impl Call {
         is_for_write: bool,
     ) -> Result<(), SqlError> {
         let running = session.start_statement(statement)?;
-        let (answer, reads) = running.run(pin!(execute(session, statement, parameters, is_for_write))).await?;
+        let executed = running.run(pin!(execute(session, statement, parameters, is_for_write))).await;
+        let (answer, reads) =
+            executed.map_err(|error| explain_wait(error, &session.state.at, || session.state.names()))?;
         let Answer::Rows { schema, mut rows, .. } = answer.continuing(running, Some(session.backend())) else {
             return Err(unexpected());
         };

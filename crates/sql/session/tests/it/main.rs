@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod activity;
+mod advisory_locks;
 mod busy_producers;
 mod catalog;
 mod changing_views;
@@ -36,6 +37,7 @@ mod search_path;
 mod sessions;
 mod shared_plans;
 mod spilling;
+mod statement_statistics;
 mod stored_chunks;
 mod stored_tables;
 mod subscriptions;

@@ -14,7 +14,8 @@ use daybook_sql_catalog::{
 };
 use daybook_text::{PUBLIC, quote_identifier, written_name};
 
-use super::{Dump, literal};
+use super::project::variable_of;
+use super::{Dump, literal, object_in_sql, sql_name};
 use crate::execute::write::create_table::first_configs;
 
 impl Dump<'_> {
@@ -57,7 +58,7 @@ impl Dump<'_> {
             _ => self.definitions.shown(item, kinds),
         };
         self.statement(&text);
-        if item.shown_kind() == DefinitionKind::Table {
+        if item.shown_kind() == DefinitionKind::Table && !self.is_project {
             self.topic_changes(item)?;
         }
         Ok(true)
@@ -100,13 +101,14 @@ impl Dump<'_> {
         Ok(())
     }
 
-    /// A sink with an owner starts only when it has the rights of that owner.
-    pub(super) fn sink(&mut self, item: &CatalogItem) -> Result<(), SqlError> {
+    /// A sink with an owner starts only when it has the rights of that owner. Returns false if it is omitted.
+    pub(super) fn sink(&mut self, item: &CatalogItem) -> Result<bool, SqlError> {
         if self.omits_invalid(item) {
-            return Ok(());
+            return Ok(false);
         }
         let sink = self.definitions.spelled_sink(item.sink()?);
-        let waits = item.owner.is_some() && !sink.paused;
+        // A project sets the owner in the same transaction.
+        let waits = item.owner.is_some() && !sink.paused && !self.is_project;
         let options = self.options(item, &sink.options);
 
         self.statement(&SinkDefinition { options, paused: sink.paused || waits, ..sink }.statement());
@@ -115,7 +117,7 @@ impl Dump<'_> {
         if waits {
             self.statement(&format!("ALTER {} RESUME", self.object(item)));
         }
-        Ok(())
+        Ok(true)
     }
 
     /// A view or a sink that needs a dropped column cannot be created, so it becomes a comment. Returns whether it has.
@@ -198,7 +200,7 @@ impl Dump<'_> {
 
             let sequences = self.session.shared.shard.sequences(item.id);
             for column in &item.table()?.columns {
-                if let Some(position) = sequences.get(&column.id.to_string()) {
+                if let Some(position) = sequences.get(&column.id.to_string()).filter(|_| !self.is_project) {
                     let sequence = format!("pg_get_serial_sequence({}, {})", literal(&name), literal(&column.name));
                     self.statement(&format!("SELECT setval({sequence}, {}, {})", position.value, position.is_called));
                 }
@@ -236,17 +238,11 @@ impl Dump<'_> {
 
     /// The kind and the name, as `ALTER` and `COMMENT ON` have them.
     pub(super) fn object(&self, item: &CatalogItem) -> String {
-        format!("{} {}", item.shown_kind().to_string().to_uppercase(), self.name_of(item))
+        object_in_sql(self.definitions, item)
     }
 
     pub(super) fn name_of(&self, item: &CatalogItem) -> String {
-        let qualified = |name: &str| written_name(self.definitions.split_name(name));
-        match (item.kind, item.as_policy()) {
-            (_, Some((relation, policy))) => format!("{} ON {}", quote_identifier(policy), qualified(relation)),
-            (DefinitionKind::Function, _) => qualified(item.name.strip_suffix("()").unwrap_or(&item.name)),
-            (kind, _) if kind.is_relation() => qualified(&item.name),
-            _ => quote_identifier(item.shown_name()),
-        }
+        sql_name(self.definitions, item)
     }
 
     /// A table that no source fills any more becomes an ordinary table over its topic.
@@ -283,6 +279,15 @@ impl Dump<'_> {
     /// The options of a connection, a source or a sink as the dump has them. Notes the secrets that they name.
     fn options(&mut self, item: &CatalogItem, options: &Options) -> Options {
         let prefix = format!("{}.{}.", item.kind, item.shown_name());
+        if self.is_project {
+            let plain = secrets_in_files(options, &prefix);
+            let written = |(name, value): (&String, &String)| match plain.get(name) {
+                Some(_) => (name.clone(), value.clone()),
+                None => (name.clone(), format!("${{{}}}", variable_of(item, name))),
+            };
+            return options.iter().map(written).collect();
+        }
+
         let decrypted = self.with_secrets.then(|| self.session.shared.options.secret_keys().decrypt(options));
         let options = match decrypted {
             Some(Ok(decrypted)) => decrypted,

@@ -79,7 +79,8 @@ impl Dump<'_> {
 
     /// The administrator who restores the dump would otherwise own the definitions of the server.
     pub(super) fn owner(&mut self, item: &CatalogItem) {
-        let server = (item.name != PUBLIC_SCHEMA && self.session.shared.access.has_identities()).then_some(OWNER_NAME);
+        let has_users = self.session.shared.access.has_identities() && !self.is_project;
+        let server = (item.name != PUBLIC_SCHEMA && has_users).then_some(OWNER_NAME);
         if let Some(owner) = item.owner.as_deref().or(server) {
             self.statement(&format!("ALTER {} OWNER TO {}", self.object(item), quote_identifier(owner)));
         }

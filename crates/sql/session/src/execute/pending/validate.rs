@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind, DropDefinition};
+use daybook_connector_statements::sink::sink_of_view;
 use daybook_query::SqlError;
 use daybook_sql_catalog::{SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
@@ -41,6 +42,9 @@ pub(super) fn validate(
             | DefinitionChange::Alter(AlterDefinition { text, uses, .. }) => {
                 text_bytes += uses.iter().chain([text]).map(String::len).sum::<usize>();
             }
+            // `authorize_changes` has checked the right for the sink, and its view goes with it.
+            DefinitionChange::Drop(drop)
+                if !drop.cascade && (drop.kind == DefinitionKind::Sink || sink_of_view(&drop.name).is_some()) => {}
             // Before COMMIT, other users can have added dependent views.
             DefinitionChange::Drop(drop) => {
                 privileges.authorize_drop(&trial, &drop.name, drop.cascade)?;
@@ -85,6 +89,22 @@ fn authorize_changes(session: &SessionState, pending: &[Pending]) -> Result<(), 
         }
 
         match change {
+            Change::Create(CreateDefinition { name, .. }) | Change::Alter(AlterDefinition { name, .. })
+                if sink_of_view(name).is_some() => {}
+            Change::Create(CreateDefinition { kind: DefinitionKind::Sink, name, .. }) => {
+                privileges.authorize(Operation::Create, Resource::sink(name))?
+            }
+            Change::Alter(AlterDefinition { kind: DefinitionKind::Sink, name, .. }) => {
+                privileges.authorize(Operation::Alter, Resource::sink(name))?
+            }
+            Change::DropAll(drops) => {
+                let sinks = drops.iter().filter(|drop| drop.kind == DefinitionKind::Sink && !drop.cascade);
+                for sink in sinks.filter_map(|drop| privileges.definition(&drop.name)) {
+                    if !privileges.permits_on(Operation::Delete, &sink) {
+                        privileges.authorize(Operation::Delete, Resource::sink(&sink.name))?;
+                    }
+                }
+            }
             Change::Create(CreateDefinition { name, .. }) | Change::Rename { to: name, .. } => {
                 authorize(Operation::Create, name)?;
                 // The views of other users then read the new definition.
@@ -106,7 +126,7 @@ fn authorize_changes(session: &SessionState, pending: &[Pending]) -> Result<(), 
                     }
                 }
             }
-            Change::Drop(_) | Change::DropAll(_) | Change::Truncate { .. } | Change::AllowRemovals { .. } => {}
+            Change::Drop(_) | Change::Truncate { .. } | Change::AllowRemovals { .. } => {}
         }
     }
     Ok(())

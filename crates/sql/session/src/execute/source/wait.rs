@@ -58,7 +58,7 @@ pub(super) enum Obstacle {
 }
 
 /// `WAIT FOR SOURCE`. It waits for all copies, but only counts the stopped tables.
-pub(super) async fn wait_for_database(
+pub(crate) async fn wait_for_database(
     session: &mut SessionState,
     name: &str,
     limit: Duration,

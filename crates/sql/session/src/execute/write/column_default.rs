@@ -103,7 +103,8 @@ pub(super) async fn default_value(
         Arc::new(StringArray::from(vec![text]))
     } else {
         let query = Query::new(QueryStatement::of(query_of(default, table)?));
-        Arc::clone(collect_part(session, &query, &[], 1).await?.column(0))
+        let row = collect_part(session, &query, &[], 1).await?;
+        super::rows::for_column(row.column(0), row.schema_ref().field(0), column)
     };
     Ok(assign(&value, column, Zone::named(session.settings.time_zone()))?)
 }

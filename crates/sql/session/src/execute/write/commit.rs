@@ -17,6 +17,7 @@ use crate::execute::pending::{commit_changes, defer_counters};
 use crate::execute::proposal::wait_for_view;
 use crate::execute::session_state::SessionState;
 use crate::execute::setting::end_settings;
+use crate::execute::sink::create::refuse_cascade_to_sinks;
 use crate::execute::transaction::lifecycle::discard_work;
 
 pub(crate) async fn commit_implicit(session: &mut SessionState) -> Result<(), SqlError> {
@@ -26,6 +27,7 @@ pub(crate) async fn commit_implicit(session: &mut SessionState) -> Result<(), Sq
 /// The transaction ends even if this fails. [`crate::Session::fail`] then restores the settings.
 pub(crate) async fn commit(session: &mut SessionState) -> Result<(), SqlError> {
     commit_work(session).await?;
+    session.locks.end_transaction();
     end_settings(session, true);
     session.request.is_partly_committed = false;
     Ok(())
@@ -34,7 +36,10 @@ pub(crate) async fn commit(session: &mut SessionState) -> Result<(), SqlError> {
 /// Commits and ends the transaction, but leaves its settings in effect.
 pub(crate) async fn commit_work(session: &mut SessionState) -> Result<(), SqlError> {
     let new_views = views_to_await(&session.settings, &session.transaction, &session.definitions());
-    let authorized = authorize_commit(session);
+    let mut authorized = authorize_commit(session);
+    if session.transaction.is_in_block() {
+        authorized = authorized.and_then(|()| refuse_cascade_to_sinks(session));
+    }
     let grants = std::mem::take(&mut session.transaction.grants);
     let counters = defer_counters(session);
     let pending = take_pending(&session.privileges, &mut session.transaction, &session.at, 0);

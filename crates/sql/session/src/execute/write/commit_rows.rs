@@ -56,7 +56,7 @@ pub(crate) async fn commit_rows(
     audited.extend(rows.created.iter().map(|name| AuditedChange::new("create_topic", name.clone())));
     let (_waiting, abandoned) = tokio::sync::oneshot::channel();
     let commit = Commit {
-        shard: session.shared.shard.acknowledging(session.settings.stage()),
+        shard: session.writing_shard().acknowledging(session.settings.stage()),
         snapshot: rows.snapshot.unwrap_or_else(Cut::empty),
         definitions,
         tables: unchanged_constraints(&session.shared, &rows.tables)?,

@@ -9,7 +9,7 @@ use daybook_query::SqlError;
 use daybook_sql_catalog::{Commented, stored_text};
 use daybook_statement::write::{InsertSource, OnConflict, Write, WriteAction};
 use daybook_statement::{NewTable, TableForm, TableOfQuery};
-use daybook_table::write::{ROW_BYTES_MAX, assign, type_name};
+use daybook_table::write::{ROW_BYTES_MAX, Writes, assign, type_name};
 use daybook_table::{CreateTable, OwnTopic, TableDefinition};
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::{TopicId, TopicName};
@@ -34,6 +34,7 @@ use crate::execute::create_and_drop::{
     create_definition, notice_of_kept_rows, row_option_changes, skipped, with_schemas,
 };
 use crate::execute::definition_inputs::authorize_inputs;
+use crate::execute::open_transaction::CreatedTable;
 use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::draft::current_draft;
 use crate::execute::pending::{change_definition, extend_last_change};
@@ -59,6 +60,8 @@ pub(super) async fn create_table_and_topic(
     }
 
     let TableForm::Result(TableOfQuery { head, names, clauses, query, has_data }) = form else {
+        let earlier_changes = session.transaction.pending.len();
+        let writes = session.at.writes.lock().as_ref().map(Writes::savepoint).unwrap_or_default();
         let (statement, comments, copied) = match form {
             TableForm::Like(like) => table_like(session, like)?,
             _ => (CreateTable::parse(text)?, Vec::new(), Vec::new()),
@@ -81,6 +84,11 @@ pub(super) async fn create_table_and_topic(
                 changes.extend(Commented::Column(&column).changes(&item, Some(text)));
             }
             change_definition(session, Change::Annotate(changes)).await?.map_err(|error| refusal(&error))?;
+        }
+        if !matches!(form, TableForm::Like(_)) && !is_temporary(name) {
+            let changes = earlier_changes..session.transaction.pending.len();
+            let created = CreatedTable { text: text.to_owned(), table: table.clone(), changes, writes };
+            session.transaction.created_table = Some(Box::new(created));
         }
         return Ok(done(TAG));
     };
@@ -108,6 +116,8 @@ fn columns_of(session: &mut SessionState, query: &Query, names: &[String]) -> Re
     let columns = planned.schema.fields().iter().enumerate().map(|(at, field)| {
         // The precision that the planner has derived must not limit later rows.
         let kind: String = type_name(field).split(['(', ')']).step_by(2).collect();
+        let is_varchar = kind == "text" && field.metadata().contains_key(daybook_value::VARCHAR_KEY);
+        let kind = if is_varchar { "varchar".to_owned() } else { kind };
         (names.get(at).unwrap_or(field.name()).clone(), kind + &daybook_value::Locale::clause_of(field))
     });
     Ok(columns.collect())

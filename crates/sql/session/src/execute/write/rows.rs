@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, StringArray, StringBuilder};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray, StringBuilder};
+use datafusion::arrow::datatypes::Field;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;
-use daybook_query::{SqlError, check_interruption, to_sql_error};
+use daybook_query::{SqlError, check_interruption, is_char_field, to_sql_error};
 use daybook_statement::write::{ConflictAction, Write};
-use daybook_table::RecordEncoder;
 use daybook_table::write::{Encoded, KeySet, RowError, assign, assigned_text};
+use daybook_table::{Column, RecordEncoder};
 use daybook_text::is_temporary;
 use daybook_types::TimestampMs;
-use daybook_value::Zone;
+use daybook_value::{Comparison, Zone};
 use futures::TryStreamExt;
 
 use super::begin::write_snapshot;
@@ -168,7 +169,10 @@ pub(super) async fn insert_result(
 
     let columns = Vec::from_iter(value_indexes.iter().map(|value_index| columns[*value_index]));
     while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
-        let values = Vec::from_iter(value_indexes.iter().map(|value_index| Arc::clone(batch.column(*value_index))));
+        let value = |(index, at): (&usize, &usize)| {
+            for_column(batch.column(*index), schema.field(*index), &run.plan.table.definition.columns[*at])
+        };
+        let values = Vec::from_iter(value_indexes.iter().zip(&columns).map(value));
         insert_columns(session, run, &columns, &values, batch.num_rows()).await?;
     }
     Ok(())
@@ -182,7 +186,8 @@ async fn insert_values(
 ) -> Result<(), SqlError> {
     let mut computed = Vec::new();
     for query in queries {
-        computed.extend_from_slice(collect_part(session, query, &run.parameters, 1).await?.columns());
+        let row = collect_part(session, query, &run.parameters, 1).await?;
+        computed.extend(row.columns().iter().cloned().zip(row.schema_ref().fields().iter().cloned()));
     }
 
     let plan = Arc::clone(&run.plan);
@@ -206,7 +211,10 @@ async fn insert_values(
                     defaults.slice(used - 1, 1)
                 }
                 Operand::Parameter(index) => run.parameter(*index, 1)?,
-                Operand::Computed(index) => Arc::clone(&computed[*index]),
+                Operand::Computed(index) => {
+                    let (value, field) = &computed[*index];
+                    for_column(value, field, &plan.table.definition.columns[*at])
+                }
             };
             texts.extend(&assigned_text(&value, &plan.table.definition.columns[*at], run.zone)?);
         }
@@ -258,8 +266,18 @@ pub(super) async fn default_values(
         ColumnDefault::Query(_) if count == 0 => Ok(repeated(None, 0)),
         ColumnDefault::Query(query) => {
             run.scope.set(|written| written.defaults = count);
-            Ok(Arc::clone(collect_part(session, query, &[], count).await?.column(0)))
+            let rows = collect_part(session, query, &[], count).await?;
+            Ok(for_column(rows.column(0), rows.schema_ref().field(0), &run.plan.table.definition.columns[at]))
         }
+    }
+}
+
+/// The `values` of the column `from` of a result, for `column`. A `char(n)` loses its padding unless `column` is one too.
+pub(super) fn for_column(values: &ArrayRef, from: &Field, column: &Column) -> ArrayRef {
+    let is_trimmed = is_char_field(from) && column.comparison != Some(Comparison::Char);
+    match values.as_string_opt::<i32>().filter(|_| is_trimmed) {
+        Some(texts) => Arc::new(StringArray::from_iter(texts.iter().map(|text| Some(text?.trim_end_matches(' '))))),
+        None => Arc::clone(values),
     }
 }
 
@@ -325,7 +343,7 @@ async fn change_rows(
     session: &mut SessionState,
     run: &mut Run,
     changes: &Changes,
-    (_, mut rows): Rows,
+    (schema, mut rows): Rows,
 ) -> Result<(), SqlError> {
     let table = Arc::clone(&run.plan.table);
     if !table.definition.has_removals() {
@@ -351,7 +369,9 @@ async fn change_rows(
                 Operand::Default => default_values(session, run, *at, count).await?,
                 Operand::Constant(text) => repeated(text.as_deref(), count),
                 Operand::Parameter(index) => run.parameter(*index, count)?,
-                Operand::Computed(index) => Arc::clone(batch.column(*index)),
+                Operand::Computed(index) => {
+                    for_column(batch.column(*index), schema.field(*index), &table.definition.columns[*at])
+                }
             };
             values[*at] = assign(&assigned, &table.definition.columns[*at], run.zone)?;
         }

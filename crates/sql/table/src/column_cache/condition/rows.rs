@@ -4,9 +4,9 @@
 //! values, such as `name = 'purchase'`, is then tested once for each value of its dictionary. After that, one rare condition is
 //! tested for each remaining row.
 
-use datafusion::arrow::array::{Array, AsArray, BooleanBufferBuilder};
+use datafusion::arrow::array::{Array, ArrowPrimitiveType, AsArray, BooleanBufferBuilder};
 use datafusion::arrow::buffer::BooleanBuffer;
-use datafusion::arrow::datatypes::Int32Type;
+use datafusion::arrow::datatypes::{DataType, Int32Type, Int64Type};
 
 use super::{Condition, KeyRange, Ranges, is_point};
 use crate::column_cache::key::{Key, for_each_key};
@@ -18,11 +18,17 @@ use crate::column_cache::{CacheError, Chunk};
 const SELECTED_SHARE_MAX: f64 = 0.01;
 /// The dictionary is tested again for each batch, so it must be much shorter than one.
 const DICTIONARY_VALUES_MAX: usize = 512;
-/// With this many bits for each value, a [`PointFilter`] passes about 2 % of the other values.
-const FILTER_BITS_PER_POINT: usize = 64;
+/// With this many bits for each value, a [`PointFilter`] passes less than 1 % of the other values.
+const FILTER_BITS_PER_POINT: usize = 128;
+/// 2^64 divided by the golden ratio. The high bits of its products spread consecutive numbers evenly (Fibonacci hashing).
+const HASH_FACTOR: u64 = 0x9E37_79B9_7F4A_7C15;
 
 /// Spares most rows the search in a long list of values.
-struct PointFilter(BooleanBuffer);
+struct PointFilter {
+    words: Vec<u64>,
+    /// Reduces a hash to the position of a bit.
+    shift: u32,
+}
 
 /// A bit for each row of the chunk that is set if the row can satisfy all `conditions`. `None` if that omits too few rows.
 pub(crate) fn select(conditions: &[&Condition], chunk: &Chunk) -> Result<Option<BooleanBuffer>, CacheError> {
@@ -105,15 +111,23 @@ impl Ranges {
         let passes = |key: Key<'_>| match (ranges, &filter) {
             _ if matches!(key, Key::NaN) => true,
             ([(from, to)], _) => *from <= key && key <= *to,
-            (_, Some(filter)) if !filter.may_contain(&key) => false,
+            (_, Some(filter)) if !filter.may_contain(hash_of(&key)) => false,
             _ => contains(ranges, &key),
         };
 
         let mut passing = BooleanBufferBuilder::new(chunk.rows());
         for batch in chunk.read_rows(&[self.column], rows.clone())? {
-            let test = |key: Option<Key<'_>>| passing.append(key.map_or(self.includes_null, passes));
-            let has_keys = for_each_key(batch?.column(0).as_ref(), test);
-            assert!(has_keys, "ranges are made only for columns with keys");
+            let batch = batch?;
+            let values = batch.column(0).as_ref();
+            match (values.data_type(), filter.as_ref().filter(|_| !self.includes_null)) {
+                (DataType::Int32, Some(filter)) => passing.append_buffer(&filter.find::<Int32Type>(values, ranges)),
+                (DataType::Int64, Some(filter)) => passing.append_buffer(&filter.find::<Int64Type>(values, ranges)),
+                _ => {
+                    let test = |key: Option<Key<'_>>| passing.append(key.map_or(self.includes_null, passes));
+                    let has_keys = for_each_key(values, test);
+                    assert!(has_keys, "ranges are made only for columns with keys");
+                }
+            }
         }
         Ok(among(rows, passing.finish()))
     }
@@ -161,14 +175,50 @@ impl PointFilter {
             return None;
         }
 
-        let length = (ranges.len() * FILTER_BITS_PER_POINT).next_power_of_two();
-        let mut bits = BooleanBufferBuilder::new(length);
-        bits.append_n(length, false);
-        ranges.iter().for_each(|(key, _)| bits.set_bit(key.hash() as usize & (length - 1), true));
-        Some(Self(bits.finish()))
+        let bits = (ranges.len().max(1) * FILTER_BITS_PER_POINT).next_power_of_two();
+        let mut filter = Self { words: vec![0; bits / 64], shift: u64::BITS - bits.ilog2() };
+        for (key, _) in ranges {
+            let bit = hash_of(key) >> filter.shift;
+            filter.words[bit as usize / 64] |= 1 << (bit % 64);
+        }
+        Some(filter)
     }
 
-    fn may_contain(&self, key: &Key<'_>) -> bool {
-        self.0.value(key.hash() as usize & (self.0.len() - 1))
+    /// For each integer in `values`, whether it is one of the `points` from which the filter was made. Most keys of joins are
+    /// integers, and this loop is several times as fast as one that makes a [`Key`] for each row.
+    fn find<T: ArrowPrimitiveType<Native: Into<i128>>>(
+        &self,
+        values: &dyn Array,
+        points: &[KeyRange],
+    ) -> BooleanBuffer {
+        let numbers: &[T::Native] = values.as_primitive::<T>().values();
+        let mut found = BooleanBufferBuilder::new(numbers.len());
+        found.append_n(numbers.len(), false);
+        for (row, number) in numbers.iter().enumerate() {
+            let number: i128 = (*number).into();
+            if self.may_contain(hash_of_number(number))
+                && values.is_valid(row)
+                && contains(points, &Key::Number(number))
+            {
+                found.set_bit(row, true);
+            }
+        }
+        found.finish()
     }
+
+    #[inline]
+    fn may_contain(&self, hash: u64) -> bool {
+        let bit = hash >> self.shift;
+        self.words[bit as usize / 64] & (1 << (bit % 64)) != 0
+    }
+}
+
+/// The hash for a [`PointFilter`]. For a number, it is cheaper than the one in the stored Bloom filters.
+fn hash_of(key: &Key<'_>) -> u64 {
+    if let Key::Number(number) = key { hash_of_number(*number) } else { key.hash() }
+}
+
+#[inline]
+fn hash_of_number(number: i128) -> u64 {
+    (number as u64).wrapping_mul(HASH_FACTOR)
 }

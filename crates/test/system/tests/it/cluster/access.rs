@@ -56,8 +56,7 @@ fn users_survive_a_crash_and_no_output_contains_their_secrets() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     let config = dir.path().join("daybook.toml");
-    let source = "[source.shop]\nconnection = 'postgresql://u:s3cret-source@127.0.0.1:1/shop'\ntables = 'public.*'";
-    std::fs::write(&config, format!("security.admin_password = 's3cret-admin'\n{source}")).unwrap();
+    std::fs::write(&config, "security.admin_password = 's3cret-admin'").unwrap();
     let launch = launch(&data).set("config", config.to_str().unwrap()).set("log.level", "debug");
     let data = data.display();
     let server = launch.start().unwrap();
@@ -83,12 +82,10 @@ fn users_survive_a_crash_and_no_output_contains_their_secrets() {
     assert_eq!(ask(ADMIN, "acl list carol").unwrap().matches("User:carol").count(), 3);
     assert_fails(ask(ADMIN, "user delete admin"), "last administrator");
     assert_fails(ask("--user bob --password s3cret-wrong", "token list"), "not valid");
-    shown += &run(
-        Some(&server),
-        &format!("sql {ADMIN}"),
-        "SELECT * FROM daybook.definitions; SELECT * FROM daybook.sources;",
-    )
-    .unwrap();
+    let statements =
+        "CREATE CONNECTION shop TO POSTGRES (connection = 'postgresql://u:s3cret-source@127.0.0.1:1/shop');
+        SELECT * FROM daybook.definitions;";
+    shown += &run(Some(&server), &format!("sql {ADMIN}"), statements).unwrap();
     let metrics = http_client().get(format!("http://{}/metrics", server.http()));
     let bearer = ask(ADMIN, "token create admin").unwrap();
     shown += &String::from_utf8(wait(fetch(metrics.bearer_auth(bearer), usize::MAX)).unwrap()).unwrap();

@@ -1,0 +1,82 @@
+//! `EXPECT relation | (query) VALUES (…), … | EMPTY`: the rows that a view must have, in any order.
+//!
+//! The server compares them. The expected rows are inserted into a temporary table with the columns of the view, so they
+//! need no casts, and `4.5` equals `4.50`.
+
+use anyhow::bail;
+use daybook_client::output::counted;
+use daybook_text::{SqlError, Token, TokenCursor};
+
+use crate::commands::sql::Client;
+
+const EXPECTED: &str = "pg_temp.daybook_expected";
+const SHOWN_ROWS_MAX: usize = 20;
+
+pub(super) struct Expectation {
+    /// The name or the query, as it can follow `FROM`.
+    relation: String,
+    /// `None` if there must be no rows.
+    values: Option<String>,
+}
+
+impl Expectation {
+    /// Reads the words after `EXPECT`.
+    pub fn read(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
+        let start = words.byte();
+        if words.peek().is_some_and(|word| word.token == Token::LParen) {
+            words.parenthesized()?;
+        } else {
+            words.name()?;
+        }
+        let relation = words.text_since(start).to_owned();
+
+        if words.accept(&["EMPTY"]) {
+            return words.expect_end().map(|()| Self { relation, values: None });
+        }
+        if !words.sees(&["VALUES"]) {
+            return Err(words.unexpected("VALUES or EMPTY"));
+        }
+        Ok(Self { relation, values: Some(words.rest().to_owned()) })
+    }
+
+    /// The error lists the rows that differ.
+    pub fn check(&self, client: &mut Client) -> anyhow::Result<()> {
+        let actual = format!("SELECT * FROM {} AS actual", self.relation);
+        let (missing, unexpected) = match &self.values {
+            None => (Vec::new(), client.rows(&actual)?),
+            Some(values) => {
+                let expected = format!("SELECT * FROM {EXPECTED}");
+                client.execute(&format!("CREATE TEMPORARY TABLE {EXPECTED} AS {actual} WITH NO DATA"), None)?;
+                client.execute(&format!("INSERT INTO {EXPECTED} {values}"), None)?;
+                let missing = client.rows(&format!("{expected} EXCEPT ALL {actual}"))?;
+                let unexpected = client.rows(&format!("{actual} EXCEPT ALL {expected}"))?;
+                client.execute(&format!("DROP TABLE {EXPECTED}"), None)?;
+                (missing, unexpected)
+            }
+        };
+        if missing.is_empty() && unexpected.is_empty() {
+            return Ok(());
+        }
+
+        let name = if self.relation.starts_with('(') { "the query" } else { &self.relation };
+        bail!(
+            "{name} has other rows than expected{}{}",
+            listed("- missing   ", missing),
+            listed("+ unexpected", unexpected)
+        )
+    }
+}
+
+fn listed(label: &str, mut rows: Vec<Vec<Option<String>>>) -> String {
+    rows.sort();
+    let line = |row: &Vec<Option<String>>| {
+        let cells = Vec::from_iter(row.iter().map(|cell| cell.as_deref().unwrap_or("NULL")));
+        format!("\n  {label}  {}", cells.join(" | "))
+    };
+
+    let mut text = String::from_iter(rows.iter().take(SHOWN_ROWS_MAX).map(line));
+    if rows.len() > SHOWN_ROWS_MAX {
+        text += &format!("\n  {label}  and {}", counted((rows.len() - SHOWN_ROWS_MAX) as u64, "further row"));
+    }
+    text
+}

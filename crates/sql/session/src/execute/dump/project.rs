@@ -1,0 +1,96 @@
+//! `SHOW DUMP AS PROJECT`: the definitions as the files of a project.
+//!
+//! A line `-- file: PATH` begins or continues a file. The name of a definition cannot produce such a line, because every
+//! other comment begins with other words, and a statement begins with a keyword.
+
+use std::collections::BTreeSet;
+
+use daybook_handle::DefinitionKind;
+use daybook_query::SqlError;
+use daybook_sql_catalog::CatalogItem;
+use daybook_table::write::type_name;
+use daybook_text::{PUBLIC, quote_identifier};
+
+use super::{Dump, ordered};
+
+/// What the tests of the project need, and what a real server gets from elsewhere.
+const TEST_SETUP: &str = "tests/setup.sql";
+
+impl Dump<'_> {
+    pub(super) fn write_project(&mut self) -> Result<(), SqlError> {
+        let access = self.access;
+        self.file("roles.sql");
+        for role in access.roles() {
+            self.statement(&format!("CREATE ROLE {}", quote_identifier(role)));
+        }
+        self.grants(&self.definitions.item_of(self.definitions.public_schema()));
+        self.file("topics.sql");
+        self.topics();
+
+        let all = ordered(self.definitions);
+        for (_, item) in &all {
+            // A policy belongs in the file of its table.
+            let table = item.as_policy().and_then(|(table, _)| self.definitions.get(table));
+            self.file(&path_of(table.unwrap_or(item)));
+
+            let is_created = match item.kind {
+                DefinitionKind::Sink => self.sink(item)?,
+                _ => self.create(item)?,
+            };
+            if is_created && item.kind != DefinitionKind::Sink {
+                self.details(item)?;
+                self.grants(item);
+                self.owner(item);
+            }
+        }
+
+        self.file(TEST_SETUP);
+        let grantees = all.iter().flat_map(|(_, item)| item.grants.keys().filter_map(|grantee| grantee.name()));
+        let named = BTreeSet::from_iter(grantees.chain(all.iter().filter_map(|(_, item)| item.owner.as_deref())));
+        for (user, _) in access.users().filter(|(user, _)| named.contains(&user[..])) {
+            self.statement(&format!("CREATE USER IF NOT EXISTS {}", quote_identifier(user)));
+        }
+        all.iter().filter(|(_, item)| item.captured().is_some()).try_for_each(|(_, table)| self.stand_in(table))
+    }
+
+    /// An ordinary table with the columns of a captured one, into which a test can insert rows.
+    fn stand_in(&mut self, item: &CatalogItem) -> Result<(), SqlError> {
+        let (schema, _) = self.definitions.split_name(&item.name);
+        if schema != PUBLIC {
+            self.statement(&format!("CREATE SCHEMA IF NOT EXISTS {}", quote_identifier(schema)));
+        }
+
+        let table = item.table()?;
+        let columns = table.columns.iter();
+        let mut elements = Vec::from_iter(
+            columns.map(|column| format!("{} {}", quote_identifier(&column.name), type_name(&column.field()))),
+        );
+        let key = Vec::from_iter(table.primary_key.iter().map(|column| quote_identifier(&table.columns[*column].name)));
+        if !key.is_empty() {
+            elements.push(format!("PRIMARY KEY ({})", key.join(", ")));
+        }
+        self.statement(&format!("CREATE TABLE {} ({})", self.name_of(item), elements.join(", ")));
+        Ok(())
+    }
+
+    fn file(&mut self, path: &str) {
+        self.comment(&format!("file: {path}"));
+    }
+}
+
+/// The name of the environment variable for a secret option, such as `CONNECTION_WAREHOUSE_PASSWORD`.
+pub(super) fn variable_of(item: &CatalogItem, option: &str) -> String {
+    let name = format!("{}_{}_{option}", item.kind, item.shown_name());
+    name.to_ascii_uppercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "_")
+}
+
+fn path_of(item: &CatalogItem) -> String {
+    let folder = match item.shown_kind() {
+        DefinitionKind::MaterializedView => "views".to_owned(),
+        kind => format!("{kind}s"),
+    };
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-.".contains(letter);
+    let name =
+        item.shown_name().trim_end_matches("()").trim_start_matches('.').replace(|letter| !is_plain(letter), "_");
+    format!("{folder}/{name}.sql")
+}
