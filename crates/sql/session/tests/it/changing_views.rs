@@ -86,6 +86,21 @@ async fn a_replacement_switches_all_readers_at_one_lsn() {
 }
 
 #[tokio::test]
+async fn a_subscription_continues_if_a_column_no_longer_allows_null() {
+    let (node, _topic, mut client) = Node::with_orders().await;
+    let define =
+        |n: &str| format!("CREATE OR REPLACE MATERIALIZED VIEW counts AS SELECT customer, {n} AS n FROM spend");
+    client.done(&define("nullif(n, 1)")).await;
+    let mut subscriber = node.client();
+    let mut changes = stream(&mut subscriber, "SUBSCRIBE counts").await;
+    take(&mut changes, 2).await;
+
+    client.done(&define("coalesce(nullif(n, 1), 0)")).await;
+    let difference = take(&mut changes, 2).await;
+    assert!(difference.contains(&"1|false|bob|0".to_owned()), "{difference:?}");
+}
+
+#[tokio::test]
 async fn a_replacement_that_fails_changes_nothing() {
     let (_node, _topic, mut client) = Node::with_orders().await;
     let error = client.error("CREATE OR REPLACE MATERIALIZED VIEW spend AS SELECT 1 / (id - 2) FROM orders").await;

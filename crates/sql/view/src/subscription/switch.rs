@@ -9,6 +9,7 @@ use daybook_types::{Lsn, TimestampMs};
 
 use super::{SelectedRows, Subscription};
 use crate::change_history::Change;
+use crate::columns::nullable;
 use crate::difference::{counted_once, difference};
 use crate::error::SnapshotError;
 use crate::handle::ViewHandle;
@@ -32,14 +33,17 @@ impl Subscription {
 
     /// Continues with the view `new`, which has had the name since `at`. Cancel safe.
     pub(super) async fn switch(&mut self, at: Lsn, new: ViewHandle) -> Result<(), SnapshotError> {
-        if new.schema() != self.view.schema || self.at >= at {
+        // The plan of a subscriber can rely on a column that has no NULL, so no column may begin to allow it.
+        let schema = Arc::clone(&self.view.schema);
+        let has_same_columns = nullable(&new.schema()) == nullable(&schema) && schema.contains(&new.schema());
+        if !has_same_columns || self.at >= at {
             return Err(self.view.replaced(at));
         }
 
         new.wait(at, REPLACED_KEPT).await?;
         let new_rows = |lsn: Lsn| SelectedRows::read(&new, lsn, self.selection()).map(|rows| (lsn, rows));
         let (lsn, first) = new_rows(at).or_else(|_| new_rows(new.latest()))?;
-        let batch = between(new.schema(), self.rows(self.at)?, [first, new_rows(lsn)?.1]);
+        let batch = between(schema, self.rows(self.at)?, [first, new_rows(lsn)?.1]);
         let batch = batch.map_err(|error| self.view.unreadable(error))?;
 
         let change = Change { lsn, time: TimestampMs::NONE, after: self.at, skips_lsns: lsn > at, batch };
