@@ -12,8 +12,7 @@ import topics
 from compare import expect_rows, multiset
 from database import execute
 from harness import wait_until
-from schema import CAPTURED, KEYED, KEYS, PLAIN_VIEW, RATIOS, TABLES, TENANTS, VIEWS, dependents
-from shop import VIEWS_WITH_SINKS
+from schema import CAPTURED, KEYED, KEYS, PLAIN_VIEW, RATIOS, TABLES, TENANTS, VIEWS, VIEWS_WITH_SINKS, dependents
 from steps import SEEDS, Failure, reader
 from subscriber import Subscriber
 

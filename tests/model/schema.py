@@ -112,6 +112,8 @@ VIEWS = {
     "large_orders": """
         SELECT {orders.id} AS id FROM {orders} WHERE amount > (SELECT avg(amount) FROM {orders} WHERE {orders.score} >= {minimum})""",
 }
+# Each of these views has a sink into a table with its name.
+VIEWS_WITH_SINKS = ("spend", "inventory")
 # The view `ratios` has failing rows most of the time, so only single groups of it are read.
 RATIOS = "SELECT {payments.tenant} AS tenant, {payments.id} % 2 AS parity, sum(100 / ({payments.score} % 7)) AS total FROM {payments} GROUP BY 1, 2"
 # In Daybook, this view names `amount` without its table. A later column `customers.amount` must not change its meaning.

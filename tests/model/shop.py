@@ -5,12 +5,10 @@ import random
 import statements
 from node import PASSWORD
 from operations.access import grant_to_owner, set_policy
-from operations.definitions import create_index
+from operations.definitions import create_index, replace_sink
 from operations.scheduled import create_views
-from schema import KEYED, KEYS, MASKED_COLUMN, PARTITIONS, PLAIN_VIEW, RATIOS, VIEW_OF_BOB, VIEWS, Writer
+from schema import KEYED, KEYS, MASKED_COLUMN, PARTITIONS, PLAIN_VIEW, RATIOS, VIEW_OF_BOB, VIEWS, VIEWS_WITH_SINKS, Writer
 
-# Each of these views has a sink into a table with its name.
-VIEWS_WITH_SINKS = ("spend", "inventory")
 
 
 def create(world):
@@ -64,10 +62,9 @@ def create_source(world):
 
 
 def create_sinks(world):
-    connection = f"connection = '{world.database.url('target')}'"
-    world.node.sql(f"CREATE SINK replica FROM SOURCE shop INTO POSTGRES ({connection})")
+    world.node.sql(f"CREATE SINK replica FROM SOURCE shop INTO POSTGRES (connection = '{world.database.url('target')}')")
     for view in VIEWS_WITH_SINKS:
-        world.node.sql(f"CREATE SINK {view}_out FROM {view} INTO POSTGRES ({connection}, table = '{view}')")
+        replace_sink(world, view, check_seconds=10)
 
 
 def create_user(world):

@@ -1,11 +1,12 @@
-"""Changes of views and indexes. They name captured columns, so they first wait for the source, as a user must."""
+"""Changes of views, sinks and indexes. They name captured columns, so they first wait for the source, as a user must."""
 
-from schema import KEYED, VIEWS
+from schema import KEYED, VIEWS, VIEWS_WITH_SINKS
 from steps import operation, require
 
 
-@operation(weight=3, view=tuple(VIEWS))
-def replace_view(world, view):
+@operation(weight=3, view=tuple(VIEWS), by=("statement", "project"))
+def replace_view(world, view, by):
+    """A project declares one view, so the definitions that were made by hand must stay."""
     require(view not in world.stopped_views)
     world.catch_up()
     world.schema.minimums[view] = (world.schema.minimums[view] + 3) % 10
@@ -13,10 +14,23 @@ def replace_view(world, view):
     if loses_input:
         world.node.sql("SET daybook.allow_data_loss = on")
         world.in_model("DELETE FROM expired_clicks")
-    world.node.sql(f"CREATE OR REPLACE {world.schema.view_definition(view)}")
+    definition = world.schema.view_definition(view)
+    if by == "project":
+        world.node.sql(f"APPLY PROJECT {view}_project AS $$CREATE {definition}$$")
+    else:
+        world.node.sql(f"CREATE OR REPLACE {definition}")
     world.node.sql("SET daybook.allow_data_loss = off")
     world.changed.add(view)
     world.snapshots.clear()
+    world.backup = None
+
+
+@operation(view=VIEWS_WITH_SINKS, check_seconds=(5, 10))
+def replace_sink(world, view, check_seconds):
+    """The first call creates the sink."""
+    world.node.sql(f"""
+        CREATE OR REPLACE SINK {view}_out FROM {view}
+        INTO POSTGRES (connection = '{world.database.url('target')}', table = '{view}', check_interval = '{check_seconds} seconds')""")
     world.backup = None
 
 
