@@ -158,6 +158,17 @@ def test_dropping_and_creating_a_view_keeps_its_sink_or_fails():
         assert 'sink "feed"' in str(error), error
 
 
+def test_dbt_replaces_a_view_that_it_believes_to_be_dropped():
+    with Deployment() as app:
+        receiver = start(app, "listed")
+        create = "CREATE MATERIALIZED VIEW IF NOT EXISTS listed AS SELECT id, label FROM items WHERE id <> 9"
+        app.sql("BEGIN", create, "COMMIT")
+        assert delivered(app, receiver) == []
+
+        app.sql("SET application_name = dbt", "BEGIN", create, "COMMIT")
+        assert delivered(app, receiver) == [("deleted", 9)]
+
+
 def test_an_erasure_removes_the_stored_difference():
     with Deployment() as app:
         start(app, "listed")

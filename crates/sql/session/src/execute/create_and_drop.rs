@@ -11,8 +11,8 @@ use daybook_command::{
     AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DropDefinition, Stage,
 };
 use daybook_query::{CreateView, QueryContext, SqlError, StoredQuery, result_columns};
-use daybook_sql_catalog::{REFRESH_OPTION, SqlCatalog, stored_text};
-use daybook_statement::{Drop, DropKind, QueryStatement};
+use daybook_sql_catalog::{CatalogItem, REFRESH_OPTION, SqlCatalog, stored_text};
+use daybook_statement::{Drop, DropKind, Kind, QueryStatement};
 use daybook_table::{CreateTable, Inferred, Relation, TableDefinition, with_schema_ids};
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::Lsn;
@@ -27,6 +27,7 @@ use super::scheduled_view::{other_maintenance, suggest_schedule};
 use super::schema::check_dropped_schemas;
 use super::sink::create::cascaded_sinks;
 use super::write::{Work, execute_write};
+use crate::authorize::authorize_statement;
 use crate::authorize::privileges::Privileges;
 use crate::authorize::privileges::readable::Readable;
 use crate::authorize::row_security::refuse_stored_result;
@@ -145,7 +146,11 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
 
     // The statement is stored with the zone, so that it has the same meaning in every session and on every member.
     let mut zoned = in_time_zone(&session.settings, view)?;
-    zoned.or_replace |= keep_sinks_of_dropped(session, view).await?;
+    if keeps_sinks_of_dropped(session, view) || is_forgotten_by_dbt(session, view) {
+        zoned.or_replace = true;
+        authorize_statement(&session.privileges, &session.definitions(), &Kind::CreateView(zoned.clone()))?;
+        remove_indexes_and_grants(session, &view.name).await?;
+    }
     let notice = notice_of_other_zone(&session.definitions(), view, zoned.time_zone());
     let view = &zoned;
 
@@ -203,19 +208,40 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
 
 /// If the previous statement of the transaction has dropped the materialized view with this name, and thereby a sink, takes
 /// that back and returns true. The caller then replaces the view, so the sink continues. dbt refreshes a view in this way.
-///
-/// As after a drop, the view has no indexes and no grants. It keeps its row policies and its dependents.
-async fn keep_sinks_of_dropped(session: &mut SessionState, view: &CreateView) -> Result<bool, SqlError> {
+fn keeps_sinks_of_dropped(session: &mut SessionState, view: &CreateView) -> bool {
     let pending = &session.transaction.pending;
-    let Some(last) = pending.len().checked_sub(1).filter(|_| view.materialized) else { return Ok(false) };
+    let Some(last) = pending.len().checked_sub(1).filter(|_| view.materialized) else { return false };
     let is_dropped = matches!(&pending[last].change, Change::Drop(drop)
         if drop.name == view.name && drop.kind == DefinitionKind::MaterializedView);
     if !is_dropped || view.options.contains_key(REFRESH_OPTION) || cascaded_sinks(pending, last).is_empty() {
-        return Ok(false);
+        return false;
     }
 
     take_pending(&session.privileges, &mut session.transaction, &session.at, last);
-    let Some(old) = session.definitions().get(&view.name).cloned() else { return Ok(false) };
+    let notice =
+        format!("materialized view \"{}\" is replaced instead of dropped, so that its sinks continue", view.name);
+    session.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, notice));
+    true
+}
+
+/// Whether dbt creates a materialized view that it believes to be dropped.
+///
+/// dbt replaces an input by exchanging names, and drops the old input with `CASCADE`. In PostgreSQL, that drops its readers,
+/// but here they have moved to the new input. dbt then sends `IF NOT EXISTS`, which would silently keep the old query.
+fn is_forgotten_by_dbt(session: &SessionState, view: &CreateView) -> bool {
+    let is_dbt = session.settings.get("application_name").is_ok_and(|name| name == "dbt");
+    let is_same_kind = |old: &Arc<CatalogItem>| view.materialized && old.kind == DefinitionKind::MaterializedView;
+    is_dbt
+        && view.if_not_exists
+        && session.transaction.state != TransactionState::Idle
+        && session.definitions().get(&view.name).is_some_and(is_same_kind)
+}
+
+/// Leaves a view with the indexes and grants that a new one would have. It keeps its row policies and its dependents.
+async fn remove_indexes_and_grants(session: &mut SessionState, view: &str) -> Result<(), SqlError> {
+    let definitions = session.definitions();
+    let Some(old) = definitions.get(view) else { return Ok(()) };
+
     let name = || old.name.clone();
     let mut changes = Vec::from_iter(old.indexes().into_keys().map(|index| Change::DropIndex { name: name(), index }));
     let revoke = |(grantee, privileges): (&Grantee, &BTreeSet<Privilege>)| DefinitionChange::Revoke {
@@ -225,12 +251,7 @@ async fn keep_sinks_of_dropped(session: &mut SessionState, view: &CreateView) ->
     };
     let create = CreateDefinition { kind: old.kind, name: name(), text: String::new(), uses: Vec::new() };
     changes.push(Change::Annotate(old.grants.iter().map(revoke).chain(default_grants_of(session, &create)).collect()));
-    change_together(session, changes).await?;
-
-    let notice =
-        format!("materialized view \"{}\" is replaced instead of dropped, so that its sinks continue", view.name);
-    session.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, notice));
-    Ok(true)
+    change_together(session, changes).await
 }
 
 /// Fails unless the `columns` of a materialized view have the types that its `query` returns to a client.
