@@ -159,6 +159,48 @@ def test_a_rebuild_that_would_lose_history_needs_the_flag():
         app.expect("SELECT * FROM total", [(3,)])
 
 
+def test_a_view_of_another_kind_keeps_its_policies_and_grants():
+    with SignedIn() as app:
+        app.create_user("ann")
+        project = Project(app, """
+            CREATE TABLE notes (id int PRIMARY KEY, author text);
+            CREATE MATERIALIZED VIEW listed AS SELECT id, author FROM notes;
+            CREATE INDEX by_author ON listed (author);
+            ALTER MATERIALIZED VIEW listed ENABLE ROW LEVEL SECURITY;
+            CREATE POLICY own ON listed USING (author = current_user)""")
+        project.apply()
+        app.sql("INSERT INTO notes VALUES (1, 'ann'), (2, 'bob'), (3, 'ann')", "GRANT SELECT ON listed TO ann",
+                "CREATE POLICY early ON listed AS RESTRICTIVE USING (id < 3)")
+
+        for old, new in [("listed AS SELECT", "listed WITH (refresh = '1 hour') AS SELECT"), ("SELECT id, author", "SELECT id, 1 AS one, author"),
+                         (" WITH (refresh = '1 hour')", "")]:
+            project.edit(old, new)
+            assert project.apply() == ["replace materialized view listed"], new
+            assert app.sql("SELECT id FROM listed", user="ann") == [(1,)], new
+
+        project.write("all.sql", "CREATE TABLE notes (id int PRIMARY KEY, author text); CREATE VIEW listed AS SELECT id, author FROM notes")
+        assert "cannot keep its parts" in project.refusal()
+
+
+def test_a_view_on_a_schedule_follows_its_inputs():
+    with Deployment() as app:
+        project = Project(app, """
+            CREATE TABLE items (id int PRIMARY KEY, n int);
+            CREATE VIEW chosen AS SELECT id, n FROM items;
+            CREATE MATERIALIZED VIEW doubled WITH (refresh = '1 day') AS SELECT n * 2 AS twice FROM chosen""")
+        project.apply()
+        app.sql("INSERT INTO items VALUES (1, 1), (2, 2)")
+
+        project.edit("FROM items", "FROM items WHERE id = 2")
+        assert project.apply() == ["replace view chosen", "rebuild materialized view doubled"]
+        assert app.sql("SELECT * FROM doubled") == [(4,)]
+
+        project.edit("id, n FROM", "id, n + 1 AS m FROM")
+        project.edit("n * 2", "m * 2")
+        assert project.apply() == ["replace view chosen", "replace materialized view doubled"]
+        assert app.sql("SELECT * FROM doubled") == [(6,)]
+
+
 def test_a_user_with_few_rights_deploys_in_its_own_schema():
     with SignedIn() as app:
         app.create_user("ann")
@@ -319,4 +361,6 @@ def test_the_shop_is_deployed_on_three_members_with_a_kill_in_the_middle():
 
         cluster.settle()
         with psycopg.connect(f"postgresql://test@{leader.addresses['sql']}/daybook", autocommit=True) as returned:
+            # This member has missed the build, and repeats it now.
+            returned.execute(f"SET daybook.wait_ms = {WAIT_MS_MAX}")
             assert returned.execute("SELECT orders FROM accounts WHERE customer = 'c10'").fetchall() == [(299,)]

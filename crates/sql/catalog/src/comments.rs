@@ -26,12 +26,17 @@ pub enum Commented<'a> {
 impl Commented<'_> {
     /// Whether `definition` or one of its parts has a comment.
     pub fn is_any_in(definition: &Definition) -> bool {
-        definition.properties.keys().any(|key| key.starts_with(OWN_KEY))
+        definition.properties.keys().any(|key| Self::is_key(key))
     }
 
     /// The comment on `definition` itself.
     pub fn own_comment(definition: &Definition) -> Option<&str> {
         definition.properties.get(OWN_KEY).map(String::as_str)
+    }
+
+    /// Whether the property with this key is a comment.
+    pub fn is_key(key: &str) -> bool {
+        key.starts_with(OWN_KEY)
     }
 
     /// All comments of `item`. A replaced view can have lost a column that has one.

@@ -109,7 +109,8 @@ pub async fn check_owner(
 
     match owner {
         Some(owner) if owner != spec.name => Err(TargetError::Invalid(format!(
-            "{location} belongs to the sink {owner}, which does not run here; choose another name, or set overwrite = 'true'"
+            "{location} belongs to the sink {owner}, which does not run here; choose another name, or set overwrite = 'true' \
+             to send all rows again; a sink keeps its target if you rename it with ALTER SINK"
         ))),
         _ if spec.mode == SinkMode::Upsert && !owns_all_rows && has_rows.await? => Err(TargetError::Invalid(format!(
             "{location} has data that this sink would delete; choose another name, or set overwrite = 'true'"

@@ -20,6 +20,7 @@ use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::{canonical, quote_identifier, sqlstate, written_name};
 
+pub(crate) use self::definitions::index_statement;
 use crate::context::define_error::{permission_denied, propose};
 use crate::context::engine_context::EngineContext;
 use crate::context::internal_relations::is_internal;

@@ -14,8 +14,9 @@
 
 mod declare;
 mod remove;
+mod views;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,6 +49,8 @@ struct Deployment<'a> {
     /// What the statements so far have declared, by the names of the definitions.
     declared: BTreeMap<String, Managed>,
     changes: Vec<ListedChange>,
+    /// The stored names of the definitions that have got another statement.
+    replaced: BTreeSet<String>,
     /// Whether a role, a source, a topic or a view on a schedule is still missing. Statements that need it cannot run yet.
     lacks_inputs: bool,
     /// Those statements.
@@ -96,6 +99,7 @@ impl<'a> Deployment<'a> {
             is_dry_run,
             declared: BTreeMap::new(),
             changes: Vec::new(),
+            replaced: BTreeSet::new(),
             lacks_inputs: false,
             postponed: Vec::new(),
             surplus_columns: Vec::new(),
@@ -119,13 +123,18 @@ impl<'a> Deployment<'a> {
         self.drop_unused().await?;
         self.declare_all(switching).await?;
         if !self.is_dry_run && !self.postponed.is_empty() {
-            self.end_stage().await?;
+            // If the switch would leave a view on a schedule invalid, its new statement must be in the same transaction.
+            if current_draft(&self.session.state).finish().is_ok() {
+                self.end_stage().await?;
+            }
             self.declare_postponed().await?;
         }
         self.remove_parts().await?;
         self.drop_queries().await?;
         self.end_stage().await?;
 
+        self.refresh_outdated().await?;
+        self.drop_unfinished_replacements().await?;
         self.drop_inputs().await?;
         if self.is_dry_run {
             self.describe_draft().await?

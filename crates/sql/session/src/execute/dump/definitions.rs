@@ -10,7 +10,8 @@ use daybook_connector_statements::source::{CapturedTable, DatabaseSource, Promot
 use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_sql_catalog::{
-    CatalogItem, Commented, IndexKind, IndexPart, has_forced_row_security, has_row_security, retain_of,
+    CatalogItem, Commented, IndexDefinition, IndexKind, IndexPart, SqlCatalog, has_forced_row_security,
+    has_row_security, retain_of,
 };
 use daybook_text::{PUBLIC, quote_identifier, written_name};
 
@@ -180,13 +181,7 @@ impl Dump<'_> {
             false
         });
         for (index, definition) in &indexes {
-            let index = quote_identifier(all.split_name(index).1);
-            let parts = Vec::from_iter(definition.parts.iter().map(IndexPart::sql)).join(", ");
-            self.statement(&match definition.kind {
-                IndexKind::Plain => format!("CREATE INDEX {index} ON {name} ({parts}){}", definition.options_clause()),
-                IndexKind::Unique => format!("CREATE UNIQUE INDEX {index} ON {name} ({parts})"),
-                IndexKind::Constraint => format!("ALTER TABLE {name} ADD CONSTRAINT {index} UNIQUE ({parts})"),
-            });
+            self.statement(&index_statement(all, item, index, definition));
         }
 
         if let Some(retain) = retain_of(item).filter(|_| !item.is_scheduled()) {
@@ -303,6 +298,23 @@ impl Dump<'_> {
             self.comment(&format!("The next statement needs these secrets on the server: {}", secrets.join(", ")));
         }
         options
+    }
+}
+
+/// The statement that gives `relation` the index with the `stored_name`.
+pub(crate) fn index_statement(
+    all: &SqlCatalog,
+    relation: &CatalogItem,
+    stored_name: &str,
+    definition: &IndexDefinition,
+) -> String {
+    let name = sql_name(all, relation);
+    let index = quote_identifier(all.split_name(stored_name).1);
+    let parts = Vec::from_iter(definition.parts.iter().map(IndexPart::sql)).join(", ");
+    match definition.kind {
+        IndexKind::Plain => format!("CREATE INDEX {index} ON {name} ({parts}){}", definition.options_clause()),
+        IndexKind::Unique => format!("CREATE UNIQUE INDEX {index} ON {name} ({parts})"),
+        IndexKind::Constraint => format!("ALTER TABLE {name} ADD CONSTRAINT {index} UNIQUE ({parts})"),
     }
 }
 

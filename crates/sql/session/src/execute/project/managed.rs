@@ -17,7 +17,7 @@ use crate::authorize::privileges::Privileges;
 use crate::execute::owner::must_be_owner;
 
 /// It is followed by the name of the project.
-const KEY_PREFIX: &str = "project ";
+pub(crate) const KEY_PREFIX: &str = "project ";
 
 /// The parts of one definition that a project manages.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

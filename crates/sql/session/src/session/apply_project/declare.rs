@@ -5,25 +5,23 @@ use std::collections::BTreeSet;
 use daybook_connector_statements::sink::{ConnectionAction, SinkAction, SinkStatement};
 use daybook_connector_statements::source::{SourceDefinition, SourceStatement};
 use daybook_handle::DefinitionKind;
-use daybook_query::{CreateView, SqlError};
-use daybook_sql_catalog::{CatalogItem, IndexDefinition, REFRESH_OPTION};
+use daybook_query::SqlError;
+use daybook_sql_catalog::{CatalogItem, IndexDefinition};
 use daybook_statement::{Kind, Statement, TableOfSource};
 use daybook_table::CreateTable;
-use daybook_text::{quote_identifier, sqlstate};
+use daybook_text::sqlstate;
 
 use super::Deployment;
 use crate::authorize::authorize_statement;
 use crate::execute::dump::{object_in_sql, sql_name};
 use crate::execute::pending::draft::{current_draft, take_pending};
-use crate::execute::project::changes::{ListedChange, first_difference, has_same_words};
+use crate::execute::project::changes::{ListedChange, first_difference};
 use crate::execute::project::connectors::{check_topic, declare_connection, declared_source, wait_for_copy};
 use crate::execute::project::declaration::{Declaration, Subject, implied, located};
 use crate::execute::project::managed::{Managed, refuse_other_project};
 use crate::execute::source::replace_source;
 use crate::resolve::resolved_table;
 
-/// Follows the name of a view while one of another kind takes its place.
-const FORMER: &str = "_before_apply";
 const DETAIL_CHARACTERS_MAX: usize = 100;
 
 impl Deployment<'_> {
@@ -71,6 +69,9 @@ impl Deployment<'_> {
                 let exists = self.session.state.definitions().get(name).is_some();
                 ListedChange::new(if exists { "replace" } else { "create" }, kind, name)
                     .with_detail("is not checked, because its input does not exist yet")
+            }
+            Subject::Index { relation, name, .. } => {
+                ListedChange::new("create", "index", name.as_ref().unwrap_or(relation))
             }
             _ => ListedChange::new("alter", "", "").with_detail(shortened(&declaration.statement)),
         };
@@ -163,6 +164,10 @@ impl Deployment<'_> {
             self.take_back(kept);
         } else {
             let action = if existing.is_some() { "replace" } else { "create" };
+            if existing.is_none() && declared.sink().is_ok_and(|sink| !sink.skips_load()) {
+                detail = "sends all existing rows".to_owned();
+            }
+            self.replaced.extend(existing.map(|_| name.to_owned()));
             self.changes.push(ListedChange::of(action, declared).with_detail(detail));
         }
         Ok(())
@@ -206,52 +211,6 @@ impl Deployment<'_> {
 
     async fn wait_for_source(&mut self, name: &str) -> Result<(), SqlError> {
         if self.is_dry_run { Ok(()) } else { wait_for_copy(&mut self.session.state, name).await }
-    }
-
-    async fn declare_view(
-        &mut self,
-        statement: &Statement,
-        view: &CreateView,
-        existing: Option<&CatalogItem>,
-    ) -> Result<(), SqlError> {
-        let definitions = self.session.state.definitions();
-        let is_scheduled = view.options.contains_key(REFRESH_OPTION);
-        if is_scheduled && existing.is_some_and(|old| has_same_words(&definitions.shown(old, &[]), &statement.text)) {
-            return Ok(());
-        }
-
-        let kind = if view.materialized { DefinitionKind::MaterializedView } else { DefinitionKind::View };
-        let is_view =
-            |old: &&CatalogItem| matches!(old.shown_kind(), DefinitionKind::View | DefinitionKind::MaterializedView);
-        let other_kind =
-            existing.filter(is_view).filter(|old| old.shown_kind() != kind || old.is_scheduled() != is_scheduled);
-
-        // A relation that takes the name of a renamed one also takes its readers. The old one is dropped later.
-        if let Some(old) = other_kind {
-            self.remove_indexes(old, &old.indexes().into_keys().collect()).await?;
-            let former = quote_identifier(&format!("{}{FORMER}", definitions.split_name(&old.name).1));
-            let rename = format!("ALTER {} RENAME TO {former}", object_in_sql(&definitions, old));
-            self.execute(&implied(&rename, Some(statement))?).await?;
-        }
-
-        let mut view = view.clone();
-        view.or_replace = existing.is_some() && other_kind.is_none();
-        view.if_not_exists = false;
-        view.has_data &= !(is_scheduled && self.is_dry_run);
-        self.execute_as(statement, Kind::CreateView(view)).await?;
-
-        let definitions = self.session.state.definitions();
-        if let Some(old) = other_kind.and_then(|old| definitions.get(&definitions.by_id(old.id)?.name)) {
-            self.execute(&implied(&format!("DROP {}", object_in_sql(&definitions, old)), Some(statement))?).await?;
-        }
-        Ok(())
-    }
-
-    fn is_changed_schedule(&self, Declaration { statement, .. }: &Declaration) -> bool {
-        let Kind::CreateView(view) = &*statement.kind else { return false };
-        let definitions = self.session.state.definitions();
-        let is_same = |old: &CatalogItem| has_same_words(&definitions.shown(old, &[]), &statement.text);
-        view.options.contains_key(REFRESH_OPTION) && !definitions.get(&view.name).is_some_and(|old| is_same(old))
     }
 
     async fn alter_table(&mut self, statement: &Statement, existing: &CatalogItem) -> Result<(), SqlError> {
@@ -347,7 +306,7 @@ impl Deployment<'_> {
     }
 
     /// Keeps only the first `kept` changes of the transaction.
-    fn take_back(&mut self, kept: usize) {
+    pub(super) fn take_back(&mut self, kept: usize) {
         let state = &mut self.session.state;
         let kept = kept.min(state.transaction.pending.len());
         take_pending(&state.privileges, &mut state.transaction, &state.at, kept);

@@ -1,6 +1,6 @@
 //! Removes what a project has declared earlier and no longer does, and stores what it declares now.
 //!
-//! Nothing is dropped with `CASCADE`. So if a definition outside the project needs one that is removed, the run fails.
+//! No declared definition is dropped with `CASCADE`. So if a definition outside the project needs one that is removed, the run fails.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, IndexKind};
-use daybook_text::{quote_identifier, written_name};
+use daybook_text::{quote_identifier, sqlstate, written_name};
 
 use super::Deployment;
 use super::declare::is_about_missing_input;
@@ -37,6 +37,21 @@ impl Deployment<'_> {
             if is_switched(&obsolete) || obsolete.kind == DefinitionKind::Function && is_unused {
                 self.drop_definition(&obsolete).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Drops what an interrupted run has begun to build for the declared views.
+    pub(super) async fn drop_unfinished_replacements(&mut self) -> Result<(), SqlError> {
+        let definitions = self.session.state.definitions();
+        let is_declared = |name: &str| self.declared.get(name).is_some_and(|declared| declared.is_defined);
+        let mut unfinished = definitions.inputs_first();
+        unfinished.retain(|view| view.future_name().is_some_and(is_declared) && view.name.ends_with("(replacement)"));
+
+        for view in unfinished.iter().rev() {
+            // Only other replacements can read it.
+            self.execute(&implied(&format!("DROP {} CASCADE", object_in_sql(&definitions, view)), None)?).await?;
+            self.changes.push(ListedChange::of("drop", view).with_detail("is left from an interrupted build"));
         }
         Ok(())
     }
@@ -174,7 +189,13 @@ impl Deployment<'_> {
             Err(error) if !self.postponed.is_empty() && is_about_missing_input(&error) => Ok(()),
             result => result.map_err(|error| {
                 let message = format!("the project no longer declares something, but {text} fails: {}", error.message);
-                SqlError { message, position: None, ..error }
+                let error = SqlError { message, position: None, ..error };
+                match error.sqlstate == sqlstate::DEPENDENT_OBJECTS_STILL_EXIST {
+                    true => error.with_hint(
+                        "change or remove what reads it; in a view or a sink, list the columns instead of *",
+                    ),
+                    false => error,
+                }
             }),
         }
     }
