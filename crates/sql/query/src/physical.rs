@@ -3,7 +3,7 @@
 pub(crate) mod join_order;
 mod late_columns;
 pub(crate) mod scan_hints;
-mod scans;
+pub(crate) mod scans;
 mod spilling_join;
 
 use std::borrow::Cow;
@@ -18,13 +18,13 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner};
 
 use crate::optimize::{Replacement, replace};
-use crate::shared_rows::SharedPlanner;
+use crate::shared_rows::{SharedPlanner, share_equal_aggregates};
 use crate::subquery_order::{AppendBranches, has_implicit_order};
 use crate::workarounds::barriers::AddBarriers;
 use crate::workarounds::late_projections::LateProjections;
 use crate::workarounds::range_frames::WaitForNullPeers;
 use crate::workarounds::sorted_limits::LimitsBelowProjections;
-use crate::workarounds::{nested_keys, removed_rules, union_names};
+use crate::workarounds::{nested_keys, recursive_annotations, removed_rules, union_names};
 
 pub(crate) type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
@@ -43,6 +43,7 @@ pub(crate) const REPLACEMENTS: &[Replacement<PhysicalRule>] = &[
 pub(crate) async fn plan(state: &SessionState, optimized: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>> {
     let plan = nested_keys::as_columns(optimized.clone())?.data;
     let plan = union_names::restore(plan)?.data;
+    let plan = recursive_annotations::align(plan)?;
 
     let mut state = Cow::Borrowed(state);
     if has_implicit_order(&plan) {
@@ -53,6 +54,9 @@ pub(crate) async fn plan(state: &SessionState, optimized: &LogicalPlan) -> Resul
     let largest_scan = join_order::largest_scan(&plan);
     if largest_scan.is_some() {
         plan = join_order::order(plan)?;
+        if !has_implicit_order(&plan) {
+            plan = share_equal_aggregates(plan)?;
+        }
         // All threads share the rows of the smaller side, so the larger one need not be distributed by its keys.
         let options = &mut state.to_mut().config_mut().options_mut().optimizer;
         options.join_reordering = false;

@@ -5,6 +5,7 @@
 //! The optimizer moves nothing through this mark, so they stay equal. That is enough for a view, whose operators are
 //! deterministic. A query executes only one of them.
 
+mod equal_aggregates;
 mod execution;
 
 use std::collections::HashMap;
@@ -20,6 +21,7 @@ use datafusion::logical_expr::{
 };
 use daybook_function::ORDERED_AGGREGATES;
 
+pub(crate) use equal_aggregates::share_equal_aggregates;
 pub(crate) use execution::SharedPlanner;
 
 use crate::correlated_subqueries::is_correlated;
@@ -45,7 +47,7 @@ pub(crate) fn mark(plan: LogicalPlan, destination: Destination) -> Result<Logica
     let mut remaining = ids.iter();
     let marked = transform_plan(plan.data, &mut |node| {
         let Some(&Some(id)) = remaining.next() else { return Ok(directly_above_its_input(node)) };
-        let shared = |input| LogicalPlan::Extension(Extension { node: Arc::new(SharedRowsNode { id, input }) });
+        let shared = |input| SharedRowsNode { id, is_optional: false, input }.into_plan();
         let has_copies = ids.iter().filter(|other| **other == Some(id)).count() > 1;
         match choice(&node, destination)?.filter(|_| has_copies) {
             Some(choice) => with_result_columns(&node, shared(choice)).map(Transformed::yes),
@@ -254,6 +256,8 @@ fn sources(plan: &LogicalPlan) -> Vec<*const ()> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Hash)]
 struct SharedRowsNode {
     id: usize,
+    /// Whether the copies would also be equal if each were executed. Such nodes have their own series of ids.
+    is_optional: bool,
     input: LogicalPlan,
 }
 
@@ -261,6 +265,10 @@ impl SharedRowsNode {
     fn of(node: &LogicalPlan) -> Option<&Self> {
         let LogicalPlan::Extension(extension) = node else { return None };
         extension.node.as_any().downcast_ref()
+    }
+
+    fn into_plan(self) -> LogicalPlan {
+        LogicalPlan::Extension(Extension { node: Arc::new(self) })
     }
 }
 
@@ -286,7 +294,7 @@ impl UserDefinedLogicalNodeCore for SharedRowsNode {
     }
 
     fn with_exprs_and_inputs(&self, _: Vec<Expr>, mut inputs: Vec<LogicalPlan>) -> Result<Self> {
-        Ok(Self { id: self.id, input: inputs.swap_remove(0) })
+        Ok(Self { input: inputs.swap_remove(0), ..*self })
     }
 
     /// All columns, because another copy can need other ones.

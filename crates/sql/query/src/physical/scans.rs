@@ -75,6 +75,12 @@ pub(super) fn statistics(scan: &TableScan) -> Option<Arc<Statistics>> {
     provider.downcast_ref::<PlannedScan>()?.statistics.get().cloned()
 }
 
+/// Identifies the provider of a scan in the result of [`plan`].
+pub(crate) fn provider_address(scan: &TableScan) -> Option<*const ()> {
+    let provider = source_as_provider(&scan.source).ok()?;
+    Some(Arc::as_ptr(&provider.downcast_ref::<PlannedScan>()?.provider).cast())
+}
+
 impl TableProvider for PlannedScan {
     fn schema(&self) -> SchemaRef {
         self.provider.schema()

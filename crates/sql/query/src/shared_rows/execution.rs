@@ -1,4 +1,6 @@
 //! Executes one copy of a shared node, and gives its rows to all copies. The rows count towards the query's memory.
+//!
+//! If sharing is optional and the rows are too many, the first copy takes them, and each other copy executes its own input.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -21,10 +23,13 @@ use datafusion::physical_plan::{
 };
 use datafusion::physical_planner::{ExtensionPlanner, PhysicalPlanner};
 use futures::future::BoxFuture;
-use futures::{FutureExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 
 use super::SharedRowsNode;
+
+/// The most memory for the rows of a node whose sharing is optional.
+const OPTIONAL_BYTES_MAX: usize = 16 << 20;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
@@ -34,11 +39,15 @@ type Rows = Arc<OnceLock<futures::future::Shared<BoxFuture<'static, SharedResult
 struct Buffer {
     batches: Vec<RecordBatch>,
     memory: MemoryReservation,
+    /// Whether `batches` has all rows.
+    is_complete: bool,
+    /// The other rows, until the first copy takes them.
+    rest: Mutex<Option<SendableRecordBatchStream>>,
 }
 
 /// Plans the shared nodes of one execution of a query.
 #[derive(Default)]
-pub(crate) struct SharedPlanner(Mutex<HashMap<usize, Rows>>);
+pub(crate) struct SharedPlanner(Mutex<HashMap<(usize, bool), Rows>>);
 
 #[async_trait]
 impl ExtensionPlanner for SharedPlanner {
@@ -51,36 +60,42 @@ impl ExtensionPlanner for SharedPlanner {
         _: &dyn Session,
         _: &PhysicalPlanningContext,
     ) -> Result<Option<Plan>> {
-        let (Some(&SharedRowsNode { id, .. }), [input]) = (node.as_any().downcast_ref(), inputs) else {
+        let (Some(&SharedRowsNode { id, is_optional, .. }), [input]) = (node.as_any().downcast_ref(), inputs) else {
             return Ok(None);
         };
-        Ok(Some(shared(id, Arc::clone(input), Arc::clone(self.0.lock().entry(id).or_default()))))
+        let rows = Arc::clone(self.0.lock().entry((id, is_optional)).or_default());
+        Ok(Some(shared(id, is_optional, Arc::clone(input), rows)))
     }
 }
 
-fn shared(id: usize, input: Plan, rows: Rows) -> Plan {
+fn shared(id: usize, is_optional: bool, input: Plan, rows: Rows) -> Plan {
     let properties = PlanProperties::new(
         EquivalenceProperties::new(input.schema()),
         Partitioning::UnknownPartitioning(1),
         EmissionType::Final,
         input.properties().boundedness,
     );
-    Arc::new(SharedExec { id, input, rows, properties: Arc::new(properties) })
+    Arc::new(SharedExec { id, is_optional, input, rows, properties: Arc::new(properties) })
 }
 
-async fn buffer(input: Plan, context: Arc<TaskContext>) -> SharedResult<Arc<Buffer>> {
+async fn buffer(input: Plan, is_optional: bool, context: Arc<TaskContext>) -> SharedResult<Arc<Buffer>> {
     let memory = MemoryConsumer::new("SharedExec").register(context.memory_pool());
-    let mut buffer = Buffer { batches: Vec::new(), memory };
+    let mut buffer = Buffer { batches: Vec::new(), memory, is_complete: true, rest: Mutex::default() };
     let mut batches = execute_stream(input, context)?;
     while let Some(batch) = batches.try_next().await? {
-        buffer.memory.try_grow(batch.get_array_memory_size())?;
+        let reserved = buffer.memory.try_grow(batch.get_array_memory_size());
         buffer.batches.push(batch);
+        if is_optional && (reserved.is_err() || buffer.memory.size() > OPTIONAL_BYTES_MAX) {
+            return Ok(Arc::new(Buffer { is_complete: false, rest: Mutex::new(Some(batches)), ..buffer }));
+        }
+        reserved?;
     }
     Ok(Arc::new(buffer))
 }
 
 struct SharedExec {
     id: usize,
+    is_optional: bool,
     input: Plan,
     rows: Rows,
     properties: Arc<PlanProperties>,
@@ -116,11 +131,11 @@ impl ExecutionPlan for SharedExec {
     }
 
     fn with_new_children(self: Arc<Self>, mut children: Vec<Plan>) -> Result<Plan> {
-        Ok(shared(self.id, children.swap_remove(0), Arc::clone(&self.rows)))
+        Ok(shared(self.id, self.is_optional, children.swap_remove(0), Arc::clone(&self.rows)))
     }
 
     fn replace_children(self: Arc<Self>, mut children: Vec<Plan>, _: ReplaceChildrenOptions) -> Result<Plan> {
-        Ok(shared(self.id, children.swap_remove(0), Arc::clone(&self.rows)))
+        Ok(shared(self.id, self.is_optional, children.swap_remove(0), Arc::clone(&self.rows)))
     }
 
     fn apply_expressions(
@@ -131,10 +146,23 @@ impl ExecutionPlan for SharedExec {
     }
 
     fn execute(&self, _: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let rows = self.rows.get_or_init(|| buffer(Arc::clone(&self.input), context).boxed().shared()).clone();
-        let batches = stream::once(rows)
-            .map_err(DataFusionError::Shared)
-            .map_ok(|rows| stream::iter((0..rows.batches.len()).map(move |at| Ok(rows.batches[at].clone()))));
+        let input = Arc::clone(&self.input);
+        let mut is_first = false;
+        let rows = self.rows.get_or_init(|| {
+            is_first = true;
+            buffer(Arc::clone(&input), self.is_optional, Arc::clone(&context)).boxed().shared()
+        });
+
+        let batches = stream::once(rows.clone()).map(move |rows| {
+            let rows = rows.map_err(DataFusionError::Shared)?;
+            if !rows.is_complete && !is_first {
+                return execute_stream(Arc::clone(&input), Arc::clone(&context)).map(StreamExt::boxed);
+            }
+
+            let rest = stream::iter(rows.rest.lock().take()).flatten();
+            let buffered = stream::iter((0..rows.batches.len()).map(move |at| Ok(rows.batches[at].clone())));
+            Ok(buffered.chain(rest).boxed())
+        });
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), batches.try_flatten())))
     }
 }
