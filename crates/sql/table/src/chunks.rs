@@ -321,7 +321,8 @@ fn rewrites_in(form: &StoredForm, offsets: &Range<Offset>) -> Rewrites {
 
 /// The definition without its name and its rules for writes, whose changes keep the chunks.
 fn decoded_form(table: &TableDefinition) -> String {
-    let for_reads = |column: &Column| Column { default: None, modifier: None, identity: None, ..column.clone() };
+    let for_reads =
+        |column: &Column| Column { default: None, modifier: None, identity: None, is_varchar: false, ..column.clone() };
     let for_reads = TableDefinition {
         name: String::new(),
         own_topic: None,

@@ -56,6 +56,8 @@ pub(crate) struct RelationChunks {
     has_new_chunks: AtomicBool,
     /// Whether the cache can have chunks of this relation that no range uses.
     has_unused_chunks: AtomicBool,
+    /// Whether the last change of the rows was a part of a large step, and has succeeded.
+    is_between_parts: AtomicBool,
 }
 
 impl RelationChunks {
@@ -76,6 +78,7 @@ impl RelationChunks {
             working: Mutex::default(),
             has_new_chunks: false.into(),
             has_unused_chunks: true.into(),
+            is_between_parts: false.into(),
         })
     }
 
@@ -92,6 +95,11 @@ impl RelationChunks {
     /// Call it for each change of the rows, before their lock is released.
     pub fn apply(&self, rows: &EncodedRows, weights: &[i64]) {
         self.ranges.lock().apply(rows, weights);
+    }
+
+    /// Call it while holding the lock of the rows.
+    pub fn set_between_parts(&self, is_between_parts: bool) {
+        self.is_between_parts.store(is_between_parts, Ordering::Release);
     }
 
     pub fn memory_bytes(&self) -> usize {

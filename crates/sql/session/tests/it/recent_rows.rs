@@ -127,3 +127,21 @@ async fn a_loaded_table_gets_its_chunks_without_a_query() {
     let cached = "SELECT name, cache_rows FROM daybook.tables WHERE cache_rows > 0";
     wait_for(&mut client, cached, &["large|300"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_with_ascending_keys_gets_chunks_while_it_runs() {
+    let node = Node::with_cache(CacheOptions { is_immediate: false, ..CacheOptions::immediate(100) }).await;
+    let mut client = node.client();
+    client.done("CREATE TABLE t (id int PRIMARY KEY)").await;
+
+    let mut rows = 0;
+    while client.rows("SELECT name FROM daybook.tables WHERE cache_rows > 0").await.is_empty() {
+        assert!(rows < 100_000, "the load has no chunk yet");
+        client.done(&format!("INSERT INTO t SELECT generate_series({rows} + 1, {rows} + 50)")).await;
+        rows += 50;
+    }
+
+    client.done("DELETE FROM t WHERE id = 7").await;
+    let expected = format!("{}|{}", rows - 1, rows * (rows + 1) / 2 - 7_i64);
+    assert_eq!(client.rows("SELECT count(*), sum(id) FROM t").await, [expected]);
+}

@@ -9,6 +9,8 @@ use daybook_world::platform;
 /// On a busy machine, the pause is this many times as long as the work before it, but not longer than `PAUSE_MAX`.
 const PAUSE_FACTOR: u32 = 7;
 const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// The same factor after urgent work, which therefore uses at most half a processor of a busy machine.
+const SHORT_PAUSE_FACTOR: u32 = 1;
 /// The shortest time that the kernel's counters can measure well.
 const MEASURED_MIN: Duration = Duration::from_millis(50);
 
@@ -16,11 +18,16 @@ const MEASURED_MIN: Duration = Duration::from_millis(50);
 pub(crate) struct Pacing {
     began: Instant,
     idle: Option<Duration>,
+    factor: u32,
 }
 
 impl Pacing {
     pub fn begin() -> Self {
-        Self { began: Instant::now(), idle: platform().idle_time() }
+        Self { began: Instant::now(), idle: platform().idle_time(), factor: PAUSE_FACTOR }
+    }
+
+    pub fn shorten(&mut self) {
+        self.factor = SHORT_PAUSE_FACTOR;
     }
 
     pub fn is_measurable(&self) -> bool {
@@ -34,7 +41,7 @@ impl Pacing {
             return;
         }
 
-        let end = Instant::now() + (worked * PAUSE_FACTOR).min(PAUSE_MAX);
+        let end = Instant::now() + (worked * self.factor).min(PAUSE_MAX);
         while Instant::now() < end {
             let sleeping = Self::begin();
             std::thread::sleep(4 * MEASURED_MIN);

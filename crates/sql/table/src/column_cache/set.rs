@@ -113,7 +113,7 @@ impl ChunkSet {
     pub fn request(&self, mut work: impl FnMut(&ChunkSet) -> Result<Progress, CacheError> + Send + 'static) {
         if self.0.options.is_immediate {
             let _working = self.0.immediate_work.lock();
-            while !self.is_deleted() && matches!(work(self), Ok(Progress::More)) {}
+            while !self.is_deleted() && matches!(work(self), Ok(Progress::More | Progress::Urgent)) {}
         } else if self.accepts_work()
             && let Some(cache) = self.0.cache.upgrade()
         {

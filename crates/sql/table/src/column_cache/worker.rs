@@ -26,6 +26,8 @@ type Work = Box<dyn FnMut(&ChunkSet) -> Result<Progress, CacheError> + Send>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     More,
+    /// Like `More`, with only a short pause on a busy machine.
+    Urgent,
     /// Call again after this time. With `is_immediate` it means `Done`.
     After(Duration),
     Done,
@@ -117,11 +119,15 @@ impl Worker {
     fn work_once(&self, pacing: &mut Option<Pacing>) -> bool {
         let _working = self.working.lock();
         let Some(mut job) = self.take_due() else { return false };
-        pacing.get_or_insert_with(Pacing::begin);
+        let pacing = pacing.get_or_insert_with(Pacing::begin);
 
         let call = || if job.set.accepts_work() { (job.work)(&job.set) } else { Ok(Progress::Done) };
         let pause = match catch_unwind(AssertUnwindSafe(call)) {
             Ok(Ok(Progress::More)) => Some(Duration::ZERO),
+            Ok(Ok(Progress::Urgent)) => {
+                pacing.shorten();
+                Some(Duration::ZERO)
+            }
             Ok(Ok(Progress::After(pause))) => Some(pause),
             Ok(Ok(Progress::Done)) => None,
             Ok(Err(error)) => {

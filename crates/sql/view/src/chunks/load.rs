@@ -1,6 +1,8 @@
 //! Notices that a table has been loaded, so that it gets its chunks before the first query (decision 305).
 //!
-//! Chunks that are written during a load would soon be outdated. So the work waits until the table has almost stopped growing.
+//! If the keys of a load are random, chunks that are written during it would soon be outdated. So the work waits until the
+//! table has almost stopped growing. But most loads have ascending keys, and change only the last range. The chunks of such a
+//! load are written while it runs. The first change of an earlier range ends that, so a random load wastes about one chunk.
 
 use std::time::{Duration, Instant};
 
@@ -16,20 +18,25 @@ pub(super) struct Load {
     rows_before: usize,
     /// While a load is observed: when the current pause has begun, and the rows at that time.
     pause: Option<(Instant, usize)>,
+    /// Whether a load is observed that has changed only the last range.
+    is_ascending: bool,
+    /// Whether a load has ended, and still lacks chunks.
+    is_filling: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum LoadState {
     None,
-    /// Ask again after this time.
-    Running(Duration),
+    Running,
     /// It is reported once.
     Ended,
+    /// From then until [`Load::finish`].
+    Filling,
 }
 
 impl Load {
     pub fn new(rows: usize) -> Self {
-        Self { rows_before: rows, pause: None }
+        Self { rows_before: rows, pause: None, is_ascending: false, is_filling: false }
     }
 
     /// Whether the table, which has `rows` rows now, has gained many. They must be at least `added_min`.
@@ -39,18 +46,35 @@ impl Load {
     }
 
     pub fn observe(&mut self, rows: usize, now: Instant) {
-        *self = Self { rows_before: rows, pause: Some((now, rows)) };
+        let is_ascending = self.is_ascending || self.pause.is_none();
+        *self = Self { is_ascending, pause: Some((now, rows)), ..Self::new(rows) };
+    }
+
+    pub fn is_ascending(&self) -> bool {
+        self.is_ascending
+    }
+
+    /// Postpones the remaining chunks until the load has ended.
+    pub fn postpone(&mut self) {
+        self.is_ascending = false;
+    }
+
+    /// Call it when no chunk remains to be written.
+    pub fn finish(&mut self) {
+        self.is_filling = false;
     }
 
     pub fn state(&mut self, rows: usize, now: Instant) -> LoadState {
-        let Some((began, earlier_rows)) = self.pause else { return LoadState::None };
+        let Some((began, earlier_rows)) = self.pause else {
+            return if self.is_filling { LoadState::Filling } else { LoadState::None };
+        };
         if now < began + PAUSE {
-            LoadState::Running(began + PAUSE - now)
+            LoadState::Running
         } else if rows > earlier_rows + earlier_rows / ENDED_DIVISOR {
             self.observe(rows, now);
-            LoadState::Running(PAUSE)
+            LoadState::Running
         } else {
-            *self = Self::new(rows);
+            *self = Self { is_filling: true, ..Self::new(rows) };
             LoadState::Ended
         }
     }

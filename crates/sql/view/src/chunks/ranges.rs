@@ -24,6 +24,8 @@ const FORGOTTEN_AT: Limit = Limit { divisor: 2, min: 16 };
 const PATCHED_AT: Limit = Limit { divisor: 4, min: 8 };
 /// Counts for each scan, so that even a short log is eventually moved.
 const COST_OF_ANY_LOG: Limit = Limit { divisor: 2048, min: 0 };
+/// The rows that get no chunk while a load is running, as a fraction of a full chunk.
+const NEWEST_ROWS: Limit = Limit { divisor: 4, min: 1 };
 
 /// From the first storage key of a range up to that of the next one.
 pub(super) type KeyBounds = Range<Bytes>;
@@ -57,6 +59,8 @@ pub(super) enum Task {
     Forget,
     WritePatch,
     WriteBase,
+    /// One full chunk from the beginning of the last range, while a load appends to that range.
+    WriteLoaded,
 }
 
 struct Limit {
@@ -94,6 +98,10 @@ impl ChunkRanges {
         for (index, weight) in weights.iter().copied().enumerate() {
             let storage_key = rows.storage_key(index);
             let found = self.all.partition_point(|range| range.start[..] <= storage_key[..]) - 1;
+            if found + 1 < self.all.len() {
+                self.load.postpone();
+            }
+
             let range = &mut self.all[found];
             range.rows += weight;
 
@@ -128,6 +136,29 @@ impl ChunkRanges {
         let task =
             |(index, range): (usize, &ChunkRange)| (range.task(chunks, rows_min).unwrap_or(Task::WritePatch), index);
         largest.map(task).or(due)
+    }
+
+    /// The work for a running load with ascending keys. It leaves the newest rows, among which further ones can arrive.
+    pub fn task_of_load(&self, chunk_rows: usize) -> Option<(Task, usize)> {
+        let index = self.all.len() - 1;
+        let last = &self.all[index];
+        let has_full_chunk = last.chunks.is_none() && last.row_count() > chunk_rows + NEWEST_ROWS.of(chunk_rows);
+        (self.load.is_ascending() && has_full_chunk).then_some((Task::WriteLoaded, index))
+    }
+
+    /// Call it after [`Task::WriteLoaded`] for the range at `index`.
+    pub fn note_loaded(&mut self, index: usize) {
+        match self.all.get_mut(index + 1) {
+            Some(rest) => rest.is_scanned = false,
+            // The chunk was given up for lack of memory, and the next one would be too.
+            None => self.load.postpone(),
+        }
+    }
+
+    /// Counts the rows without chunks as a load, because a restart can have interrupted one.
+    pub fn resume_load(&mut self) {
+        let with_chunks = self.all.iter().filter(|range| range.chunks.is_some());
+        self.load = Load::new(with_chunks.map(ChunkRange::row_count).sum());
     }
 
     /// Gives up the chunks that the cache no longer has or that are no longer useful, and combines the ranges without any.

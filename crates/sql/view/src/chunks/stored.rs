@@ -50,10 +50,11 @@ impl RelationChunks {
             daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<Vec<StoredRange>>).ok()
         });
 
-        let ranges = match stored {
+        let mut ranges = match stored {
             Some(stored) => ChunkRanges::new(stored.into_iter().map(StoredRange::restore).collect()),
             None => ChunkRanges::without_chunks(progress.rows as i64),
         };
+        ranges.resume_load();
         Ok(Self::new(cache, inputs, codec, erased, ranges))
     }
 

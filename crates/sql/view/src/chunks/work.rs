@@ -23,7 +23,7 @@ use crate::row_codec::{BATCH_BYTES, BATCH_ROWS};
 use crate::shared::{SharedView, Stop};
 use crate::snapshot::Entries;
 
-/// The pause while the relation is in the middle of a large step.
+/// The pause while the relation is in the middle of a large step, or waits for more rows of a load.
 const STEP_PAUSE: Duration = Duration::from_secs(1);
 /// A chunk has each copy of a row. The rows from a key with more copies on are read from the store.
 const COPIES_MAX: i64 = 1 << 20;
@@ -55,7 +55,10 @@ impl RelationChunks {
 
         let chunks = ChunksById::of(set);
         ranges.forget_useless(&chunks, set.rows_min());
-        let next = ranges.next_task(&chunks, set.rows_min());
+        let next = ranges.next_task(&chunks, set.rows_min()).or_else(|| ranges.task_of_load(set.chunk_rows()));
+        if next.is_none() {
+            ranges.load.finish();
+        }
         let next = next.map(|(task, index)| (task, index, ranges.all[index].chunks.and_then(|ids| chunks.find(ids))));
         let used = HashSet::from_iter(ranges.all.iter().filter_map(|range| range.chunks).flat_map(ChunkIds::all));
         self.has_unused_chunks.store(false, Ordering::Release);
@@ -63,10 +66,10 @@ impl RelationChunks {
         delete_others(set, &used)?;
 
         let Some((task, index, chunks)) = next else {
-            return Ok(if let LoadState::Running(pause) = load { Progress::After(pause) } else { Progress::Done });
+            return Ok(if load == LoadState::Running { Progress::After(STEP_PAUSE) } else { Progress::Done });
         };
         let progress = match (task, &chunks) {
-            (Task::WriteBase, _) => self.write_base(shared, set, index),
+            (Task::WriteBase | Task::WriteLoaded, _) => self.write_base(shared, set, index, task),
             (Task::WritePatch, Some(chunks)) => self.write_patch(shared, set, index, chunks).map(|()| Progress::More),
             (Task::WritePatch | Task::Forget, _) => Ok(Progress::More),
         };
@@ -76,16 +79,26 @@ impl RelationChunks {
             self.ranges.lock().forget(index);
             self.has_unused_chunks.store(true, Ordering::Release);
         }
-        progress
+
+        // While a load is applied, the machine is busy. With the usual pauses, its chunks would be minutes late.
+        let is_urgent = load != LoadState::None && matches!(progress, Ok(Progress::More));
+        if is_urgent { Ok(Progress::Urgent) } else { progress }
     }
 
     /// Writes the rows of a range from the store. If they are too many for one chunk, the range is divided.
-    fn write_base(&self, shared: &SharedView, set: &ChunkSet, index: usize) -> Result<Progress, CacheError> {
+    fn write_base(
+        &self,
+        shared: &SharedView,
+        set: &ChunkSet,
+        index: usize,
+        task: Task,
+    ) -> Result<Progress, CacheError> {
         let mut writer = set.writer()?;
         let Some(start) = self.begin_base(shared, index) else { return Ok(Progress::After(STEP_PAUSE)) };
 
         // Equal parts leave no rest that is too small for a chunk.
-        let rows_max = start.rows.div_ceil(start.rows.div_ceil(set.chunk_rows()).max(1));
+        let equal_rows = start.rows.div_ceil(start.rows.div_ceil(set.chunk_rows()).max(1));
+        let rows_max = if task == Task::WriteLoaded { set.chunk_rows() } else { equal_rows };
         let end = self.write_entries(&mut writer, start.entries, rows_max)?;
         self.ranges.lock().all[index].is_scanned = false;
         if writer.rows() == 0 {
@@ -102,7 +115,13 @@ impl RelationChunks {
         let rows = writer.rows();
         let lsn = *shared.lsn.borrow();
         set.replace(&[], vec![writer.finish(&label, lsn)?])?;
-        self.ranges.lock().install(index, ChunkIds { base: label.id, patch: None }, rows, start.segments, end);
+
+        let mut ranges = self.ranges.lock();
+        ranges.install(index, ChunkIds { base: label.id, patch: None }, rows, start.segments, end);
+        if task == Task::WriteLoaded {
+            ranges.note_loaded(index);
+        }
+        drop(ranges);
         self.note_new_chunk(shared);
         Ok(Progress::More)
     }
@@ -110,9 +129,16 @@ impl RelationChunks {
     /// `None` if the rows cannot be read now.
     fn begin_base(&self, shared: &SharedView, index: usize) -> Option<BaseStart> {
         let kept = shared.kept.read();
-        let kept = kept.as_ref().filter(|kept| std::ptr::eq(&*kept.chunks, self) && kept.is_readable(&shared.shard))?;
+        let kept =
+            kept.as_ref().filter(|kept| std::ptr::eq(&*kept.chunks, self) && !kept.awaits_erasure(&shared.shard))?;
 
+        // A load is nearly always in the middle of a large step. Chunks do not depend on LSNs, so it need not be complete.
         let mut ranges = self.ranges.lock();
+        let is_loading = ranges.load.is_ascending() && self.is_between_parts.load(Ordering::Acquire);
+        if !kept.is_exact && !is_loading {
+            return None;
+        }
+
         let entries = open_ranges(&kept.result, &[ranges.bounds(index)]).pop()?;
         let range = &mut ranges.all[index];
         Some(BaseStart {

@@ -248,6 +248,7 @@ impl<'a> LiveOutput<'a> {
         self.context.shared.hold_large_step(after);
 
         let mut kept = self.apply(&changes)?;
+        kept.chunks.set_between_parts(true);
         let lsn = goal.cut.lsn;
         let piece = Change { lsn, time: goal.cut.time, after, skips_lsns: goal.skips_lsns, batch: changes.batch };
         match phase {
@@ -424,6 +425,7 @@ impl<'a> LiveOutput<'a> {
 
         // If the step fails here, readers must not see a part of it.
         kept.is_exact = false;
+        kept.chunks.set_between_parts(false);
         kept.result.apply(&changes.rows, &changes.batch.weights)?;
         kept.chunks.apply(&changes.rows, &changes.batch.weights);
         kept.indexes.update((&kept.result, &*self.codec), &changes.batch.rows, &changes.rows, None)?;
