@@ -19,6 +19,7 @@ use tokio::runtime::Handle;
 
 use crate::data_dir::{DataDir, SHARD};
 use crate::error::OpenError;
+use crate::fold::{Fold, FoldError, FoldHandle, FoldState, Folds};
 use crate::follow_file::FollowFile;
 use crate::local_storage::EngineStorage;
 use crate::open_shard::{OpenShard, ShardBudget};
@@ -45,6 +46,7 @@ pub struct Daybook {
 
 #[derive(Debug)]
 struct Running {
+    folds: Folds,
     services: Services,
     shard: Shard,
     pins: Pins,
@@ -159,7 +161,8 @@ impl Daybook {
         services.add_local(|shard, stop| Eraser::new(shard.clone(), shard, storage).run(stop));
         services.add(IndexBuilder);
         services.add(ScavengeService(store.clone()));
-        Ok(Self { store, wal, index, running: Some(Running { services, shard, pins, data }) })
+        let folds = Folds::start(store.clone(), &data, &mut services);
+        Ok(Self { store, wal, index, running: Some(Running { folds, services, shard, pins, data }) })
     }
 
     /// Appends atomically to one or more streams, or events without a stream, optionally with a condition. Returns when
@@ -355,6 +358,23 @@ impl Daybook {
         self.store.subscribe(target, from, CHECKPOINT_INTERVAL)
     }
 
+    /// Starts a fold, which continues from its checkpoint or begins with the first event of its category. This does not
+    /// wait until it has caught up, but its reads do. Register each fold after every opening. [`Fold`] has an example.
+    ///
+    /// # Errors
+    /// If the name or the category is invalid, a fold with this name is running, or its files cannot be opened.
+    pub async fn register_fold<S: FoldState>(&self, fold: Fold<S>) -> Result<FoldHandle<S>, FoldError> {
+        self.running().folds.register(fold).await
+    }
+
+    /// Deletes the stored states of a fold that the program no longer registers. It succeeds if there are none.
+    ///
+    /// # Errors
+    /// If the name is invalid, the fold is running, or its files cannot be removed.
+    pub async fn remove_fold(&self, name: &str) -> Result<(), FoldError> {
+        self.running().folds.remove(name).await
+    }
+
     /// Position after the last event.
     pub fn end(&self) -> Position {
         self.store.end()
@@ -438,7 +458,8 @@ fn is_alone(shard: &ShardHandle) -> bool {
 
 impl Running {
     async fn stop(self) {
-        let Self { services, shard, pins, data } = self;
+        let Self { folds, services, shard, pins, data } = self;
+        folds.stop().await;
         services.stop().await;
         shard.stop().await;
         pins.release_all();
@@ -450,7 +471,8 @@ impl Running {
 impl Drop for Daybook {
     fn drop(&mut self) {
         let Some(running) = self.running.take() else { return };
-        let Running { services, shard, pins, data } = running;
+        let Running { folds, services, shard, pins, data } = running;
+        drop(folds);
         drop(services);
         let store = self.store.clone();
         let end = move || {

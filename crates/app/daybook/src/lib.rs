@@ -32,11 +32,13 @@
 //! # }
 //! ```
 //!
-//! See `examples/embedded.rs` for a longer example with an invariant and a subscription.
+//! See `examples/embedded.rs` for a longer example with an invariant and a subscription. A [`Fold`] derives a
+//! stored state for each key from the events of a category.
 //!
 //! # Source files
 //!
 //! - Opening and closing: `daybook`, `open_shard`, `options`, `error` and `upgrade`.
+//! - Derived state: `fold`, which lists its files.
 //! - The data directory: `data_dir`, `replica_files`, `follow_file`, and `wal_device` for a WAL on another device.
 //! - Replacing a shard's state or members: `install_snapshot` and `recover_replica`.
 //! - `cache_budget` divides the memory for caches. `local_storage` gives scavenges and erasures access to the files.
@@ -45,6 +47,7 @@ mod cache_budget;
 mod data_dir;
 mod daybook;
 mod error;
+mod fold;
 mod follow_file;
 mod install_snapshot;
 mod local_storage;
@@ -73,6 +76,10 @@ pub use crate::data_dir::{
 };
 pub use crate::daybook::Daybook;
 pub use crate::error::OpenError;
+pub use crate::fold::{
+    FOLD_KEY_BYTES_MAX, FOLD_STATE_BYTES_MAX, FOLDS_MAX, Fold, FoldError, FoldFailure, FoldHandle, FoldStart,
+    FoldState, FoldStatus,
+};
 pub use crate::follow_file::FollowFile;
 pub use crate::install_snapshot::{COLUMN_CACHE_DIR, incoming_snapshot_dir};
 pub use crate::local_storage::{DAMAGED_PREFIX, EngineStorage};

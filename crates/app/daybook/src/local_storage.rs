@@ -13,6 +13,7 @@ use daybook_wal::Wal;
 use daybook_world::{Disk, RealDisk};
 use tokio::runtime::Handle;
 
+use crate::fold::FOLDS_DIR;
 use crate::install_snapshot::incoming_snapshot_dir;
 
 /// Begins the name of a directory, in the data directory, in which a repair keeps damaged files.
@@ -107,9 +108,13 @@ impl LocalStorage for EngineStorage {
         let damaged = self.names().filter(|name| name.starts_with(DAMAGED_PREFIX));
         let pinned = (self.pins.count() > 0)
             .then(|| "in a running backup or transfer: the old segments and index store".to_owned());
+        let has_folds = self.shard_dir().join(FOLDS_DIR).exists();
+        let folds =
+            has_folds.then(|| "in the files of folds: states derived from the events; use daybook erase".to_owned());
         damaged
             .map(|name| format!("in {name}: the files that a repair replaced, until you delete them"))
             .chain(pinned)
+            .chain(folds)
             .chain(self.in_bucket.clone())
             .collect()
     }

@@ -4,6 +4,7 @@
 mod caches;
 mod conditions;
 mod erasure;
+mod folds;
 mod standalone_streams;
 mod unsupported_data;
 mod uuid_streams;
