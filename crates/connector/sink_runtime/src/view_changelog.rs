@@ -69,6 +69,7 @@ impl ViewChangelog {
                 self.stored.lock().report = report;
             }
             SinkChange::Append { batches, .. } => append(shard, batches)?,
+            SinkChange::AppendEvents { .. } => unreachable!("a changelog does not append events"),
             SinkChange::Flush | SinkChange::Mark { .. } | SinkChange::Retry { .. } | SinkChange::Skip { .. } => {}
         }
         Ok(self.stored.lock().epoch.into())

@@ -17,7 +17,7 @@ impl Command {
             Self::AppendBatch(append) => (std::slice::from_ref(append), &[]),
             Self::AppendEvents(append) => (&[], std::slice::from_ref(append)),
             Self::CommitWrites(commit) => (&commit.batches, &[]),
-            Self::UpdateSink(update) => (update.batches(), &[]),
+            Self::UpdateSink(update) => (update.batches(), update.events()),
             Self::AdvanceSource(step) | Self::AdvanceCopies(AdvanceCopies { step, .. }) => {
                 (&step.batches, &step.events)
             }

@@ -6,9 +6,9 @@ use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::AppendBatch;
 use crate::append::SizedBatch;
 use crate::declare::EstimatedSize;
+use crate::{AppendBatch, AppendEvents, EventsRefusal};
 
 /// Changes the stored state of a sink. The change is applied completely or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
@@ -53,6 +53,10 @@ pub enum SinkChange {
     /// Makes the views of the sink end a step at this entry, on every member (decision 205). The answer is its LSN.
     #[codec(tag = 8)]
     Mark { epoch: u32 },
+    /// The output of a sink that appends events, with its position (decision 317). The sink has omitted the events whose
+    /// causes were erased up to `read_at`. If a later erasure concerns the topic of the events, the change is refused.
+    #[codec(tag = 9)]
+    AppendEvents { epoch: u32, position: Bytes, read_at: Lsn, events: AppendEvents },
 }
 
 /// The records that a sink has not delivered yet. They do not expire by age.
@@ -75,12 +79,21 @@ pub enum SinkRefusal {
     NotWritable { partition: PartitionId },
     #[error(transparent)]
     ReadOnly(#[from] crate::ReadOnlyTopic),
+    #[error("an erasure has begun while the events were prepared")]
+    Erased,
+    #[error("the events were refused: {0}")]
+    Events(EventsRefusal),
 }
 
 impl UpdateSink {
     /// The records that it appends.
     pub fn batches(&self) -> &[AppendBatch] {
         if let SinkChange::Append { batches, .. } = &self.change { batches } else { &[] }
+    }
+
+    /// The events that it appends. The list has at most one item.
+    pub fn events(&self) -> &[AppendEvents] {
+        if let SinkChange::AppendEvents { events, .. } = &self.change { std::slice::from_ref(events) } else { &[] }
     }
 }
 
@@ -95,6 +108,7 @@ impl EstimatedSize for UpdateSink {
             SinkChange::Append { position, batches, .. } => {
                 position.len() + batches.iter().map(|append| ITEM_HEAD_BYTES + append.batch.len()).sum::<usize>()
             }
+            SinkChange::AppendEvents { position, events, .. } => position.len() + events.bytes(),
             SinkChange::Report { report } => report.len(),
             _ => 0,
         };

@@ -98,7 +98,7 @@ fn adds_records(command: &Command) -> bool {
         | Command::WriteDeadLetters(_)
         | Command::IndexRecords(_) => true,
         Command::CommitWrites(commit) => !commit.batches.is_empty(),
-        Command::UpdateSink(update) => !update.batches().is_empty(),
+        Command::UpdateSink(update) => !update.batches().is_empty() || !update.events().is_empty(),
         Command::PutSpreadShare(share) => share.letters.is_some(),
         _ => false,
     }

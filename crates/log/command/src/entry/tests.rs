@@ -349,6 +349,19 @@ fn sink_commands_have_the_documented_encoding() {
 }
 
 #[test]
+fn the_events_of_a_sink_follow_its_position() {
+    let read_at = daybook_types::Lsn(7);
+    let events = crate::AppendEvents::default();
+    let change = crate::SinkChange::AppendEvents { epoch: 2, position: "p".into(), read_at, events };
+    let commands = vec![crate::UpdateSink { sink: "s".to_owned(), created: daybook_types::Lsn(1), change }.into()];
+
+    let bytes = written(commands.clone());
+    let head = [&b"\x09\0\0\0\x02\0\0\0\x01p"[..], &7_u64.to_be_bytes()].concat();
+    assert!(bytes.windows(head.len()).any(|part| part == head));
+    assert_eq!(Entry::decode(bytes).unwrap().commands, commands);
+}
+
+#[test]
 fn dead_letters_follow_the_state_of_their_share_partition() {
     let group = daybook_types::GroupId::new("g");
     let partition = daybook_types::PartitionId::default();

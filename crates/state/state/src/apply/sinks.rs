@@ -1,10 +1,12 @@
-//! Sinks: their progress, and the records of those that write to a topic.
+//! Sinks: their progress, and the records or events of those that write to a topic.
+
+use std::collections::BTreeSet;
 
 use daybook_catalog::Topic;
 use daybook_command::state_machine::EntryId;
-use daybook_command::{DefinitionKind, SinkRefusal, UpdateSink};
+use daybook_command::{AppendEvents, DefinitionKind, SinkChange, SinkRefusal, UpdateSink};
 use daybook_kv::KvError;
-use daybook_types::{Offset, TimestampMs};
+use daybook_types::{Lsn, Offset, TimestampMs};
 
 use crate::apply::state::ShardState;
 
@@ -15,7 +17,10 @@ impl ShardState {
         time: TimestampMs,
         update: &UpdateSink,
     ) -> Result<Result<u64, SinkRefusal>, KvError> {
-        let checked = self.check_sink(update);
+        let mut checked = self.check_sink(update);
+        if let (Ok(()), SinkChange::AppendEvents { read_at, events, .. }) = (&checked, &update.change) {
+            checked = self.append_events_of_sink(at, time, *read_at, events)?;
+        }
         let answer = checked.and_then(|()| self.derived.sinks.write().update(&update.sink, at.lsn, &update.change));
 
         for append in update.batches().iter().filter(|_| answer.is_ok()) {
@@ -25,6 +30,26 @@ impl ShardState {
             }
         }
         Ok(answer)
+    }
+
+    /// Unlike records, events can be refused. So they are appended first, and the position is stored only with them.
+    fn append_events_of_sink(
+        &mut self,
+        at: EntryId,
+        time: TimestampMs,
+        read_at: Lsn,
+        events: &AppendEvents,
+    ) -> Result<Result<(), SinkRefusal>, KvError> {
+        let partitions = events.batches.iter().map(|batch| batch.partition);
+        if let Err(read_only) = self.check_writer(partitions.clone(), None) {
+            return Ok(Err(read_only.into()));
+        }
+
+        let topics = BTreeSet::from_iter(partitions.map(|partition| partition.topic));
+        if topics.into_iter().any(|topic| self.refuse_after_erasure(at.lsn, time, topic, read_at)) {
+            return Ok(Err(SinkRefusal::Erased));
+        }
+        Ok(self.append_events(at, time, events)?.map(drop).map_err(SinkRefusal::Events))
     }
 
     fn check_sink(&self, update: &UpdateSink) -> Result<(), SinkRefusal> {
@@ -41,7 +66,7 @@ impl ShardState {
                 return Err(SinkRefusal::NotWritable { partition });
             }
         }
-        Ok(())
+        self.derived.sinks.read().check(&update.sink, &update.change)
     }
 
     /// LSNs and offsets after the current ones will be used a second time.

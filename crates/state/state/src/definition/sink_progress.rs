@@ -30,7 +30,7 @@ pub struct StoredSink {
     pub epoch: u32,
     pub progress: Bytes,
     pub needed: Option<NeededRecords>,
-    /// Of a sink into a topic.
+    /// Of a sink that writes records or events to this cluster.
     pub position: Bytes,
     pub report: Bytes,
     /// The last request to commit.
@@ -94,7 +94,9 @@ impl SinkProgress {
                     ids.push(*id);
                 }
             }
-            SinkChange::Append { position, .. } => sink.position = Bytes::copy_from_slice(position),
+            SinkChange::Append { position, .. } | SinkChange::AppendEvents { position, .. } => {
+                sink.position = Bytes::copy_from_slice(position);
+            }
             SinkChange::Report { report } => sink.report = Bytes::copy_from_slice(report),
             SinkChange::Flush => sink.flush_requested = lsn,
             SinkChange::Mark { .. } => sink.mark = Some(lsn),
@@ -120,9 +122,12 @@ impl SinkProgress {
         Ok(answer)
     }
 
-    fn check(&self, name: &str, change: &SinkChange) -> Result<(), SinkRefusal> {
-        let (SinkChange::Advance { epoch, .. } | SinkChange::Append { epoch, .. } | SinkChange::Mark { epoch }) =
-            change
+    /// Fails if [`Self::update`] would refuse the change.
+    pub fn check(&self, name: &str, change: &SinkChange) -> Result<(), SinkRefusal> {
+        let (SinkChange::Advance { epoch, .. }
+        | SinkChange::Append { epoch, .. }
+        | SinkChange::AppendEvents { epoch, .. }
+        | SinkChange::Mark { epoch }) = change
         else {
             return Ok(());
         };

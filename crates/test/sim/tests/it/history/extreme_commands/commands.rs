@@ -286,7 +286,7 @@ impl Generator {
 
     fn sink_change(&mut self) -> SinkChange {
         let epoch = self.usually(1, &[0, u32::MAX]);
-        match self.pick(&[1, 2, 3, 4, 5, 6, 7, 8]) {
+        match self.pick(&[1, 2, 3, 4, 5, 6, 7, 8, 9]) {
             1 => SinkChange::Claim { epoch_min: epoch },
             2 => SinkChange::Advance {
                 epoch,
@@ -300,7 +300,13 @@ impl Generator {
             5 => SinkChange::Flush,
             6 => SinkChange::Retry { id: self.option(|this| this.u64(1)) },
             7 => SinkChange::Skip { id: self.option(|this| this.u64(1)) },
-            _ => SinkChange::Mark { epoch },
+            8 => SinkChange::Mark { epoch },
+            _ => SinkChange::AppendEvents {
+                epoch,
+                position: self.bytes(),
+                read_at: Lsn(self.u64(1)),
+                events: self.append_events(),
+            },
         }
     }
 
