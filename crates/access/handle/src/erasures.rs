@@ -230,8 +230,10 @@ impl ShardHandle {
         let waiting = reports.iter().zip(&states).filter(|(_, state)| is_waiting(state));
         let waiting = Vec::from_iter(waiting.map(|((_, report), _)| report));
         let erased = erased_topics(&related);
+        let rules = Vec::from_iter(related.iter().flat_map(|erasure| &erasure.rules));
         let unreached = catalog.unreached_topics(&erased, |topic| {
-            related.iter().any(|erasure| erasure.rewritten_topic() == Some(topic.id))
+            topic.loses_caused_events(&rules)
+                || related.iter().any(|erasure| erasure.rewritten_topic() == Some(topic.id))
                 || waiting.iter().any(|report| report.rewrites == Some(topic.id) || report.place == VIEWS)
         });
 

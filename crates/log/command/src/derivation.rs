@@ -36,6 +36,9 @@ pub enum Derivation {
     /// The opposite direction: `COPY TO` has written data of the topic to a file, whose path is in the place of the name.
     /// The empty path stands for all files that exceed the limit.
     File = 4,
+    /// A sink has appended events that name their causes in that topic. If an event can also have data of other records,
+    /// the topic is listed as a [`Self::Copy`] too.
+    Events = 5,
 }
 
 impl DerivedFrom {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_command::{Derivation, DerivedFrom};
+use daybook_record::erasure_rule::{ErasureRule, SelectorKind};
 use daybook_types::{Lsn, TopicId};
 
 use crate::{Catalog, Topic};
@@ -16,7 +17,32 @@ pub struct UnreachedTopic {
     pub reason: String,
 }
 
+impl Topic {
+    /// Whether `rules`, which are those of one erasure, remove every event of this topic whose cause they affect. An event
+    /// names only the key of its cause, so that is false if they select a cause in another way, or erase only its fields.
+    pub fn loses_caused_events(&self, rules: &[&ErasureRule]) -> bool {
+        let is_followed = |rule: &ErasureRule| {
+            let needed = rule.for_caused_events(self.id, self.name.as_str());
+            rule.kinds == [SelectorKind::Key]
+                && needed.is_some_and(|needed| rules.iter().any(|known| known.has_selectors_of(&needed)))
+        };
+
+        let of_causes = Vec::from_iter(rules.iter().copied().filter(|rule| self.has_causes_in(&rule.topic_name)));
+        !of_causes.is_empty() && of_causes.into_iter().all(is_followed)
+    }
+
+    fn has_causes_in(&self, topic: &str) -> bool {
+        self.derived_from.iter().any(|(from, derivation, _)| from == topic && derivation == Derivation::Events)
+    }
+}
+
 impl Catalog {
+    /// The rules that remove the events whose causes `rule` removes, one for each topic to which a sink has appended any.
+    pub fn rules_for_caused_events(&self, rule: &ErasureRule) -> Vec<ErasureRule> {
+        let topics = self.topics().filter(|topic| topic.has_causes_in(&rule.topic_name));
+        topics.filter_map(|topic| rule.for_caused_events(topic.id, topic.name.as_str())).collect()
+    }
+
     /// The topics that have received dead letters of `topic`, also through other dead letters.
     pub fn letter_topics(&self, topic: &str) -> Vec<Arc<Topic>> {
         let follows = |derivation: Derivation| derivation == Derivation::Letters;
@@ -36,8 +62,9 @@ impl Catalog {
     /// The topics that an erasure does not clean although they can have its data, and all that are derived from them.
     ///
     /// `erased` has the topics that it does clean, each with the LSN at which that happens. `is_rewritten` says whether a
-    /// changelog or a sink replaces the rows of a topic for this erasure. A copy within one topic does not count, because
-    /// the erasure has searched those records too; see [`Self::topics_with_moved_rows`].
+    /// changelog or a sink replaces the rows of a topic for this erasure, or whether [`Topic::loses_caused_events`] is true.
+    /// A copy within one topic does not count, because the erasure has searched those records too; see
+    /// [`Self::topics_with_moved_rows`].
     pub fn unreached_topics(
         &self,
         erased: &BTreeMap<String, Lsn>,
@@ -46,7 +73,7 @@ impl Catalog {
         let begins = |topic: &Topic, from: &str, derivation: Derivation, read_at: Lsn| {
             let stays = || match derivation {
                 Derivation::Copy => from != topic.name.as_str(),
-                Derivation::Rows => !is_rewritten(topic),
+                Derivation::Rows | Derivation::Events => !is_rewritten(topic),
                 Derivation::Letters | Derivation::File => false,
                 Derivation::SameTable => !erased.contains_key(topic.name.as_str()),
             };
@@ -55,6 +82,14 @@ impl Catalog {
 
         let unreached = |(topic, from, derivation): (&Arc<Topic>, &str, Derivation)| {
             let reason = match derivation {
+                Derivation::Copy if topic.has_causes_in(from) => format!(
+                    "a sink has appended events that can have several causes in topic {from}, and only those that name an \
+                     erased key as their cause are removed; erase the others here"
+                ),
+                Derivation::Events => format!(
+                    "a sink has appended events that were caused in topic {from}, and only those that name an erased key as \
+                     their cause are removed; erase the others here"
+                ),
                 Derivation::Copy | Derivation::File => format!("a statement or a sink has copied data of topic {from}; erase it here too"),
                 Derivation::Rows if from == topic.name.as_str() => {
                     "an erasure has rolled back a large transaction, which has left aborted records; repeat that erasure"
@@ -83,8 +118,8 @@ impl Catalog {
             origins.insert(topic.id, read_at);
 
             remaining.extend(topic.derived_from.iter().filter_map(|(from, derivation, copied_at)| match derivation {
-                Derivation::Copy if from != name => Some((from, read_at.min(copied_at))),
-                Derivation::Copy | Derivation::File => None,
+                Derivation::Copy | Derivation::Events if from != name => Some((from, read_at.min(copied_at))),
+                Derivation::Copy | Derivation::Events | Derivation::File => None,
                 // An erasure in the origin also cleans this topic.
                 Derivation::Rows | Derivation::Letters | Derivation::SameTable => Some((from, read_at)),
             }));

@@ -111,6 +111,28 @@ impl ErasureRule {
         rule
     }
 
+    /// Whether the rule removes whole records by their keys. It can have other selectors too.
+    pub fn removes_keys(&self) -> bool {
+        self.kinds.contains(&SelectorKind::Key) && self.fields.is_empty() && self.letters_of.is_empty()
+    }
+
+    /// The rule that removes the events of `topic` whose causes this rule removes by their keys. `None` if it removes no keys.
+    pub fn for_caused_events(&self, topic: TopicId, topic_name: &str) -> Option<Self> {
+        self.removes_keys().then(|| Self {
+            topic,
+            salt: self.salt,
+            topic_name: topic_name.to_owned(),
+            kinds: vec![SelectorKind::Cause(self.topic_name.clone().into())],
+            hashes: self.hashes.clone(),
+            ..Self::default()
+        })
+    }
+
+    /// Whether both rules select by the same values in the same topic. They can end at different offsets.
+    pub fn has_selectors_of(&self, other: &Self) -> bool {
+        self.topic == other.topic && self.kinds == other.kinds && self.hashes == other.hashes
+    }
+
     /// Whether the rule removes all values that a changelog had before it wrote its rows again.
     pub fn removes_history(&self) -> bool {
         self.kinds == [SelectorKind::Values] && self.letters_of.is_empty()

@@ -115,7 +115,8 @@ impl Erasures {
 
             let applies = |rule: &&ErasureRule| {
                 let has_origin = rule.origin_ends.is_empty() || is_from_below(record, letters_of, &rule.origin_ends);
-                rule.letters_of == *letters_of && is_below(&rule.ends) && has_origin
+                // A key and a cause have the same hash.
+                rule.kinds.contains(kind) && rule.letters_of == *letters_of && is_below(&rule.ends) && has_origin
             };
             kind.each_value(partition.index, record, letters_of, |value| {
                 let hash = kind.hash(*salt, value);

@@ -35,6 +35,9 @@ pub enum SelectorKind {
     All,
     Values,
     Tombstones,
+    /// The key that an event names as its cause in the topic with this name. It has the same hash as [`Self::Key`], so a
+    /// rule for such events can be made from the rule for their causes, without knowing the keys.
+    Cause(Bytes),
 }
 
 impl Selector {
@@ -70,6 +73,7 @@ impl SelectorKind {
             Self::Key | Self::Header(_) if is_only_deletion(record) => {}
             Self::Key => record.key.as_deref().into_iter().for_each(visit),
             Self::Header(name) => header_values(record, name).for_each(visit),
+            Self::Cause(topic) => cause_keys(record, topic).for_each(visit),
             Self::Offset if is_letter => positions_in(record, letters_of).for_each(|position| visit(&position)),
             Self::Offset => visit(offset_text(index, record.offset).as_bytes()),
             Self::Values if record.value.is_none() => {}
@@ -82,6 +86,10 @@ impl SelectorKind {
 
     /// The topic is the salt. With one for each rule, a reader would have to hash each record once for each rule.
     pub(crate) fn hash(&self, topic: TopicId, value: &[u8]) -> SelectorHash {
+        if matches!(self, Self::Cause(_)) {
+            return Self::Key.hash(topic, value);
+        }
+
         let (tag, name) = self.tag_and_name();
         let mut hasher = Sha256::new();
         hasher.update(topic.as_bytes());
@@ -102,6 +110,7 @@ impl SelectorKind {
             Self::All => 3,
             Self::Values => 4,
             Self::Tombstones => 5,
+            Self::Cause(topic) => return (6, &topic[..]),
         };
         (tag, &[])
     }
@@ -117,11 +126,16 @@ pub(crate) fn header_values<'a>(record: &'a Record, wanted: &'a [u8]) -> impl It
     record.headers.iter().filter(move |(name, _)| name[..] == *wanted).filter_map(|(_, value)| value.as_deref())
 }
 
+fn cause_keys<'a>(record: &'a Record, topic: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+    let causes = header_values(record, crate::event::header::CAUSE.as_bytes());
+    causes.filter_map(move |cause| cause.strip_prefix(topic)?.strip_prefix(b":"))
+}
+
 fn offset_text(index: PartitionIndex, offset: Offset) -> String {
     format!("{}:{offset}", index.0)
 }
 
-/// Every kind has a name after its tag, which is empty unless it is a header.
+/// Every kind has a name after its tag, which is empty unless it is a header or a cause.
 impl Codec for SelectorKind {
     fn write(&self, out: &mut Writer) {
         let (tag, name) = self.tag_and_name();
@@ -133,6 +147,7 @@ impl Codec for SelectorKind {
         Ok(match (from.u8()?, from.slice()?) {
             // A slice would keep the whole entry in memory.
             (1, name) => Self::Header(Bytes::copy_from_slice(&name)),
+            (6, topic) => Self::Cause(Bytes::copy_from_slice(&topic)),
             (_, name) if !name.is_empty() => return Err(DecodeError::Malformed),
             (0, _) => Self::Key,
             (2, _) => Self::Offset,

@@ -18,6 +18,8 @@ pub const METADATA: &str = "daybook-metadata";
 pub const TAG: &str = "daybook-tag";
 /// Condition of a record sent by a Kafka client: `-1` no stream yet, `n` exactly this version, `any`.
 pub const EXPECTED_VERSION: &str = "daybook-expected-version";
+/// In an event that a sink has appended, the topic and the key of the record that has caused it, as `TOPIC:KEY`.
+pub const CAUSE: &str = "daybook-cause";
 
 /// Type of the last event of a stream that may never be written again.
 pub const TOMBSTONE_TYPE: &str = "$streamDeleted";

@@ -38,7 +38,7 @@ pub struct Request {
 #[derive(Debug, Default)]
 pub struct Plan {
     pub erasure: Erasure,
-    /// The topic of the request, and then those that have its dead letters or earlier rows of its table.
+    /// The topic of the request, and then those that have earlier rows of its table, events that it has caused, or its dead letters.
     pub found: Vec<Found>,
     pub warnings: Vec<String>,
     /// The keys whose hashes the first rule has. They must not be stored.
@@ -131,6 +131,13 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
         if written_keys.len() == request.selectors.len() && shard.capturing_source(other.name.as_str()).is_none() {
             plan.add_former_topic(shard, &other, &written_keys, &rule.fields).await?;
         }
+    }
+
+    // Apply would add these rules too, but the user must see their records and their views in a dry run.
+    for caused in catalog.rules_for_caused_events(&rule) {
+        let Some(other) = catalog.topic_by_id(caused.topic) else { continue };
+        let matches = scan(shard, other, &caused).await?;
+        plan.add(shard, other, caused, &matches)?;
     }
 
     // A mirror or a client can also have written letters, and the catalog does not know those.

@@ -188,7 +188,9 @@ impl Scan {
         }
         self.matches.records += u64::from(is_changed);
 
-        let Some(key) = record.key.as_ref().filter(|_| removes) else { return };
+        // An event that is removed with its cause leaves the rest of its stream as it is.
+        let is_caused = matches!(self.rule.kinds[..], [SelectorKind::Cause(_)]);
+        let Some(key) = record.key.as_ref().filter(|_| removes && !is_caused) else { return };
         if self.selected_by_key.rules_for(partition, record).is_empty() {
             self.matches.part_of_key = at;
         } else if has_keyed_state(&self.topic) && self.takes_tombstone(key) {

@@ -139,7 +139,7 @@ impl Views {
 
         let abandoned = self.abandoned_tables(&survey).into_iter().filter(|data| !data.topics.is_disjoint(&erased));
         plan.unreached.extend(abandoned.map(|data| (data.location, data.reason)));
-        plan.unreached.extend(self.unreached(&survey, &erased, &rewritten));
+        plan.unreached.extend(self.unreached(&survey, &erasure, &erased, &rewritten));
         for name in rebuilt.into_iter().filter(|name| !request.rebuild.contains(name)) {
             plan.refusals.extend(self.loss(&survey, &survey.views[name], &rewritten)?.map(|cause| {
                 format!(
@@ -162,12 +162,16 @@ impl Views {
     fn unreached(
         &self,
         survey: &Survey,
+        erasure: &Erasure,
         erased: &BTreeSet<TopicId>,
         rewritten: &BTreeSet<TopicId>,
     ) -> Vec<(String, String)> {
         let erased = erased.iter().filter_map(|id| survey.catalog.topic_by_id(*id));
         let erased = BTreeMap::from_iter(erased.map(|topic| (topic.name.to_string(), Lsn(u64::MAX))));
-        let topics = survey.catalog.unreached_topics(&erased, |topic| rewritten.contains(&topic.id));
+        let rules = Vec::from_iter(&erasure.rules);
+        let topics = survey
+            .catalog
+            .unreached_topics(&erased, |topic| rewritten.contains(&topic.id) || topic.loses_caused_events(&rules));
 
         let mut readers = Vec::from_iter(survey.derived_tables().map(|(location, topic)| (location, vec![topic])));
         for (name, view) in survey.named_views() {

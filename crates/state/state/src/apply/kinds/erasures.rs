@@ -40,6 +40,7 @@ impl ShardState {
         let time = if asked.time == TimestampMs(0) { time } else { asked.time };
         let mut erasure = Erasure { lsn, time, ..asked.clone() };
         erasure.rules.iter_mut().for_each(|rule| self.set_ends(rule));
+        self.add_rules_for_caused_events(&mut erasure.rules);
         self.add_rules_for_letters(&mut erasure.rules);
 
         self.changed.erasures_of_entry.push(erasure);
@@ -73,6 +74,18 @@ impl ShardState {
             // After a restore, the later offsets belong to other records.
             false => ends.zip(&rule.ends).map(|(end, given)| end.min(*given)).collect(),
         };
+    }
+
+    /// A sink can append its first event while an erasure is being proposed, so only apply knows all topics with such events.
+    fn add_rules_for_caused_events(&self, rules: &mut Vec<ErasureRule>) {
+        let catalog = self.derived.catalog();
+        let needed = Vec::from_iter(rules.iter().flat_map(|rule| catalog.rules_for_caused_events(rule)));
+        for mut new in needed {
+            if !rules.iter().any(|known| known.has_selectors_of(&new)) {
+                self.set_ends(&mut new);
+                rules.push(new);
+            }
+        }
     }
 
     /// A topic can receive its first dead letter while an erasure is being proposed, so only apply knows all such topics.
