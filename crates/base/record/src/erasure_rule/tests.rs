@@ -151,3 +151,18 @@ proptest! {
         let _ = nulled(&text, "a.a");
     }
 }
+
+#[test]
+fn a_rule_for_causes_selects_only_events_with_that_key_in_that_topic() {
+    let of_keys = ErasureRule::new(TopicId::default(), "order", &[Selector::Key("k".into())]);
+    let rule = ErasureRule { ends: vec![Offset(9)], ..of_keys.for_caused_events(PARTITION.topic, "t").unwrap() };
+    let erasure = Erasure { rules: vec![rule], ..Erasure::default() };
+    assert_eq!(Erasure::decode(erasure.encode()).unwrap(), erasure);
+
+    let erasures = Erasures::from_iter([erasure]);
+    let stays = |cause| erasures.apply(PARTITION, record(0, "k", &[("daybook-cause", cause)])).is_some();
+    assert_eq!(["order:k", "order:other", "orders:k"].map(stays), [false, true, true]);
+
+    let of_fields = ErasureRule { fields: vec![vec!["name".to_owned()]], ..of_keys };
+    assert_eq!(of_fields.for_caused_events(PARTITION.topic, "t"), None);
+}
