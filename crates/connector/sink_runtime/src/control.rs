@@ -29,8 +29,8 @@ use crate::lost_records::{HAS_LOST_RECORDS, is_passed};
 use crate::parking::Parked;
 use crate::progress::{Progress, Report, SinkLog, from_json};
 use crate::runner::{Environment, connect};
-use crate::topic_target;
 use crate::upserts::VerifyRequest;
+use crate::{event_target, topic_target};
 
 /// A caller that has waited this long asks for a commit. A sink does not store its progress over other entries otherwise.
 const FLUSH_DELAY: Duration = Duration::from_millis(25);
@@ -235,7 +235,13 @@ impl Environment {
         }
 
         self.refuse_second_writer(sink, specs[0].mode)?;
-        topic_target::prepare(&self.shard, &sink.name, &specs[0], &inputs).await?;
+        if sink.appends_events() {
+            event_target::prepare(&self.shard, sink, &inputs).await?;
+        } else {
+            topic_target::prepare(&self.shard, &sink.name, &specs[0], &inputs).await?;
+        }
+        // A query of all events reads the topic of the sink only when that exists.
+        self.refuse_cycle(sink)?;
         Ok(None)
     }
 

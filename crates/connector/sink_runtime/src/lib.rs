@@ -19,6 +19,7 @@
 //! - Refused rows: `parking`; records that were removed before they were read: `lost_records`
 //! - `VERIFY`: `upserts/verify`, `target_rows`
 //! - Topics of this cluster as targets: `topic_target`, `view_changelog`
+//! - Event streams of this cluster as targets: `event_target`; events that would reach their own input: `cycles`
 //! - Targets that have lost rows: `upserts/check_target`, `writer/check_target`
 //! - Targets that are ahead of a restored log: `runner/after_restore`
 //! - Tables that do not stop the others: `stopped_tables`
@@ -27,6 +28,8 @@ mod abilities;
 mod append_growing_result;
 mod append_records;
 mod control;
+mod cycles;
+mod event_target;
 mod fault;
 mod incomplete_tables;
 mod lost_records;

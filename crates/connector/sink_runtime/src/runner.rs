@@ -20,6 +20,7 @@ use daybook_view::{DraftError, SinkFeed, SinkPlan, Views, changelog_of};
 use tokio::sync::mpsc;
 
 pub(crate) use self::planning::connect;
+use crate::event_target::EventTarget;
 use crate::fault::{Fault, INCOMPLETE, check_owner_rights};
 use crate::incomplete_tables::{CapturedTopics, check_complete, identity_problem};
 use crate::parking::shortened;
@@ -281,6 +282,10 @@ impl Runner {
         let (kind, mut specs) = environment.targets_of(&self.sink, &plans, &options)?;
         let target = match kind {
             Some(kind) => connect(kind, specs).await?,
+            None if self.sink.appends_events() => {
+                let target = EventTarget::connect(Arc::clone(&environment), log, &self.sink, &plans[0]).await?;
+                SeparateTargets::of_one(Box::new(target))
+            }
             None => SeparateTargets::of_one(Box::new(TopicTarget::connect(log, specs.remove(0), &plans[0]).await?)),
         };
 

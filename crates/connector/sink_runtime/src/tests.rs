@@ -3,6 +3,7 @@ mod batches;
 mod changelogs;
 mod dropping;
 mod erasure;
+mod events;
 mod faults;
 mod finality;
 mod harness;

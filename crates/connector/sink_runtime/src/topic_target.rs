@@ -36,7 +36,7 @@ const CHANGELOG_FULL_BYTES: usize = 1024 * 1024;
 /// So a step of up to 16 MiB is in one entry.
 const CHANGELOG_ENTRY_BYTES: usize = CHANGELOG_FULL_BYTES + 16 * 1024 * 1024;
 /// Appends must be in the entry of their position.
-const COMMIT_ENTRY_BYTES_MAX: usize = 96 * 1024 * 1024;
+pub(crate) const COMMIT_ENTRY_BYTES_MAX: usize = 96 * 1024 * 1024;
 /// More than the header of a batch and the lengths in a record.
 const RECORD_OVERHEAD_BYTES: usize = 96;
 /// In a changelog: the number of rows with the key, if there are several.
@@ -99,7 +99,7 @@ pub(crate) async fn prepare(
         _ if shard.definitions().is_sql_only(name) => return refused("belongs to a table with a unique index"),
         Some(topic) if topic.settings.mirror_of.is_some() => return refused("is a read-only mirror"),
         Some(topic) if inputs.contains(&topic.id) => return refused("is an input of the sink itself"),
-        Some(topic) if topic.settings.streams => return refused("is an event topic"),
+        Some(topic) if topic.settings.streams => return refused("is an event topic, which needs a sink INTO EVENTS"),
         Some(topic) if topic.settings.is_compacted() && spec.mode == SinkMode::Append && spec.key.is_empty() => {
             return refused("is compacted, and the sink has no key");
         }
@@ -131,7 +131,7 @@ async fn create(shard: &ShardClient, spec: &TargetSpec) -> Result<(), Fault> {
 }
 
 /// What an erasure needs to know about the records that the sink is about to write.
-fn derived_from(shard: &ShardClient, plan: &SinkPlan) -> DerivedFrom {
+pub(crate) fn derived_from(shard: &ShardClient, plan: &SinkPlan) -> DerivedFrom {
     let (mut from, derivation) = match &plan.feed {
         SinkFeed::View(keyed) => (keyed.view.derived_from(Derivation::Rows), Derivation::Rows),
         SinkFeed::Growing(input) => (input.view.derived_from(Derivation::Copy), Derivation::Copy),
@@ -149,7 +149,7 @@ fn name_of(spec: &TargetSpec) -> &str {
     spec.options.get("topic").unwrap_or(&spec.name)
 }
 
-fn deleted() -> TargetError {
+pub(crate) fn deleted() -> TargetError {
     TargetError::unavailable("the topic was deleted, and will be created again")
 }
 

@@ -5,6 +5,9 @@
 //! - Statements, and what the log stores: `statement`, `definition`, `bound_options`
 //! - Running sinks and their inputs: `control`, `table`
 //! - Data that a sink no longer updates: `written`
+//! - Sinks that append events: `events`
+
+pub mod events;
 
 mod bound_options;
 mod control;

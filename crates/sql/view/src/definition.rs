@@ -29,6 +29,8 @@ pub struct ViewDefinition {
     pub keeps_every_lsn: bool,
     /// Whether it belongs to a sink that appends. It then keeps a row only until that is delivered.
     pub has_outbox: bool,
+    /// Whether that sink appends events. Its rows are then sorted by their causes.
+    pub sorts_by_cause: bool,
 }
 
 impl ViewDefinition {

@@ -100,6 +100,14 @@ impl Views {
         Ok(plan.topics.first().copied().filter(|_| matches!(plan.feed, SinkFeed::Records(_))))
     }
 
+    /// Whether each row of `sink` is computed from only one record, because its query reads one topic and has no state.
+    pub fn has_one_record_for_each_row(&self, sink: &SinkDefinition) -> Result<bool, SqlError> {
+        let select = sink.input.select().unwrap_or_default();
+        let planner = self.planner(self.definitions()).keeping_events(true);
+        let (compiled, _) = planner.bind(&StoredQuery::new(&select).with_scope(sink.scope.clone()), "UTC")?;
+        Ok(RecordQuery::of(self, sink, &compiled)?.is_some())
+    }
+
     /// Plans each table of a sink with several tables. The sink need not be in the log, and can have no tables yet.
     pub fn plan_sink_tables(&self, sink: &SinkDefinition) -> Result<Vec<SinkPlan>, SqlError> {
         self.plan_sink_tables_or_omit(sink, &mut |_, _| false)
@@ -208,7 +216,9 @@ impl Views {
         let shape = compiled.shape()?;
         let topics = self.topics_of(&shape)?;
         let table = TableDescription::default();
-        let Some(query) = RecordQuery::of(self, sink, &compiled)?.filter(|_| !sink.requires_upserts()) else {
+        // Records are read one partition at a time. Only a view can sort events by their causes in all partitions.
+        let needs_view = sink.requires_upserts() || sink.appends_events();
+        let Some(query) = RecordQuery::of(self, sink, &compiled)?.filter(|_| !needs_view) else {
             let keys = match sink.requires_appends() {
                 true => append_keys(sink, &shape)?,
                 false => upsert_keys(sink, &shape, &shape.schema)?,

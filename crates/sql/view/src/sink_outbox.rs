@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{DataType, Schema};
+use daybook_connector_statements::sink::events::{CAUSE_POSITION_COLUMN, ORDINAL_COLUMN};
 use daybook_dataflow::ZBatch;
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::codec::Codec;
@@ -106,10 +107,15 @@ struct Entry {
 type SortedEntries<'a> = Box<dyn Iterator<Item = Result<(Bytes, Entry), RunError>> + 'a>;
 
 impl Outbox {
-    pub fn open(tables: &Tables, meta: &Table, schema: &Schema) -> Result<Self, RunError> {
+    /// With `sorts_by_cause`, the rows are those of a sink that appends events, and their causes decide the order first.
+    pub fn open(tables: &Tables, meta: &Table, schema: &Schema, sorts_by_cause: bool) -> Result<Self, RunError> {
         // Readers expect events and windows in the order of their times.
         let mut order = Vec::from_iter(0..schema.fields().len());
         order.sort_by_key(|column| !matches!(schema.field(*column).data_type(), DataType::Timestamp(..)));
+        if sorts_by_cause {
+            let names = Vec::from_iter(schema.fields().iter().map(|field| field.name().as_str()));
+            order.sort_by_key(|column| (names[*column] != CAUSE_POSITION_COLUMN, names[*column] != ORDINAL_COLUMN));
+        }
         let sorted = nullable(schema).project(&order).map_err(cannot_encode)?;
 
         let summary = meta.get(SUMMARY).map_err(lost)?.map(Summary::decode).transpose();

@@ -108,6 +108,9 @@ daybook_net::ipc::requests! {
     /// Up to `max` events of a partition at or after `from`, and the position at which to continue. `None` at the end.
     PartitionEvents pub fn partition_events(id: PartitionId, from: Position, max: usize)
         -> Result<Option<(Vec<Located>, Position)>, QueryError> = find_events(shard, id, from, max);
+    /// For each of `tags`, the first event of `topic` that has it. The tags must be unique to that topic.
+    FirstWithTags pub fn first_with_tags(topic: TopicId, tags: Vec<String>) -> Result<Vec<Option<Located>>, QueryError> =
+        tags.iter().map(|tag| shard.streams().first_with_tag(topic, tag.as_bytes()).map_err(failed)).collect();
     /// Those of `topics` in which a stream has metadata or a tombstone.
     WithLimitedStreams pub fn with_limited_streams(topics: Vec<TopicId>) -> Result<Vec<TopicId>, QueryError> =
         topics_with_limited_streams(shard, topics);

@@ -18,8 +18,8 @@ use daybook_view::{RowKeys, SinkFeed, SinkPlan, changelog_of};
 use super::Environment;
 use crate::fault::Fault;
 use crate::stopped_tables::CONSISTENT_OPTION;
-use crate::topic_target;
 use crate::writer::{CHECK_OPTION, CheckSchedule};
+use crate::{event_target, topic_target};
 
 /// Connects to the targets of all tables. A sink without tables needs no connection.
 ///
@@ -80,7 +80,7 @@ impl Environment {
         let kinds = self.kinds.unwrap_or_default();
         let kind = kinds.iter().find(|kind| kind.names.contains(&&*sink.kind));
         if kind.is_none() && sink.written_topic().is_none() {
-            let names = Vec::from_iter(kinds.iter().flat_map(|kind| kind.names).copied().chain(["topic"]));
+            let names = Vec::from_iter(kinds.iter().flat_map(|kind| kind.names).copied().chain(["topic", "events"]));
             return Err(SqlError::new(
                 sqlstate::UNDEFINED_OBJECT,
                 format!("\"{}\" is not a kind of target", sink.kind),
@@ -99,7 +99,8 @@ impl Environment {
         options: &SinkOptions,
     ) -> Result<(Option<&'static TargetKind>, Vec<TargetSpec>), SqlError> {
         let kind = self.kind_of(sink)?;
-        let mut known = kind.map_or(topic_target::OPTIONS.to_vec(), |kind| {
+        let own_options = if sink.appends_events() { event_target::OPTIONS } else { topic_target::OPTIONS };
+        let mut known = kind.map_or(own_options.to_vec(), |kind| {
             [kind.options, kind.connection_options().as_slice(), &[TAKE_OVER_OPTION, CHECK_OPTION, CONSISTENT_OPTION]]
                 .concat()
         });
@@ -113,6 +114,10 @@ impl Environment {
         options.flag(CONSISTENT_OPTION, false)?;
         options.flag(LOAD_OPTION, true)?;
         CheckSchedule::new(options, plans.len()).map_err(Fault::from)?;
+
+        if sink.appends_events() {
+            plans.iter().try_for_each(|plan| event_target::check_columns(plan.keys.schema()))?;
+        }
 
         let options = TargetOptions(options.values().clone());
         let take_over = options.parsed(TAKE_OVER_OPTION).map_err(Fault::from)?.unwrap_or(0);

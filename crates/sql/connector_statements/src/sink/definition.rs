@@ -10,6 +10,7 @@ use crate::options::{
     FIRST_NAME_OPTION, SecretKeys, USING_OPTION, has_stored_secret, refuse_redirected_secrets, secret_names,
     shown_option, written_kind, written_options,
 };
+use crate::sink::events::CATEGORY_OPTION;
 use crate::sink::statement::parse_excluded_tables;
 use crate::sink::{BoundOptions, SinkAlteration, SinkOptions};
 
@@ -135,7 +136,7 @@ impl SinkDefinition {
 
         let connection = options.remove(USING_OPTION);
         let kind = kind.to_ascii_lowercase();
-        let sink = Self {
+        let mut sink = Self {
             id: Uuid::nil(),
             name,
             former_name,
@@ -153,13 +154,17 @@ impl SinkDefinition {
             options,
         };
         // The right to write the topic is checked before any secret is read.
-        if sink.kind == "topic" && !sink.secrets().is_empty() {
-            return Err(SqlError::invalid_parameter("a sink INTO TOPIC uses no secrets; give its options directly"));
+        let into = sink.kind.to_ascii_uppercase();
+        if sink.written_topic().is_some() && !sink.secrets().is_empty() {
+            let message = format!("a sink INTO {into} uses no secrets; give its options directly");
+            return Err(SqlError::invalid_parameter(message));
         }
-        if sink.kind == "topic" && sink.connection.is_some() {
-            return Err(SqlError::invalid_parameter(
-                "a sink INTO TOPIC writes to this cluster, and uses no connection",
-            ));
+        if sink.written_topic().is_some() && sink.connection.is_some() {
+            let message = format!("a sink INTO {into} writes to this cluster, and uses no connection");
+            return Err(SqlError::invalid_parameter(message));
+        }
+        if sink.appends_events() {
+            sink.complete_for_events()?;
         }
         sink.check_input_options()?;
         Ok(sink)
@@ -311,8 +316,11 @@ impl SinkDefinition {
         self.mode == Some(SinkMode::Append)
     }
 
-    /// The topic of this cluster that the sink writes.
+    /// The topic of this cluster that the sink writes. For events, that is their category.
     pub fn written_topic(&self) -> Option<&str> {
+        if self.appends_events() {
+            return self.options.get(CATEGORY_OPTION).map(String::as_str);
+        }
         (self.kind == "topic").then(|| self.options.get("topic").map_or(self.first_name(), String::as_str))
     }
 

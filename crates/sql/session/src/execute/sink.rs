@@ -234,8 +234,13 @@ fn check_sink(session: &mut SessionState, sink: &SinkDefinition) -> Result<Vec<S
         }
     }
 
-    if let Some(topic) = sink.written_topic() {
-        privileges.authorize_output(topic, sink.options.get("format").map(String::as_str))?;
+    match sink.written_topic() {
+        Some(category) if sink.appends_events() => {
+            let allowed = privileges.identity.authorize_stream(Operation::Write, category, category);
+            allowed.map_err(|denied| permission_denied(&denied))?;
+        }
+        Some(topic) => privileges.authorize_output(topic, sink.options.get("format").map(String::as_str))?,
+        None => {}
     }
 
     if let SinkInput::Topic(topic) = &sink.input {

@@ -80,7 +80,11 @@ impl<'a> LiveOutput<'a> {
             tables: tables.clone(),
             codec: Arc::clone(&codec),
             result,
-            outbox: context.definition.has_outbox.then(|| Outbox::open(tables, meta, codec.schema())).transpose()?,
+            outbox: context
+                .definition
+                .has_outbox
+                .then(|| Outbox::open(tables, meta, codec.schema(), context.definition.sorts_by_cause))
+                .transpose()?,
             indexes: Indexes::open(tables, &codec)?,
             chunks: Arc::clone(&chunks),
             window,

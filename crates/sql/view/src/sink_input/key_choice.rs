@@ -24,6 +24,11 @@ pub(crate) fn indexes_for_sinks(name: &str, shape: &Shape, definitions: &SqlCata
 
 /// Fails unless the result only grows.
 pub(super) fn append_keys(sink: &SinkDefinition, shape: &Shape) -> Result<RowKeys, SqlError> {
+    if let Some(cause) = shape.change_cause().filter(|_| sink.appends_events()) {
+        let message = format!("an event cannot be taken back, so its sink needs a result that only grows, but {cause}");
+        return Err(SqlError::unsupported(message)
+            .with_hint("for windows, lookups, outer joins and first rows, end the query with EMIT ON WINDOW CLOSE"));
+    }
     if let Some(cause) = shape.change_cause() {
         let hint = "for windows, lookups, outer joins and first rows, end the query with EMIT ON WINDOW CLOSE; otherwise \
                     use upserts, or write a changelog topic and append FROM TOPIC";

@@ -403,11 +403,13 @@ impl Inner {
             (table, Compiled::of_table(view.relation()?)?)
         } else {
             let options = ViewDefinition::of(view.view()?, self.options.retain)?;
-            let has_outbox = sink_of_outbox(view.future_name().unwrap_or(&view.name), definitions).is_some();
+            let sink = sink_of_outbox(view.future_name().unwrap_or(&view.name), definitions);
+            let has_outbox = sink.is_some();
+            let sorts_by_cause = sink.is_some_and(|sink| sink.sink().is_ok_and(|sink| sink.appends_events()));
             // The input of appends cannot be corrected, so one failing row would stop the sink permanently.
             let skips_errors = options.skips_errors || has_outbox;
             (
-                ViewDefinition { select: binding.select.clone(), skips_errors, has_outbox, ..options },
+                ViewDefinition { select: binding.select.clone(), skips_errors, has_outbox, sorts_by_cause, ..options },
                 planner.plan(binding)?,
             )
         };

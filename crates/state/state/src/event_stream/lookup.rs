@@ -10,7 +10,11 @@ use daybook_types::{Offset, PartitionIndex, Position, StreamVersion, TopicId};
 use crate::event_stream::generation::{CHUNK_FORMAT_VERSION, Run, number_key, pair_key, stream_key};
 use crate::event_stream::index::{Located, StreamIndex, malformed};
 use crate::event_stream::stored::{EventLocation, Stream, StreamId, location, read_format, signed, varint};
+use crate::event_stream::term::IndexTerm;
 use crate::event_stream::topics::TopicNumber;
+
+/// Any client can use any tag in its own topics. This limits the work that such events cause in a search of another topic.
+const TAGGED_EVENTS_MAX: usize = 64;
 
 /// How many items a look-up returns at most.
 pub type ReadLimit = usize;
@@ -120,6 +124,19 @@ impl StreamIndex {
             read().map_err(|fault| malformed(Space::Versions, &fault))?;
         }
         Ok(found)
+    }
+
+    /// The first event of `topic` that has `tag`, even if its record was removed. Only the first few events with that tag
+    /// are examined, so use it for tags that are unique to one topic.
+    pub fn first_with_tag(&self, topic: TopicId, tag: &[u8]) -> Result<Option<Located>, KvError> {
+        let term = IndexTerm::of_tag(tag).0;
+        for position in self.term_positions(term, Position(0), Order::Ascending, TAGGED_EVENTS_MAX)? {
+            let found = self.located(position, Order::Ascending, 1)?.pop();
+            if found.as_ref().is_some_and(|found| found.position == position && found.topic == Some(topic)) {
+                return Ok(found);
+            }
+        }
+        Ok(None)
     }
 
     /// The locations of events by position: ascending from `from`, or descending below it.

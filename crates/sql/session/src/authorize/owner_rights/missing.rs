@@ -146,6 +146,12 @@ fn for_sink(owner: &Privileges, sink: &SinkDefinition) -> Option<String> {
         }
     }
 
+    // As for a client, this right includes creating the topic of the category.
+    if let Some(category) = sink.written_topic().filter(|_| sink.appends_events()) {
+        let may_append = owner.identity.allows_stream(Operation::Write, category, category);
+        return (!may_append).then(|| format!("WRITE on category \"{category}\""));
+    }
+
     let input = if let SinkInput::Topic(topic) = &sink.input { for_topic(owner, Some(topic)) } else { None };
     input.or_else(|| for_output(owner, sink.written_topic()?, sink.options.get("format")))
 }

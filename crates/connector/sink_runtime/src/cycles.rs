@@ -1,0 +1,64 @@
+//! Finds out whether the events of a sink can reach its own input (decision 317).
+//!
+//! Suppose that one sink reads the category `a` and appends to `b`, and another reads `b` and appends to `a`. Unless a query
+//! filters them, each event then causes another one, and the disk fills up. So each sink of such a cycle that appends events
+//! needs the option `allow_cycle`. The other members of a cycle can be sinks into topics, and changelogs of views.
+
+use std::collections::BTreeSet;
+
+use daybook_connector_statements::sink::SinkDefinition;
+use daybook_text::{SqlError, sqlstate};
+use daybook_view::changelog_of;
+
+use crate::runner::Environment;
+
+impl Environment {
+    /// Fails if `sink` is in a cycle with a sink that appends events and does not allow that. This can be `sink` itself.
+    /// It takes the place of a stored sink with its name.
+    pub fn refuse_cycle(&self, sink: &SinkDefinition) -> Result<(), SqlError> {
+        let definitions = self.views.definitions();
+        let changelogs = definitions.all().filter_map(|view| changelog_of(view));
+        let others = definitions.sinks().cloned().chain(changelogs).filter(|other| other.name != sink.name);
+        let writers = Vec::from_iter(others.filter(|other| other.written_topic().is_some()).chain([sink.clone()]));
+
+        let forbids_cycle = |writer: &SinkDefinition| writer.appends_events() && !writer.allows_cycle();
+        if !writers.iter().any(forbids_cycle) {
+            return Ok(());
+        }
+
+        let is_fed_by_sink =
+            |writer: &SinkDefinition| self.upstream_of(writer, &writers).iter().any(|found| found.name == sink.name);
+        let upstream = self.upstream_of(sink, &writers);
+        if !upstream.into_iter().any(|writer| forbids_cycle(writer) && is_fed_by_sink(writer)) {
+            return Ok(());
+        }
+
+        // The user may not be allowed to see the other members of the cycle, so they are not named.
+        let topic = sink.written_topic().unwrap_or_default();
+        let message = format!(
+            "what the sink writes to \"{topic}\" reaches its own input, so this cycle could append events without end"
+        );
+        let hint = "write to another category; or make sure that a query omits the events that the cycle has appended, and \
+                    set allow_cycle = 'true' for each of its sinks INTO EVENTS";
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint))
+    }
+
+    /// Those of `writers` whose output reaches `reader`, directly or through others. A writer that cannot be planned has no
+    /// inputs here, because it does not run.
+    fn upstream_of<'w>(&self, reader: &SinkDefinition, writers: &'w [SinkDefinition]) -> Vec<&'w SinkDefinition> {
+        let catalog = self.shard.catalog();
+        let inputs_of = |sink: &SinkDefinition| self.plan(sink).map(|plan| plan.topics).unwrap_or_default();
+
+        let mut found = Vec::new();
+        let mut visited = BTreeSet::new();
+        let mut ahead = inputs_of(reader);
+        while let Some(id) = ahead.pop() {
+            let Some(topic) = catalog.topic_by_id(id).filter(|_| visited.insert(id)) else { continue };
+            for writer in writers.iter().filter(|writer| writer.written_topic() == Some(topic.name.as_str())) {
+                ahead.extend(inputs_of(writer));
+                found.push(writer);
+            }
+        }
+        found
+    }
+}

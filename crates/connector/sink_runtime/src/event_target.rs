@@ -1,0 +1,354 @@
+//! The target `EVENTS`: the streams of one category of this cluster (decision 317).
+//!
+//! One command appends the events and stores the position, so a crash or an election neither loses nor repeats a row. That is
+//! not enough if the view of the sink gets a new state. Suppose that a view emits `OrderExpired` one hour after `OrderPlaced`,
+//! and that a user changes this to two hours. The new state emits the event again for an order that expired 30 minutes ago.
+//!
+//! Therefore each event has a tag, which is a hash of its cause, its stream and its type. When the state changes, the sink
+//! stores the end offsets of its topic, and from then on it omits a row if an event before those offsets has its tag. One
+//! state can still emit several events with the same tag, such as one for each item of an order.
+//!
+//! Invariants:
+//! - Apply accepts no event whose cause was erased by its key. See `causes`.
+//! - The topic records from which topics it is derived before it gets their events.
+
+mod causes;
+mod rows;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use daybook_catalog::Topic;
+use daybook_command::{
+    AppendEvents, CreateTopic, Derivation, DerivedFrom, EventBatch, ExpectedVersion, NoteDerivation, SinkChange,
+    StreamCheck, TopicRefusal,
+};
+use daybook_connector_api::sink::{
+    BatchRefusals, Delivery, Epoch, RefusedRow, SinkBatch, SinkPosition, Target, TargetError,
+};
+use daybook_connector_statements::sink::SinkDefinition;
+use daybook_connector_statements::sink::events::{CATEGORY_OPTION, CYCLE_OPTION};
+use daybook_handle::{Definitions, Located, ShardClient};
+use daybook_record::event::{StreamName, push};
+use daybook_record::{BatchBuilder, Compression, partition_of_key};
+use daybook_sql_catalog::Binding;
+use daybook_table::refuse_validating_topic;
+use daybook_types::{Lsn, Offset, PartitionId, TopicId, TopicName};
+use daybook_view::{SinkFeed, SinkPlan, ViewHandle};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use self::causes::{CAUSE_TOPIC_OPTION, Causes, check_cause_topic};
+pub(crate) use self::rows::check_columns;
+use self::rows::{DerivedEvent, EventRows};
+use crate::fault::Fault;
+use crate::progress::{SinkLog, from_json, to_json};
+use crate::runner::Environment;
+use crate::topic_target::{COMMIT_ENTRY_BYTES_MAX, deleted, derived_from};
+
+pub(crate) const OPTIONS: &[&str] = &[CATEGORY_OPTION, CAUSE_TOPIC_OPTION, CYCLE_OPTION];
+
+/// The same as those of a topic that the first append of a client creates.
+const TOPIC_CONFIGS: [(&str, &str); 2] = [("daybook.streams", "true"), ("retention.ms", "-1")];
+/// All other writers wait while apply checks the streams of one command and indexes its events.
+const BATCH_ROWS_MAX: usize = 2048;
+/// Events are gathered into record batches of about this size, which Kafka's consumers fetch by default.
+const RECORD_BATCH_BYTES: usize = 512 * 1024;
+const TOMBSTONED: &str = "its stream was permanently deleted, so the row can only be skipped";
+
+pub(crate) struct EventTarget {
+    environment: Arc<Environment>,
+    log: SinkLog,
+    sink: SinkDefinition,
+    view: ViewHandle,
+    /// The input topics when the connection began. A view of all events can begin to read further ones.
+    inputs: DerivedFrom,
+    /// Whether each event has data of only one record.
+    has_one_cause: bool,
+    /// The definitions in which the sink was last found to be in no forbidden cycle.
+    checked_definitions: Arc<Definitions>,
+    epoch: Epoch,
+    stored: StoredPosition,
+    /// The mark of the batch that an earlier connection has appended only in part.
+    interrupted: Option<Lsn>,
+    pending: Vec<DerivedEvent>,
+    /// The erasures up to this LSN were considered for all pending events. `None` before the first write of a commit.
+    read_at: Option<Lsn>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredPosition {
+    topic: TopicId,
+    position: Option<SinkPosition>,
+    /// The name of the view's state from which the events since `earlier_ends` come.
+    state: String,
+    /// By partition, where the events of earlier states end.
+    earlier_ends: Vec<Offset>,
+    /// The mark of the last batch from which rows were written.
+    sent: Lsn,
+}
+
+/// Checks that `sink`, which reads the topics `inputs`, may append to its category. Returns the topic, which it creates if
+/// needed.
+pub(crate) async fn prepare(
+    shard: &ShardClient,
+    sink: &SinkDefinition,
+    inputs: &[TopicId],
+) -> Result<Arc<Topic>, Fault> {
+    let category = sink.written_topic().unwrap_or_default();
+    let refused = |cause: &str| Fault::from(TargetError::Invalid(format!("category \"{category}\" {cause}")));
+    let name = StreamName::new(&format!("{category}-1")).ok().map(|stream| stream.topic());
+    let Some(name) = name.filter(|name| name.as_str() == category && !category.starts_with('_')) else {
+        return Err(refused("is not valid; use ASCII letters, digits, dots and underscores, and begin with a letter"));
+    };
+
+    let catalog = shard.catalog();
+    check_cause_topic(sink, inputs, &catalog)?;
+    if catalog.is_reserved(category) || shard.capturing_source(category.to_owned()).is_some() {
+        return Err(refused("has the name of a topic that is internal or captured; choose another category"));
+    }
+    if catalog.topic(category).is_none() {
+        create_topic(shard, name).await?;
+    }
+
+    let topic = Arc::clone(shard.catalog().topic(category).ok_or_else(deleted)?);
+    if topic.settings.mirror_of.is_some() {
+        return Err(refused("is a read-only mirror; choose another category"));
+    }
+    if !topic.settings.streams {
+        return Err(refused(
+            "has the name of an ordinary topic; set its config daybook.streams=true, or choose another category",
+        ));
+    }
+    refuse_validating_topic(&topic)?;
+    Ok(topic)
+}
+
+async fn create_topic(shard: &ShardClient, name: TopicName) -> Result<(), Fault> {
+    let configs = TOPIC_CONFIGS.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let applied = shard.propose(CreateTopic { id: TopicId(Uuid::new_v4()), name, partitions: 1, configs }).await?;
+    shard.wait_applied(applied.lsn).await;
+
+    match applied.answer {
+        Ok(()) | Err(TopicRefusal::Exists { .. }) => Ok(()),
+        Err(refusal) => Err(TargetError::invalid(refusal).into()),
+    }
+}
+
+impl EventTarget {
+    pub async fn connect(
+        environment: Arc<Environment>,
+        log: SinkLog,
+        sink: &SinkDefinition,
+        plan: &SinkPlan,
+    ) -> Result<Self, Fault> {
+        let SinkFeed::Growing(input) = &plan.feed else {
+            return Err(TargetError::invalid("the sink has lost its view; drop the sink and create it again").into());
+        };
+        let view = input.view.clone();
+        let inputs = derived_from(&log.shard, plan);
+
+        let topic = prepare(&log.shard, sink, &plan.topics).await?;
+        let checked_definitions = log.shard.definitions();
+        environment.refuse_cycle(sink)?;
+
+        let definitions = environment.views.definitions();
+        let origin = definitions.get(&sink.view_name()).and_then(|view| Binding::of(view).origin);
+        let state = origin.ok_or(Fault::Incomplete)?.state;
+        Ok(Self {
+            has_one_cause: environment.views.has_one_record_for_each_row(sink)?,
+            environment,
+            log,
+            sink: sink.clone(),
+            view,
+            inputs,
+            checked_definitions,
+            epoch: Epoch::default(),
+            stored: StoredPosition { topic: topic.id, position: None, state, earlier_ends: Vec::new(), sent: Lsn(0) },
+            interrupted: None,
+            pending: Vec::new(),
+            read_at: None,
+        })
+    }
+
+    fn topic(&self) -> Result<Arc<Topic>, TargetError> {
+        self.log.shard.catalog().topic_by_id(self.stored.topic).cloned().ok_or_else(deleted)
+    }
+
+    /// Makes the sink omit the rows for which the topic has an event now.
+    fn begin_state(&mut self) {
+        let cut = self.log.shard.cut_of(&[self.stored.topic]);
+        self.stored.earlier_ends = cut.partitions().map(|(_, cut)| cut.end).collect();
+    }
+
+    /// A statement that does not concern this sink can close a cycle, for example by giving a view a changelog topic.
+    fn refuse_new_cycle(&mut self) -> Result<(), Fault> {
+        let definitions = self.log.shard.definitions();
+        if !Arc::ptr_eq(&definitions, &self.checked_definitions) {
+            self.environment.refuse_cycle(&self.sink)?;
+            self.checked_definitions = definitions;
+        }
+        Ok(())
+    }
+
+    /// For each row, its event or why it has none. `Ok(None)` stands for a row whose cause was erased.
+    async fn events(
+        &mut self,
+        batch: &SinkBatch,
+        topic: &Topic,
+    ) -> Result<Vec<Result<Option<DerivedEvent>, String>>, Fault> {
+        let mut read = self.view.derived_from(Derivation::Copy);
+        read.add_all(&self.inputs);
+
+        // From this entry on, an erasure of a cause concerns the topic, so apply refuses the events if one follows `read_at`.
+        let shard = self.log.shard.clone();
+        let from = Causes::new(&self.sink, &read, &shard.erasures()).derived_from(self.has_one_cause);
+        if !topic.derived_from.includes(&from) {
+            let noted = shard.propose(NoteDerivation { topic: topic.id, from }).await?;
+            shard.wait_applied(noted.lsn).await;
+        }
+
+        self.read_at = self.read_at.or(Some(shard.applied()));
+        let erasures = shard.erasures();
+        let causes = Causes::new(&self.sink, &read, &erasures);
+        let rows = EventRows::of(batch)?;
+        Ok((0..batch.rows.num_rows()).map(|row| rows.event(row, self.sink.first_name(), topic, &causes)).collect())
+    }
+
+    /// Those of `tags` that an event of an earlier state has.
+    fn earlier_tags(&self, tags: BTreeSet<String>) -> Result<BTreeSet<String>, Fault> {
+        let ends = &self.stored.earlier_ends;
+        if ends.iter().all(|end| *end == Offset(0)) {
+            return Ok(BTreeSet::new());
+        }
+
+        let is_earlier = |found: Located| ends.get(found.partition.0 as usize).is_some_and(|end| found.offset < *end);
+        let first = self.log.shard.first_with_tags(self.stored.topic, tags.iter().cloned().collect())?;
+        Ok(tags.into_iter().zip(first).filter(|(_, first)| first.is_some_and(is_earlier)).map(|(tag, _)| tag).collect())
+    }
+
+    /// `known` has the earlier answers. If a stream is deleted after this call, apply refuses the commit, and the next
+    /// connection asks again.
+    fn is_tombstoned(&self, stream: &StreamName, known: &mut BTreeMap<StreamName, bool>) -> Result<bool, Fault> {
+        if let Some(is_tombstoned) = known.get(stream) {
+            return Ok(*is_tombstoned);
+        }
+
+        let found = self.log.shard.stream(self.stored.topic, stream.to_string())?;
+        let is_tombstoned = found.is_some_and(|found| found.is_tombstoned);
+        known.insert(stream.clone(), is_tombstoned);
+        Ok(is_tombstoned)
+    }
+
+    /// A new record batch begins whenever the partition changes, so that positions have the order of the rows too.
+    fn take_events(&mut self) -> Result<AppendEvents, Fault> {
+        let topic = self.topic()?;
+        refuse_validating_topic(&topic)?;
+        let now = self.log.shard.record_time();
+
+        let mut streams = Vec::new();
+        let mut listed = BTreeSet::new();
+        let mut builders = Vec::<(PartitionId, BatchBuilder)>::new();
+        for DerivedEvent { stream, event, .. } in std::mem::take(&mut self.pending) {
+            if listed.insert(stream.clone()) {
+                let name = Bytes::from(stream.to_string());
+                streams.push(StreamCheck { topic: topic.id, name, expected: ExpectedVersion::Any });
+            }
+
+            let partition =
+                PartitionId { topic: topic.id, index: partition_of_key(stream.partition_key(), topic.partitions) };
+            if !builders.last().is_some_and(|(last, batch)| *last == partition && batch.bytes() < RECORD_BATCH_BYTES) {
+                builders.push((partition, BatchBuilder::new(Compression::None)));
+            }
+            let (_, batch) = builders.last_mut().expect("one was pushed if there was none");
+            push(batch, now, Some(stream.as_str()), &event);
+        }
+
+        if builders.iter().map(|(_, batch)| batch.bytes()).sum::<usize>() > COMMIT_ENTRY_BYTES_MAX {
+            let problem = "the parked rows are too large for one commit; retry them one at a time, or skip some";
+            return Err(TargetError::invalid(problem).into());
+        }
+
+        let mut batches = Vec::new();
+        for (partition, batch) in builders {
+            batches.push(EventBatch { partition, batch: batch.build()? });
+        }
+        Ok(AppendEvents { streams, condition: None, batches })
+    }
+}
+
+#[async_trait]
+impl Target for EventTarget {
+    /// The log already refuses lower epochs, and this member has applied all events of those.
+    async fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>, TargetError> {
+        self.epoch = epoch;
+        self.begin_state();
+
+        let found: Option<StoredPosition> = from_json(&self.log.stored().position)?;
+        let Some(found) = found.filter(|found| found.topic == self.stored.topic) else { return Ok(None) };
+        if found.state == self.stored.state {
+            self.stored.earlier_ends = found.earlier_ends;
+        }
+
+        let is_interrupted = found.position.as_ref().is_some_and(|position| position.lsn < found.sent);
+        self.interrupted = is_interrupted.then_some(found.sent);
+        self.stored.sent = found.sent;
+        Ok(found.position)
+    }
+
+    async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
+        self.refuse_new_cycle()?;
+        // If the view has computed an interrupted batch again with other rows, a later batch has all those rows once more.
+        if self.interrupted.take_if(|mark| batch.lsn > *mark).is_some() {
+            self.begin_state();
+        }
+        self.stored.sent = self.stored.sent.max(batch.lsn);
+
+        let topic = self.topic()?;
+        let events = self.events(batch, &topic).await?;
+        let earlier = self.earlier_tags(events.iter().flatten().flatten().map(|event| event.tag.clone()).collect())?;
+
+        let mut refusals = BatchRefusals::new(&batch.order_keys);
+        let mut tombstoned = BTreeMap::new();
+        for (row, event) in events.into_iter().enumerate() {
+            match event {
+                Err(reason) => refusals.refuse(row, reason),
+                Ok(Some(event)) if !earlier.contains(&event.tag) => {
+                    if self.is_tombstoned(&event.stream, &mut tombstoned)? {
+                        refusals.refuse(row, TOMBSTONED.to_owned());
+                    } else if refusals.admits(row) {
+                        self.pending.push(event);
+                    }
+                }
+                Ok(_) => {}
+            }
+        }
+        Ok(refusals.into_rows())
+    }
+
+    async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError> {
+        self.interrupted = self.interrupted.filter(|mark| position.lsn < *mark);
+        self.stored.position = Some(position.clone());
+
+        let epoch = self.epoch.0;
+        let position = to_json(&self.stored);
+        let read_at = self.read_at.take().unwrap_or_default();
+        let change = if self.pending.is_empty() {
+            SinkChange::Append { epoch, position, batches: Vec::new() }
+        } else {
+            SinkChange::AppendEvents { epoch, position, read_at, events: self.take_events()? }
+        };
+        self.log.update(change).await?;
+        Ok(())
+    }
+
+    fn delivery(&self) -> Delivery {
+        Delivery { batch_rows_max: BATCH_ROWS_MAX, ..Delivery::default() }
+    }
+
+    async fn check_idle(&mut self) -> Result<(), TargetError> {
+        self.topic().map(drop)
+    }
+}

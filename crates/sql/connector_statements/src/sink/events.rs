@@ -1,0 +1,52 @@
+//! The options and columns of a sink `INTO EVENTS` that other layers need to know (decision 317).
+
+use daybook_text::SqlError;
+
+use crate::sink::{SinkDefinition, SinkInput, SinkMode, SinkOptions};
+
+/// The kind of target, in lower case.
+const KIND: &str = "events";
+/// The category of all streams to which the sink appends. It is also the name of their topic.
+pub const CATEGORY_OPTION: &str = "category";
+/// With the value `true`, the events of the sink may reach its own input.
+pub const CYCLE_OPTION: &str = "allow_cycle";
+/// The name of the stream. It is the key of the sink, so a parked row holds back the later events of its stream.
+pub const STREAM_COLUMN: &str = "stream";
+/// The rows of a batch are sorted by this column.
+pub const CAUSE_POSITION_COLUMN: &str = "cause_position";
+/// The rows with the same position are sorted by this column, if there is one.
+pub const ORDINAL_COLUMN: &str = "ordinal";
+
+impl SinkDefinition {
+    /// Whether it is a sink `INTO EVENTS`.
+    pub fn appends_events(&self) -> bool {
+        self.kind == KIND
+    }
+
+    /// Whether it has `allow_cycle = 'true'`.
+    pub fn allows_cycle(&self) -> bool {
+        SinkOptions::from_iter(&self.options).flag(CYCLE_OPTION, false).is_ok_and(|allows| allows)
+    }
+
+    /// Checks the options of a sink `INTO EVENTS`, and gives it the only mode and key that it can have.
+    pub(super) fn complete_for_events(&mut self) -> Result<(), SqlError> {
+        if !matches!(self.input, SinkInput::Relation(_) | SinkInput::Query(_)) {
+            return Err(SqlError::unsupported("a sink INTO EVENTS needs one query, view or table as its input")
+                .with_hint("select the columns stream, type, data, cause and cause_position"));
+        }
+        if !self.options.contains_key(CATEGORY_OPTION) {
+            return Err(SqlError::invalid_parameter("a sink INTO EVENTS needs the option category")
+                .with_hint("to append to streams such as invoice-17, add category = 'invoice'"));
+        }
+        SinkOptions::from_iter(&self.options).flag(CYCLE_OPTION, false)?;
+
+        let key = vec![STREAM_COLUMN.to_owned()];
+        if self.requires_upserts() || self.key.as_ref().is_some_and(|given| *given != key) {
+            return Err(SqlError::invalid_parameter("a sink INTO EVENTS always appends, and its key is the stream")
+                .with_hint("remove the options mode and key"));
+        }
+        self.mode = Some(SinkMode::Append);
+        self.key = Some(key);
+        Ok(())
+    }
+}
