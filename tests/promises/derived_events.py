@@ -1,0 +1,194 @@
+"""A sink appends each event once, in the order of the causes, and with the rights of its owner (decision 317)."""
+
+import datetime
+import json
+
+from event_store import ANY, append, consumer_of, event_store, labels_of, next_message, url_of
+from harness import WAIT_SECONDS_MAX, long_tier
+from kurrentdbclient import KurrentDBClient, NewEvent
+from three_members import running_cluster, sql
+
+START = datetime.datetime(2025, 1, 1, tzinfo=datetime.UTC)
+ORDERS_PER_ROUND = 12
+
+ORDER_EVENTS = """CREATE TABLE order_events (stream text FROM KEY, type text FROM HEADER 'ce_type', record_offset bigint FROM OFFSET,
+                                             at timestamptz, WATERMARK FOR at AS at) FROM TOPIC "order" """
+UNPAID = """SELECT placed.stream, placed.record_offset FROM order_events placed
+            WHERE placed.type = 'OrderPlaced' AND NOT EXISTS (
+                SELECT FROM order_events paid WHERE paid.type = 'OrderPaid' AND paid.stream = placed.stream
+                AND paid.at BETWEEN placed.at AND placed.at + INTERVAL '{hours}' HOUR)
+            EMIT ON WINDOW CLOSE"""
+DESCRIBE = "CREATE OR REPLACE FUNCTION described(name text) RETURNS jsonb RETURN jsonb_build_object('order', name, 'form', {form})"
+EXPIRE = """CREATE SINK expire FROM (
+                SELECT 'expiry-all' AS stream, 'OrderExpired' AS type, described(stream) AS data, stream AS cause, record_offset AS cause_position
+                FROM unpaid
+            ) INTO EVENTS (category = 'expiry')"""
+UPCAST = """CREATE SINK upcast FROM (
+                SELECT 'cart2-' || split_part(stream, '-', 2) AS stream, type, to_jsonb(upper(data #>> '{}')) AS data, metadata,
+                       stream AS cause, position AS cause_position
+                FROM events('cart') WHERE type = 'Noted'
+            ) INTO EVENTS (category = 'cart2')"""
+COLLECT = """CREATE SINK collect FROM (
+                 SELECT 'digest-all' AS stream, type, data, stream AS cause, position AS cause_position FROM events('cart') WHERE type = 'Noted'
+             ) INTO EVENTS (category = 'digest')"""
+
+
+def note(store, order, event_type, minutes):
+    data = {"at": (START + datetime.timedelta(minutes=minutes)).isoformat()}
+    store.append_to_stream(order, events=[NewEvent(event_type, json.dumps(data).encode())], **ANY)
+
+
+def orders_of(events):
+    return [json.loads(event.data)["order"] for event in events]
+
+
+def create_expiry(execute):
+    for statement in [ORDER_EVENTS, f"CREATE MATERIALIZED VIEW unpaid AS {UNPAID.format(hours=1)}", DESCRIBE.format(form=1), EXPIRE]:
+        execute(statement)
+
+
+def test_upcast_events_reach_kurrentdb_clients_kafka_consumers_and_views():
+    with event_store() as (app, store):
+        store.append_to_stream("cart-1", events=[NewEvent("Noted", b'"old"', metadata=b'{"user": "ann"}')], **ANY)
+        app.sql(UPCAST, "CREATE MATERIALIZED VIEW counted AS SELECT count(*) FROM events('cart2')")
+        append(store, "cart-1", "new")
+        app.sql("WAIT FOR SINK upcast")
+
+        events = store.get_stream("cart2-1")
+        assert labels_of(events) == ["OLD", "NEW"], events
+        metadata = json.loads(events[0].metadata)
+        assert metadata["user"] == "ann" and metadata["cause"] == {"topic": "cart", "key": "cart-1", "position": 0}, metadata
+        app.expect("SELECT * FROM counted", [(2,)])
+
+        with consumer_of(app, "cart2") as consumer:
+            record = next_message(consumer)
+            assert (record.key(), record.value(), dict(record.headers())["daybook-cause"]) == (b"cart2-1", b'"OLD"', b"cart:cart-1")
+
+
+def test_one_stream_has_the_order_of_causes_in_several_partitions():
+    with event_store() as (app, store):
+        app.run("topic", "create", "cart", "--partitions", 4, "--config", "daybook.streams=true")
+        labels = [f"{number:02}" for number in reversed(range(20))]
+        for label in labels:
+            append(store, f"cart-{label}", label)
+
+        app.sql(COLLECT, "WAIT FOR SINK collect")
+        assert labels_of(store.get_stream("digest-all")) == labels
+
+
+def test_a_longer_timeout_does_not_expire_an_order_again():
+    with event_store() as (app, store):
+        note(store, "order-1", "OrderPlaced", 0)
+        create_expiry(app.sql)
+        note(store, "order-2", "OrderPlaced", 90)
+        app.wait_for_rows("SELECT data ->> 'order' FROM events('expiry')", [("order-1",)])
+
+        app.sql(f"CREATE OR REPLACE MATERIALIZED VIEW unpaid AS {UNPAID.format(hours=2)}")
+        note(store, "order-3", "OrderPlaced", 300)
+        app.wait_for_rows("SELECT stream FROM unpaid", [("order-1",), ("order-2",)])
+        app.sql("WAIT FOR SINK expire")
+        assert orders_of(store.get_stream("expiry-all")) == ["order-1", "order-2"]
+
+
+def test_an_erasure_removes_caused_events_and_reports_those_with_several_causes():
+    with event_store() as (app, store):
+        append(store, "cart-1", "ada")
+        append(store, "cart-2", "bob")
+        app.sql(COLLECT, "WAIT FOR SINK collect")
+
+        report = app.run("erase", "--topic", "cart", "--key", "cart-1", "--wait").stdout
+        assert "topic digest: 1 matching record" in report and "data can remain" not in report, report
+        append(store, "cart-2", "eve")
+        app.sql("WAIT FOR SINK collect")
+        assert [(event.stream_position, json.loads(event.data)) for event in store.get_stream("digest-all")] == [(1, "bob"), (2, "eve")]
+
+        note(store, "order-1", "OrderPlaced", 0)
+        create_expiry(app.sql)
+        note(store, "order-2", "OrderPlaced", 1)
+        note(store, "order-3", "OrderPlaced", 300)
+        app.wait_for_rows("SELECT count(*) FROM events('expiry')", [(2,)])
+
+        report = app.run("erase", "--topic", "order", "--key", "order-1", "--wait", status=None).stdout
+        assert "several causes" in report and "data can remain: topic expiry" in report, report
+        app.sql("WAIT FOR SINK expire")
+        assert orders_of(store.get_stream("expiry-all")) == ["order-2"]
+
+
+def test_the_owner_needs_the_rights_to_read_the_causes_and_to_append():
+    with event_store() as (app, store):
+        append(store, "cart-1", "first")
+        app.create_user("ann")
+        app.run("acl", "allow", "ann", "create", "--sink", "collect")
+        app.run("acl", "allow", "ann", "read", "--category", "cart")
+        assert app.refusal(COLLECT, user="ann").sqlstate == "42501"
+
+        app.run("acl", "allow", "ann", "write", "--category", "digest")
+        append(store, "secret-1", "hidden")
+        assert app.refusal(COLLECT.replace("'cart'", "'secret'"), user="ann").sqlstate == "42501"
+        app.sql(COLLECT, user="ann")
+        app.sql("WAIT FOR SINK collect")
+
+        app.run("acl", "deny", "ann", "write", "--category", "digest")
+        append(store, "cart-1", "second")
+        app.wait_for_rows("SELECT last_error LIKE '%WRITE on category%' FROM daybook.sinks", [(True,)])
+        assert labels_of(store.get_stream("digest-all")) == ["first"]
+
+
+def place_orders(store, round_number):
+    """Places orders two hours after those of the round before, and pays every third one. Returns the names of the others."""
+    # The names descend, so a sink that sorted by value would reverse them.
+    orders = [f"order-{9999 - round_number * ORDERS_PER_ROUND - number}" for number in range(ORDERS_PER_ROUND)]
+    for number, order in enumerate(orders):
+        note(store, order, "OrderPlaced", 120 * round_number + number)
+    for order in orders[::3]:
+        note(store, order, "OrderPaid", 120 * round_number + 30)
+    return [order for order in orders if order not in orders[::3]]
+
+
+def receive(store, received, count):
+    """Continues the subscription after the last event in `received`, until that list has `count` events."""
+    last = received[-1].stream_position if received else None
+    with store.subscribe_to_stream("expiry-all", stream_position=last, timeout=WAIT_SECONDS_MAX) as subscription:
+        while len(received) < count:
+            received.append(next(subscription))
+
+
+def expire_orders_with_kills(kills):
+    with running_cluster() as cluster:
+        leader = cluster.settle()[0]
+        with KurrentDBClient(url_of(leader)) as store:
+            unpaid = place_orders(store, 0)
+        create_expiry(lambda statement: sql(leader, statement))
+
+        received = []
+        for round_number in range(1, kills + 1):
+            if round_number == kills // 2 + 1:
+                sql(leader, DESCRIBE.format(form=2))
+            with KurrentDBClient(url_of(leader)) as store:
+                unpaid += place_orders(store, round_number)
+                # The other kills happen at once, usually before the watermark has advanced.
+                if round_number % 2:
+                    receive(store, received, (round_number - 1) * len(unpaid) // (round_number + 1) + 1)
+            leader.kill()
+            leader = cluster.settle()[0]
+
+        with KurrentDBClient(url_of(leader)) as store:
+            note(store, "order-0", "OrderPaid", 120 * (kills + 1))
+            receive(store, received, len(unpaid))
+        assert orders_of(received) == unpaid, orders_of(received)
+        assert [json.loads(event.data)["form"] for event in (received[0], received[-1])] == [1, 2]
+
+        sql(leader, "WAIT FOR SINK expire")
+        for member in cluster.members:
+            ids = sql(member, "SELECT id FROM events('expiry') ORDER BY position")
+            assert ids == [(str(event.id),) for event in received], f"{member} has {len(ids)} of {len(received)} events"
+            assert sorted(sql(member, "SELECT stream FROM unpaid")) == sorted((order,) for order in unpaid)
+
+
+def test_orders_expire_once_and_in_order_on_three_members():
+    expire_orders_with_kills(2)
+
+
+@long_tier
+def test_orders_expire_once_and_in_order_with_30_kills():
+    expire_orders_with_kills(30)
