@@ -88,6 +88,8 @@ struct StoredPosition {
     earlier_ends: Vec<Offset>,
     /// The mark of the last batch from which rows were written.
     sent: Lsn,
+    /// While rows are parked, the LSN up to which all of them reflect erasures. They can be older than the view's state.
+    parked_read_at: Option<Lsn>,
 }
 
 /// Checks that `sink`, which reads the topics `inputs`, may append to its category. Returns the topic, which it creates if
@@ -166,7 +168,14 @@ impl EventTarget {
             inputs,
             checked_definitions,
             epoch: Epoch::default(),
-            stored: StoredPosition { topic: topic.id, position: None, state, earlier_ends: Vec::new(), sent: Lsn(0) },
+            stored: StoredPosition {
+                topic: topic.id,
+                position: None,
+                state,
+                earlier_ends: Vec::new(),
+                sent: Lsn(0),
+                parked_read_at: None,
+            },
             interrupted: None,
             pending: Vec::new(),
             read_at: None,
@@ -208,6 +217,13 @@ impl EventTarget {
         if !topic.derived_from.includes(&from) {
             let noted = shard.propose(NoteDerivation { topic: topic.id, from }).await?;
             shard.wait_applied(noted.lsn).await;
+        }
+
+        // A retry must not bring back the event of a cause that was erased while its row was parked.
+        if let Some(parked_read_at) = self.stored.parked_read_at.filter(|_| batch.is_parked.contains(&true)) {
+            for (name, derivation, _) in read.clone().iter() {
+                read.add(name, derivation, parked_read_at);
+            }
         }
 
         self.read_at = self.read_at.or(Some(shard.applied()));
@@ -295,6 +311,7 @@ impl Target for EventTarget {
         let is_interrupted = found.position.as_ref().is_some_and(|position| position.lsn < found.sent);
         self.interrupted = is_interrupted.then_some(found.sent);
         self.stored.sent = found.sent;
+        self.stored.parked_read_at = found.parked_read_at;
         Ok(found.position)
     }
 
@@ -331,6 +348,9 @@ impl Target for EventTarget {
     async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError> {
         self.interrupted = self.interrupted.filter(|mark| position.lsn < *mark);
         self.stored.position = Some(position.clone());
+        let oldest_input = self.inputs.iter().map(|(.., read_at)| read_at).min();
+        self.stored.parked_read_at =
+            self.stored.parked_read_at.or(oldest_input).filter(|_| !position.parked.is_empty());
 
         let epoch = self.epoch.0;
         let position = to_json(&self.stored);

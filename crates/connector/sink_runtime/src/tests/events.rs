@@ -1,6 +1,7 @@
 //! Sinks that append events. The rows of the table `e` cause events in the category `a`, with the stream in their column `v`.
 
 use daybook_command::Erase;
+use daybook_connector_statements::sink::SinkControl;
 use daybook_handle::{Erasure, ErasureRule, LocationState, Selector};
 use daybook_types::Lsn;
 
@@ -97,6 +98,26 @@ async fn an_erasure_removes_events_that_are_appended_and_those_that_wait() {
     until_waiting(&node, lsn, &[]).await;
     assert_eq!(events(&mut node, "copy", "b").await, ["b-2|0|-2", "b-2|1|-4"]);
     assert!(locations(&node, lsn, LocationState::OutOfReach).is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_parked_row_is_not_appended_after_its_cause_was_erased() {
+    let mut node = with_first_sink().await;
+    let select = "SELECT 'b-1' AS stream, nullif(type || data::text, 'Noted-1') AS type, data, stream AS cause, \
+                  position AS cause_position FROM events('a')";
+    node.sql(&format!("CREATE SINK copy FROM ({select}) INTO EVENTS (category = 'b')")).await;
+    node.sql("INSERT INTO e VALUES (1, 'a-1'), (2, 'a-2'), (3, 'a-3')").await;
+    node.sql("WAIT FOR SINK s").await;
+    assert!(events(&mut node, "copy", "b").await.is_empty());
+
+    // The first row has no type, and the others wait for it.
+    let lsn = erase_key(&node, "a", "a-2").await;
+    until_waiting(&node, lsn, &["sink copy"]).await;
+    let invalid = node.sinks.parked("copy").unwrap().remove(0).id;
+    node.sinks.skip("copy", Some(invalid)).await.unwrap();
+
+    until_waiting(&node, lsn, &[]).await;
+    assert_eq!(events(&mut node, "copy", "b").await, ["b-1|0|-3"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
