@@ -1,0 +1,155 @@
+// Removes everything from the built-in objects that is not deterministic, and then freezes them.
+//
+// `portableMath` has the functions of math.rs, and `traceError` is that of limits.rs.
+(function (portableMath, traceError) {
+  const { defineProperty, freeze, getOwnPropertyDescriptor, getPrototypeOf } = Object;
+
+  const define = (object, name, value) => defineProperty(object, name, { value, writable: true, configurable: true });
+  const refusal = (what, instead) =>
+    function () {
+      throw new TypeError(`${what} is not available, ${instead}`);
+    };
+  const FUNCTION_PROTOTYPES = [function () {}, function* () {}, async function () {}, async function* () {}].map(getPrototypeOf);
+
+  const pending = [];
+  const freezeAll = (...objects) => pending.push(...objects);
+
+  function replaceMath() {
+    for (const [name, compute] of Object.entries(portableMath)) {
+      define(Math, name, (x, y) => compute(+x, +y));
+    }
+    define(Math, "hypot", (...values) => values.reduce((length, value) => portableMath.hypot(length, +value), 0));
+    define(Math, "random", refusal("Math.random()", "because a result must depend only on the arguments"));
+  }
+
+  // QuickJS uses the time zone of the host for a text without one, so such a text must not reach it.
+  function parseDate(nativeParse, text) {
+    const iso = /^((?:\d{4}|[+-]\d{6})(?:-\d\d){0,2})(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d{1,9})?)?)(Z|[+-]\d\d(?::?\d\d)?)?)?$/.exec(text);
+    if (iso) {
+      const [, day, time = "00:00", zone = "Z"] = iso;
+      const offset = zone === "Z" ? zone : `${zone.slice(0, 3)}:${zone.length > 3 ? zone.slice(-2) : "00"}`;
+      return nativeParse(`${day}T${time}${offset}`);
+    }
+    const hasZone = /^(\w{3},? )?(\d\d? \w{3}|\w{3} \d\d?) \d{4} \d\d:\d\d(:\d\d)? (GMT|UTC|(GMT)?[+-]\d{4})$/.test(text);
+    return hasZone ? nativeParse(text) : NaN;
+  }
+
+  function replaceDate() {
+    const NativeDate = Date;
+    const prototype = NativeDate.prototype;
+    const noClock = refusal("the current time", "so pass the time as an argument");
+    const parse = (text) => parseDate(NativeDate.parse, String(text));
+
+    function UtcDate(...parts) {
+      if (!new.target || parts.length === 0) noClock();
+      const [first] = parts;
+      const time = parts.length > 1 ? NativeDate.UTC(...parts) : typeof first === "string" ? parse(first) : Number(first);
+      const date = new NativeDate(time);
+      return new.target === UtcDate ? date : Object.setPrototypeOf(date, new.target.prototype);
+    }
+    UtcDate.prototype = prototype;
+    for (const [name, value] of Object.entries({ name: "Date", now: noClock, parse, UTC: NativeDate.UTC })) {
+      define(UtcDate, name, value);
+    }
+    define(prototype, "constructor", UtcDate);
+    define(globalThis, "Date", UtcDate);
+
+    for (const name of Object.getOwnPropertyNames(prototype)) {
+      if (/^[gs]etUTC/.test(name)) define(prototype, name.replace("UTC", ""), prototype[name]);
+    }
+    define(prototype, "getTimezoneOffset", () => 0);
+    delete prototype.getYear;
+    delete prototype.setYear;
+
+    const formats = { "": "$1 $3 $2 $4 $5 GMT+0000", Date: "$1 $3 $2 $4", Time: "$5 GMT+0000" };
+    for (const [part, format] of Object.entries(formats)) {
+      const print = function () {
+        return prototype.toUTCString.call(this).replace(/^(\w+), (\d+) (\w+) (\S+) (\S+) GMT$/, format);
+      };
+      define(prototype, `to${part}String`, print);
+      define(prototype, `toLocale${part}String`, print);
+    }
+  }
+
+  // Code that is compiled during a call would not be checked for the operator `**`.
+  function removeCompilers() {
+    for (const prototype of FUNCTION_PROTOTYPES) {
+      const constructor = refusal("compiling code", "so write it in the function");
+      define(constructor, "name", prototype.constructor.name);
+      constructor.prototype = prototype;
+      define(prototype, "constructor", constructor);
+    }
+    define(globalThis, "Function", FUNCTION_PROTOTYPES[0].constructor);
+    delete globalThis.eval;
+  }
+
+  // The two setters store their values in the engine, where freezing does not protect them.
+  function fixStackTraces() {
+    Error.prepareStackTrace = traceError;
+    define(Error, "stackTraceLimit", Error.stackTraceLimit);
+    delete Error.prepareStackTrace;
+    define(Error, "captureStackTrace", () => {});
+  }
+
+  // If a prototype is frozen, `object.toString = …` fails also for an object that only inherits from it. A setter allows it again.
+  function allowOverriding(prototype) {
+    for (const name of Object.getOwnPropertyNames(prototype)) {
+      const { value, writable, configurable } = getOwnPropertyDescriptor(prototype, name);
+      if (!writable || !configurable) continue;
+      freezeAll(value);
+      defineProperty(prototype, name, {
+        get: () => value,
+        set(own) {
+          defineProperty(this, name, { value: own, writable: true, enumerable: true, configurable: true });
+        },
+      });
+    }
+  }
+
+  // The prototypes that no property of the global object leads to.
+  function hiddenPrototypes() {
+    const iterator = () => [].values();
+    const instances = [
+      iterator(),
+      ""[Symbol.iterator](),
+      "".matchAll(/./g),
+      new Map().values(),
+      new Set().values(),
+      iterator().map((value) => value),
+      Iterator.from({ next() {} }),
+      Iterator.concat?.([]),
+      Iterator.zip?.([]),
+      Iterator.zipKeyed?.({}),
+    ];
+    return instances.filter(Boolean).map(getPrototypeOf);
+  }
+
+  function freezePending() {
+    const seen = new Set();
+    while (pending.length > 0) {
+      const object = pending.pop();
+      if (Object(object) !== object || seen.has(object)) continue;
+      seen.add(object);
+      pending.push(getPrototypeOf(freeze(object)));
+      for (const name of Reflect.ownKeys(object)) {
+        const { value, get, set } = getOwnPropertyDescriptor(object, name);
+        pending.push(value, get, set);
+      }
+    }
+  }
+
+  // The syntax `async` still leads to it.
+  freezeAll(Promise);
+  replaceMath();
+  replaceDate();
+  removeCompilers();
+  fixStackTraces();
+  for (const name of ["Atomics", "SharedArrayBuffer", "Promise", "queueMicrotask"]) delete globalThis[name];
+  // Libraries look for the global object under this name.
+  define(globalThis, "self", globalThis);
+
+  const errors = [Error, EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError];
+  [Object, Function, ...errors].forEach((constructor) => allowOverriding(constructor.prototype));
+  freezeAll(globalThis, ...FUNCTION_PROTOTYPES, ...hiddenPrototypes());
+  freezePending();
+});
