@@ -13,6 +13,7 @@ use datafusion::error::DataFusionError;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_expr::PhysicalExpr;
 use daybook_query::{SqlError, to_sql_error};
+use daybook_text::sqlstate;
 use daybook_value::{JsonRows, JsonStyle};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -21,8 +22,6 @@ use crate::{AffectedRows, DataflowError, SourceId, ZBatch, step_memory};
 
 /// Limits a message and the text of a row.
 const TEXT_BYTES_MAX: usize = 1024;
-/// The SQLSTATE classes that depend on the machine and not on a row: resources, cancellation and system errors.
-const NOT_OF_A_ROW: [&str; 3] = ["53", "57", "58"];
 
 /// A change to the set of rows, pairs of rows and groups that the query cannot compute.
 #[derive(Clone, Debug)]
@@ -155,7 +154,7 @@ pub fn row_expressions(node: &LogicalPlan) -> Vec<Expr> {
 /// Returns the error as that of a row. Fails with it if it depends on the machine instead.
 pub(crate) fn of_a_row(error: DataFusionError) -> Result<SqlError, DataFusionError> {
     let error = to_sql_error(error);
-    let is_of_machine = NOT_OF_A_ROW.iter().any(|class| error.sqlstate.starts_with(class));
+    let is_of_machine = sqlstate::depends_on_machine(error.sqlstate);
     if is_of_machine { Err(DataFusionError::External(Box::new(error))) } else { Ok(error) }
 }
 

@@ -64,6 +64,7 @@ impl Lineage {
                 parts.extend(daybook_query::Fold::of(&call.func).map(|fold| Digest::new(&fold.0.definition, [])));
             }
             Expr::WindowFunction(call) => {
+                parts.extend(daybook_query::fold_of_window(call).map(|fold| Digest::new(&fold.0.definition, [])));
                 let frame = &call.params.window_frame;
                 parts.extend([frame_bound(&frame.start_bound)?, frame_bound(&frame.end_bound)?]);
             }

@@ -18,6 +18,7 @@
 //! - Comparisons: `keys`, `collation`, `compared_text` and `quantified`.
 //! - What enums, ranges, `hstore`, network addresses and vectors allow: `captured_types`.
 //! - Further aggregates: `ordered_sets`, and `user_aggregates` for `CREATE AGGREGATE`.
+//! - Functions of `LANGUAGE javascript`: `javascript`.
 //! - Information about the session: `session`.
 //! - Calls that only change the name or the nullability of a value in a plan: `labeled` and `optional`.
 
@@ -34,6 +35,7 @@ mod error;
 mod expand_array;
 mod fields;
 mod input;
+mod javascript;
 mod json;
 mod keys;
 mod labeled;
@@ -73,10 +75,12 @@ pub use checked::checked_operator;
 pub use collation::{COLLATE, COLLATION_KEY, TEXT_OF_COLLATION_KEY, collation_key, text_of_collation_key};
 pub use compared_text::{ComparedText, comparison_refused};
 pub use conversions::{cast_literal_arguments, converted, correct_conversion};
+pub use daybook_javascript::{Output, Script, ScriptDefinition, ValueKind};
 pub use error::{external, failure};
 pub use expand_array::{positions, rectangular};
 pub use fields::{STAND_IN, jsonb_field, uuid_field};
 pub use input::{bytea_of_text, uuid_input};
+pub use javascript::ScriptFunction;
 pub use keys::{
     chosen_by_key, comparison_key, exact_key, float_of_sortable, has_key, has_sort_key, interval_of_sortable,
     representative, representative_in_set, row_hash, sort_key, sortable_float, sortable_interval, sorted_elements,
@@ -99,7 +103,7 @@ pub use session_window::{SESSION_END, SESSION_START};
 pub use text::{AS_VARCHAR, texts, to_text};
 pub use time::{NOW_FUNCTIONS, time_input_error};
 pub use tumble_hop::fixed_length_us;
-pub use user_aggregates::{FOLD_INPUT, FOLD_RESULT, Fold, FoldPlan};
+pub use user_aggregates::{FOLD_INPUT, FOLD_RESULT, Fold, FoldPlan, fold_of_window};
 
 /// Adds the functions that a query can call by name. `state` must have DataFusion's functions, some of which are replaced.
 pub fn register(state: &mut SessionState, settings: FunctionSettings<'_>) {

@@ -12,6 +12,7 @@ use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::functions_aggregate::array_agg::array_agg_udaf;
+use datafusion::logical_expr::expr::{WindowFunction, WindowFunctionDefinition};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
@@ -30,7 +31,8 @@ pub const FOLD_INPUT: &str = "daybook_fold_input";
 pub const FOLD_RESULT: &str = "daybook_fold_result";
 
 /// The codes that a failed step keeps. Others become `DATA_EXCEPTION`.
-const SQLSTATES: [&str; 5] = [
+const SQLSTATES: [&str; 6] = [
+    sqlstate::EXTERNAL_ROUTINE_EXCEPTION,
     sqlstate::DIVISION_BY_ZERO,
     sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
     sqlstate::INVALID_TEXT_REPRESENTATION,
@@ -45,6 +47,10 @@ pub struct Fold(pub Arc<FoldPlan>);
 #[derive(Debug)]
 pub struct FoldPlan {
     pub name: String,
+    /// The name in plans.
+    pub call_name: String,
+    /// Whether it is called with `OVER`. It then gets its inputs in order, and has a result after each.
+    pub is_running: bool,
     /// The statements of the aggregate and of all functions that it calls.
     pub definition: String,
     pub initial_value: Option<String>,
@@ -62,6 +68,13 @@ struct Inputs {
     sorted: Box<dyn Accumulator>,
 }
 
+/// The state of a call with `OVER`.
+#[derive(Debug)]
+struct Running {
+    fold: Fold,
+    state: String,
+}
+
 impl Fold {
     pub fn of(function: &AggregateUDF) -> Option<&Self> {
         function.inner().downcast_ref()
@@ -71,13 +84,17 @@ impl Fold {
         state_of(self.0.initial_value.as_deref())
     }
 
-    pub fn next_state(&self, state: String, input: &str) -> String {
+    /// Fails only with an error that depends on the machine, because that must not become a state.
+    pub fn next_state(&self, state: String, input: &str) -> Result<String> {
         if state.starts_with('!') {
-            return state;
+            return Ok(state);
         }
-        self.step(state.strip_prefix('='), input).unwrap_or_else(|error| {
+        self.step(state.strip_prefix('='), input).or_else(|error| {
             let error = (self.0.describe_error)(error);
-            format!("!{} in aggregate \"{}\": {}", error.sqlstate, self.0.name, error.message)
+            if sqlstate::depends_on_machine(error.sqlstate) {
+                return Err(external(error));
+            }
+            Ok(format!("!{} in aggregate \"{}\": {}", error.sqlstate, self.0.name, error.message))
         })
     }
 
@@ -97,7 +114,7 @@ impl Fold {
 
 impl PartialEq for Fold {
     fn eq(&self, other: &Self) -> bool {
-        self.0.definition == other.0.definition
+        self.0.definition == other.0.definition && self.0.is_running == other.0.is_running
     }
 }
 
@@ -111,7 +128,7 @@ impl Hash for Fold {
 
 impl AggregateUDFImpl for Fold {
     fn name(&self) -> &str {
-        &self.0.name
+        &self.0.call_name
     }
 
     fn signature(&self) -> &Signature {
@@ -129,6 +146,9 @@ impl AggregateUDFImpl for Fold {
     }
 
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        if self.0.is_running {
+            return Ok(Box::new(Running { fold: self.clone(), state: self.initial_state() }));
+        }
         Ok(Box::new(Inputs { fold: self.clone(), sorted: array_agg_udaf().accumulator(args)? }))
     }
 
@@ -166,10 +186,45 @@ impl Accumulator for Inputs {
         let list = self.sorted.evaluate()?.to_array()?;
         let mut state = self.fold.initial_state();
         for input in list.as_list::<i32>().values().as_string::<i32>().iter().flatten() {
-            state = self.fold.next_state(state, input);
+            state = self.fold.next_state(state, input)?;
             check_interruption().map_err(external)?;
         }
         Ok(state.into())
+    }
+}
+
+impl Accumulator for Running {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        for input in values[0].as_string::<i32>().iter().flatten() {
+            self.state = self.fold.next_state(std::mem::take(&mut self.state), input)?;
+        }
+        Ok(())
+    }
+
+    /// Two states cannot be combined. A view calls this on a new accumulator, to continue after a stored row.
+    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
+        states[0].as_string::<i32>().value(0).clone_into(&mut self.state);
+        Ok(())
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        Ok(vec![self.evaluate()?])
+    }
+
+    fn size(&self) -> usize {
+        size_of_val(self) + self.state.capacity()
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        Ok(self.state.clone().into())
+    }
+}
+
+/// The aggregate of `call`, if a user has defined it.
+pub fn fold_of_window(call: &WindowFunction) -> Option<&Fold> {
+    match &call.fun {
+        WindowFunctionDefinition::AggregateUDF(function) => Fold::of(function),
+        WindowFunctionDefinition::WindowUDF(_) => None,
     }
 }
 

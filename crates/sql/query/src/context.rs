@@ -241,10 +241,10 @@ impl QueryContext {
         destination: Destination,
         widened: &[String],
     ) -> Result<LogicalPlan, SqlError> {
-        let folds = user_functions::expand(&mut query, self)?;
+        let called = user_functions::expand(&mut query, self)?;
         let files = file_calls::replace(&mut query, &*self.names)?;
         rewrite::rewrite(&mut query, naming != Naming::Plain, destination)?;
-        let provider = Provider::new(self, folds, files);
+        let provider = Provider::new(self, called, files);
         rewrite::resolve_names(&mut query, &provider, naming != Naming::Plain, widened)?;
         if naming == Naming::Labeled {
             rewrite::add_labels(&mut query);

@@ -59,6 +59,7 @@ impl DirectInputs {
     pub fn of_function(function: &CreateFunction, functions: &FindFunction) -> Result<Self, SqlError> {
         match &function.body {
             Body::Scalar { select, .. } => Self::of_query(select, functions),
+            Body::Script(_) => Ok(Self::default()),
             Body::Aggregate { step, .. } => {
                 Ok(Self { definitions: [CreateFunction::definition_name(step)].into(), ..Self::default() })
             }

@@ -7,6 +7,7 @@ use datafusion::arrow::datatypes::FieldRef;
 use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{Expr, Function};
+use daybook_function::ScriptFunction;
 use daybook_text::PresentColumn;
 use daybook_value::{EnumName, EnumOrder, EnumType, Locale};
 
@@ -43,6 +44,11 @@ pub trait Names: Debug + Send + Sync {
     /// The function or aggregate `name`, if a user has defined it.
     fn function(&self, _schema: Option<&str>, _name: &str) -> Result<Option<Arc<CreateFunction>>, SqlError> {
         Ok(None)
+    }
+
+    /// The functions in JavaScript whose calls were already expanded when the query was built.
+    fn expanded_scripts(&self) -> Vec<ScriptFunction> {
+        Vec::new()
     }
 
     /// The captured enums with this name, as the types of casts.

@@ -161,6 +161,17 @@ impl Pass for EachName<'_> {
             }
         }
 
+        if let TableFactor::Table { name, alias, args: Some(_), .. } | TableFactor::Function { name, alias, .. } =
+            factor
+            && let Some((schema, written)) = last_parts(name)
+            && let Some((schema, current)) = (self.function)(schema.as_deref(), &written)
+        {
+            *name = ObjectName::from(vec![identifier(&schema), identifier(&current)]);
+            if alias.is_none() && current != written {
+                *alias = Some(table_alias(identifier(&written)));
+            }
+        }
+
         if let Some(name) = name_in_query(factor) {
             let known = self.changed.entry(name).or_insert_with(|| changed.clone());
             known.take_if(|known| Some(&*known) != changed.as_ref());

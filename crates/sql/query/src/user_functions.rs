@@ -1,22 +1,23 @@
 //! Replaces calls of user-defined functions by their bodies, before any other stage (decision 84).
 //!
 //! A body is one expression that names only its parameters. It has no subquery, so it can neither read a relation nor
-//! capture a column of the caller.
+//! capture a column of the caller. The body of a function in JavaScript is one call of its code.
 
 mod aggregate;
 mod check;
+mod javascript;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Query, Select,
-    SelectItem, SetExpr, Value,
+    SelectItem, SetExpr, TableFactor, Value,
 };
-use daybook_function::Fold;
+use daybook_function::{Fold, ScriptFunction};
 use daybook_text::{SYSTEM_SCHEMAS, sqlstate};
 
-use crate::parse::create_function::{Body, CreateFunction, invalid};
+use crate::parse::create_function::{Body, CreateFunction, Rows, invalid};
 use crate::rewrite::{check_copied, folded};
 use crate::walk::ast::{EachExpr, Pass, visit_own_expressions, walk};
 use crate::{Names, QueryContext, SqlError, StoredQuery, parse_query};
@@ -26,10 +27,16 @@ const DEPTH_MAX: usize = 12;
 /// Expressions that all calls of a query may add. Nested calls can double their number at each level.
 const PARTS_MAX: usize = 50_000;
 
-/// Returns the aggregates that the query calls.
-pub(crate) fn expand(query: &mut Query, context: &QueryContext) -> Result<Vec<Fold>, SqlError> {
+/// The user-defined functions that remain in a query after its expansion.
+pub(crate) struct Called {
+    pub folds: Vec<Fold>,
+    pub scripts: Vec<ScriptFunction>,
+}
+
+pub(crate) fn expand(query: &mut Query, context: &QueryContext) -> Result<Called, SqlError> {
     let mut expansion = Expansion::new(context);
-    walk(query, &mut expansion).break_value().map_or(Ok(expansion.folds), Err)
+    let error = walk(query, &mut expansion).break_value();
+    error.map_or(Ok(Called { folds: expansion.folds, scripts: expansion.scripts }), Err)
 }
 
 /// The function of `call`, if a user has defined it.
@@ -53,6 +60,7 @@ struct Expansion<'a> {
     /// The bodies of the expanded calls, in order.
     bodies: Vec<String>,
     folds: Vec<Fold>,
+    scripts: Vec<ScriptFunction>,
 }
 
 impl Pass for Expansion<'_> {
@@ -76,6 +84,10 @@ impl Pass for Expansion<'_> {
         ControlFlow::Continue(())
     }
 
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
+        self.replace_rows(factor).map_or_else(ControlFlow::Break, ControlFlow::Continue)
+    }
+
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         self.replace_call(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
@@ -83,7 +95,9 @@ impl Pass for Expansion<'_> {
 
 impl<'a> Expansion<'a> {
     fn new(context: &'a QueryContext) -> Self {
-        Self { context, names: Arc::clone(context.names()), depth: 0, parts: 0, bodies: Vec::new(), folds: Vec::new() }
+        let names = Arc::clone(context.names());
+        let scripts = names.expanded_scripts();
+        Self { context, names, depth: 0, parts: 0, bodies: Vec::new(), folds: Vec::new(), scripts }
     }
 
     fn replace_call(&mut self, expr: &mut Expr) -> Result<(), SqlError> {
@@ -110,18 +124,18 @@ impl<'a> Expansion<'a> {
 
     fn value_of(&mut self, function: &CreateFunction, call: &Function) -> Result<Expr, SqlError> {
         let arguments = arguments(function, call)?;
+        if let Some(clause) = crate::rewrite::aggregate_clause(call).filter(|_| !function.is_aggregate()) {
+            let message = format!("{clause} specified, but {} is not an aggregate", function.name);
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+        }
+
         let value = match &function.body {
             Body::Aggregate { step, initial_value, .. } => {
-                let fold = self.plan_fold(function, step, initial_value.as_deref())?;
-                aggregate::call_of(function, call, arguments, fold.initial_state())?
+                let fold = self.plan_fold(function, step, initial_value.as_deref(), call.over.is_some())?;
+                aggregate::call_of(&fold, call, arguments)?
             }
-            Body::Scalar { select, is_strict } => {
-                if let Some(clause) = crate::rewrite::aggregate_clause(call) {
-                    let message = format!("{clause} specified, but {} is not an aggregate", function.name);
-                    return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
-                }
-                self.inline(function, select, *is_strict, arguments)?
-            }
+            Body::Scalar { select, is_strict } => self.inline(function, select, *is_strict, arguments)?,
+            Body::Script(body) => self.script_value(function, body, arguments)?,
         };
 
         // A comparison with `now()` costs a view less if it has no cast around it.
@@ -211,7 +225,15 @@ fn signature(function: &CreateFunction) -> String {
         Some(name) => format!("{name} {}", parameter.data_type),
         None => parameter.data_type.to_string(),
     });
-    format!("{}({}) RETURNS {}", function.name, parameters.collect::<Vec<_>>().join(", "), function.returns)
+    let returns = match function.rows() {
+        Rows::One => function.returns.to_string(),
+        Rows::Set => format!("SETOF {}", function.returns),
+        Rows::Table(columns) => {
+            let columns = columns.iter().map(|(name, data_type)| format!("{name} {data_type}"));
+            format!("TABLE ({})", columns.collect::<Vec<_>>().join(", "))
+        }
+    };
+    format!("{}({}) RETURNS {returns}", function.name, parameters.collect::<Vec<_>>().join(", "))
 }
 
 /// The index of the parameter that `part` of a body refers to.

@@ -53,6 +53,9 @@ pub(crate) fn authorize_statement(
             Ok(())
         }
         Kind::CreateFunction(function) => {
+            if function.is_javascript() {
+                authorize_javascript(privileges)?;
+            }
             let name = CreateFunction::definition_name(&function.name);
             let mut needed = [Operation::Create].into_iter().chain(function.or_replace.then_some(Operation::Alter));
             needed.try_for_each(|operation| privileges.authorize(operation, Resource::view(&name)))
@@ -160,6 +163,15 @@ impl Privileges {
         }
         Ok(())
     }
+}
+
+/// Only a rule gives this right. CREATE on a schema does not.
+fn authorize_javascript(privileges: &Privileges) -> Result<(), SqlError> {
+    let rule = Resource::view(CreateFunction::JAVASCRIPT_RULE);
+    privileges.identity.authorize(Operation::Create, rule).map_err(|_| {
+        SqlError::new(INSUFFICIENT_PRIVILEGE, "permission denied for language javascript")
+            .with_hint("ask an administrator for GRANT USAGE ON LANGUAGE javascript")
+    })
 }
 
 /// Fails if the statement would change or drop the view of a sink.

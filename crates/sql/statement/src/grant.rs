@@ -224,6 +224,9 @@ fn target(words: &mut TokenCursor<'_>, privileges: &[String], revokes: bool) -> 
         let names = identifiers(words)?.iter().map(|name| daybook_handle::connection_name(name)).collect();
         return Ok(GrantTarget::Objects(Objects { names, ..objects(ObjectClass::Connection)? }));
     }
+    if accept_type(words, &["LANGUAGE"]) {
+        return language(&name(words)?, privileges);
+    }
     if accept_type(words, &["DATABASE"]) {
         if revokes || privileges.iter().any(|word| !["connect", "temp", "temporary"].contains(&word.as_str())) {
             return Err(SqlError::unsupported("every user may connect, and the database has no other privileges")
@@ -262,6 +265,18 @@ fn target(words: &mut TokenCursor<'_>, privileges: &[String], revokes: bool) -> 
     }
     let names = list(words, |words| if words.peek_string().is_some() { words.string() } else { words.dotted() })?;
     rules(privileges, resource_type, pattern, names)
+}
+
+fn language(name: &str, privileges: &[String]) -> Result<GrantTarget, SqlError> {
+    if name != "javascript" {
+        return Err(SqlError::unsupported(format!("language \"{name}\" has no privileges"))
+            .with_hint("only LANGUAGE javascript needs USAGE"));
+    }
+    if let Some(other) = privileges.iter().find(|word| !["usage", "all"].contains(&word.as_str())) {
+        return Err(invalid_privilege(other, "language", &[Privilege::Usage]));
+    }
+    let names = vec![CreateFunction::JAVASCRIPT_RULE.to_owned()];
+    rules(&["create".to_owned()], ResourceType::View, PatternType::Literal, names)
 }
 
 /// A table can have one of these words as its name.

@@ -67,6 +67,8 @@ pub const DEPENDENT_OBJECTS_STILL_EXIST: &str = "2BP01";
 
 pub const INVALID_CURSOR_NAME: &str = "34000";
 
+pub const EXTERNAL_ROUTINE_EXCEPTION: &str = "38000";
+
 pub const INVALID_SAVEPOINT_SPECIFICATION: &str = "3B001";
 
 pub const INVALID_SCHEMA_NAME: &str = "3F000";
@@ -131,3 +133,8 @@ pub const UNDEFINED_FILE: &str = "58P01";
 
 pub const INTERNAL_ERROR: &str = "XX000";
 pub const DATA_CORRUPTED: &str = "XX001";
+
+/// Whether an error depends on the machine and not on a row: resources, cancellation and system errors.
+pub fn depends_on_machine(code: &str) -> bool {
+    ["53", "57", "58"].iter().any(|class| code.starts_with(class))
+}

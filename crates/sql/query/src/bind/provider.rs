@@ -29,7 +29,8 @@ use crate::error::{nearest, to_sql_error};
 use crate::internal_schemas::{FILES_SCHEMA, UNFILTERED_SCHEMA};
 use crate::subquery_order::Destination;
 use crate::time::{LATE_ROWS_SCHEMA, ROW_VERSIONS_SCHEMA, split_function_schema};
-use crate::{Fold, Named, Names, QueryContext, RowFilter, STACK_BYTES, SqlError};
+use crate::user_functions::Called;
+use crate::{Named, Names, QueryContext, RowFilter, STACK_BYTES, SqlError};
 
 /// Maximum nesting of views. Deeper nesting indicates a cycle or a mistake.
 const VIEW_DEPTH_MAX: usize = 32;
@@ -47,8 +48,7 @@ type RelationName = (Option<String>, String);
 
 pub(crate) struct Provider<'a> {
     context: &'a QueryContext,
-    /// The user-defined aggregates that the query calls.
-    folds: Vec<Fold>,
+    called: Called,
     /// The relations in [`FILES_SCHEMA`].
     files: Vec<Arc<dyn TableProvider>>,
     /// Relations that were resolved for their column names. The planner takes them, so that a view is not planned twice.
@@ -58,8 +58,8 @@ pub(crate) struct Provider<'a> {
 }
 
 impl<'a> Provider<'a> {
-    pub(crate) fn new(context: &'a QueryContext, folds: Vec<Fold>, files: Vec<Arc<dyn TableProvider>>) -> Self {
-        Self { context, folds, files, resolved: RefCell::default(), lookups: OnceCell::new() }
+    pub(crate) fn new(context: &'a QueryContext, called: Called, files: Vec<Arc<dyn TableProvider>>) -> Self {
+        Self { context, called, files, resolved: RefCell::default(), lookups: OnceCell::new() }
     }
 
     pub(super) fn reads_views(&self) -> bool {
@@ -353,7 +353,10 @@ impl ContextProvider for Provider<'_> {
     }
 
     fn get_function_meta(&self, name: &str) -> Option<Arc<ScalarUDF>> {
-        self.context.state().scalar_functions().get(name).cloned()
+        match self.called.scripts.iter().find(|script| script.call_name() == name) {
+            Some(script) => Some(Arc::new(ScalarUDF::new_from_impl(script.clone()))),
+            None => self.context.state().scalar_functions().get(name).cloned(),
+        }
     }
 
     fn get_higher_order_meta(&self, name: &str) -> Option<Arc<HigherOrderUDF>> {
@@ -361,7 +364,7 @@ impl ContextProvider for Provider<'_> {
     }
 
     fn get_aggregate_meta(&self, name: &str) -> Option<Arc<AggregateUDF>> {
-        match self.folds.iter().find(|fold| fold.0.name == name) {
+        match self.called.folds.iter().find(|fold| fold.0.call_name == name) {
             Some(fold) => Some(Arc::new(fold.clone().into())),
             None => self.context.state().aggregate_functions().get(name).cloned(),
         }

@@ -9,6 +9,8 @@ use crate::{SchemaSearch, SqlError, StoredQuery};
 
 /// As in PostgreSQL.
 const PARAMETERS_MAX: usize = 100;
+/// The code of a function in JavaScript. Each call runs it from its first line.
+const CODE_BYTES_MAX: usize = 512 << 10;
 
 /// A function or an aggregate that a user defines.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +19,7 @@ pub struct CreateFunction {
     pub written_name: QualifiedName,
     pub or_replace: bool,
     pub(crate) parameters: Vec<Parameter>,
+    /// For `SETOF`, the type of one value. For `TABLE`, `jsonb`.
     pub(crate) returns: DataType,
     pub(crate) body: Body,
     scope: Scope,
@@ -43,7 +46,11 @@ pub(crate) struct Parameter {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Body {
     /// A strict function returns NULL if an argument is NULL.
-    Scalar { select: StoredQuery, is_strict: bool },
+    Scalar {
+        select: StoredQuery,
+        is_strict: bool,
+    },
+    Script(ScriptBody),
     Aggregate {
         /// The stored name of the SFUNC.
         step: String,
@@ -52,7 +59,27 @@ pub(crate) enum Body {
     },
 }
 
+/// The body of a function in JavaScript.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ScriptBody {
+    pub code: String,
+    pub is_strict: bool,
+    pub rows: Rows,
+}
+
+/// How many values a call returns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Rows {
+    One,
+    Set,
+    /// With the names and types of the columns.
+    Table(Vec<(String, DataType)>),
+}
+
 impl CreateFunction {
+    /// `USAGE ON LANGUAGE javascript` is stored as a rule that allows CREATE for this name.
+    pub const JAVASCRIPT_RULE: &'static str = "$javascript";
+
     pub fn parse(text: &str) -> Result<Self, SqlError> {
         Self::parse_words(TokenCursor::new(text, &tokenize(text)?))
     }
@@ -99,6 +126,7 @@ impl CreateFunction {
     pub fn scope_in(&self, path: &dyn SchemaSearch) -> Scope {
         match &self.body {
             Body::Scalar { select, .. } => select.scope_in(path),
+            Body::Script(_) => Scope::default(),
             Body::Aggregate { written_step: QualifiedName { schema, name, .. }, .. } => {
                 let found = path.schema_of_function(name).filter(|found| schema.is_none() && *found != PUBLIC);
                 let functions = found.map(|found| (name.clone(), found.to_owned())).into_iter().collect();
@@ -111,6 +139,7 @@ impl CreateFunction {
     pub fn with_scope(mut self, scope: Scope) -> Self {
         match &mut self.body {
             Body::Scalar { select, .. } => *select = select.with_scope(scope.clone()),
+            Body::Script(_) => {}
             Body::Aggregate { step, written_step: QualifiedName { schema, name, .. }, .. } => {
                 *step = match scope.function(schema.as_deref(), name) {
                     Some((schema, name)) => stored_name(Some(&schema), &name),
@@ -133,6 +162,7 @@ impl CreateFunction {
     pub fn spelled(&self) -> Result<Self, SqlError> {
         let body = match &self.body {
             _ if self.scope.is_empty() => return Ok(self.clone()),
+            Body::Script(_) => self.parts.body.clone(),
             Body::Scalar { select, .. } => format!("AS '{}'", select.spelled().text().replace('\'', "''")),
             Body::Aggregate { written_step: QualifiedName { schema, name, .. }, .. } => {
                 match self.scope.function(schema.as_deref(), name) {
@@ -146,12 +176,19 @@ impl CreateFunction {
 
     /// Whether a call of either has the same result, because they differ only in how they are written.
     pub fn has_same_meaning(&self, other: &Self) -> bool {
-        let body = |function: &Self| match &function.body {
-            Body::Scalar { select, is_strict } => (Some(*is_strict), select.spelled().text().to_owned(), None),
-            Body::Aggregate { step, initial_value, .. } => (None, step.clone(), initial_value.clone()),
+        let has_same_body = match (&self.body, &other.body) {
+            (Body::Scalar { select, is_strict }, Body::Scalar { select: other, is_strict: is_other_strict }) => {
+                is_strict == is_other_strict && select.spelled().text() == other.spelled().text()
+            }
+            (Body::Script(body), Body::Script(other)) => body == other,
+            (
+                Body::Aggregate { step, initial_value, .. },
+                Body::Aggregate { step: other_step, initial_value: other_value, .. },
+            ) => step == other_step && initial_value == other_value,
+            _ => false,
         };
         (&self.name, &self.parameters, &self.returns) == (&other.name, &other.parameters, &other.returns)
-            && body(self) == body(other)
+            && has_same_body
     }
 
     pub(crate) fn name_in_schema(&self) -> &str {
@@ -174,6 +211,14 @@ impl CreateFunction {
 
     pub fn is_aggregate(&self) -> bool {
         matches!(self.body, Body::Aggregate { .. })
+    }
+
+    pub fn is_javascript(&self) -> bool {
+        matches!(self.body, Body::Script(_))
+    }
+
+    pub(crate) fn rows(&self) -> &Rows {
+        if let Body::Script(body) = &self.body { &body.rows } else { &Rows::One }
     }
 }
 
@@ -221,38 +266,79 @@ fn parameters(words: &mut TokenCursor<'_>) -> Result<Vec<Parameter>, SqlError> {
 /// Also returns the bytes of [`Parts::body`].
 fn scalar(mut words: TokenCursor<'_>) -> Result<(DataType, Body, Range<usize>), SqlError> {
     words.expect("RETURNS")?;
-    if words.accept_any(&["TABLE", "SETOF"]) {
-        return Err(SqlError::unsupported("a function cannot return rows").with_hint("use CREATE VIEW"));
-    }
-    let returns = words.data_type()?;
+    let (returns, rows) = result(&mut words)?;
 
-    let mut select = None;
+    let mut written = None;
+    let mut is_string = false;
+    let mut is_javascript = false;
     let mut is_strict = false;
     while !words.is_end() {
         let start = words.byte();
-        if select.is_none() && words.accept(&["RETURN"]) {
-            select = Some((format!("SELECT {}", words.rest()), start..words.text.len()));
+        if written.is_none() && words.accept(&["RETURN"]) {
+            written = Some((format!("SELECT {}", words.rest()), start..words.text.len()));
             break;
-        } else if select.is_none() && words.accept(&["AS"]) {
-            let body = words.string()?.trim_end().trim_end_matches(';').to_owned();
-            select = Some((body, start..start + words.text_since(start).len()));
+        } else if written.is_none() && words.accept(&["AS"]) {
+            let body = words.string()?;
+            written = Some((body, start..start + words.text_since(start).len()));
+            is_string = true;
         } else if words.accept(&["LANGUAGE"]) {
-            let language = words.literal()?;
-            if !language.eq_ignore_ascii_case("sql") {
-                let error = SqlError::unsupported(format!("language \"{language}\" is not supported"));
-                return Err(error.with_hint("use LANGUAGE SQL"));
-            }
+            is_javascript = names_javascript(&words.literal()?)?;
         } else if words.accept(&["STRICT"]) || words.accept(&["RETURNS", "NULL", "ON", "NULL", "INPUT"]) {
             is_strict = true;
         } else if !accept_option_without_effect(&mut words) {
-            return Err(words.unexpected("LANGUAGE SQL, AS or RETURN"));
+            return Err(words.unexpected("LANGUAGE, AS or RETURN"));
         }
     }
 
-    let (select, bytes) = select.ok_or_else(|| words.unexpected("AS or RETURN"))?;
+    let (code, bytes) = written.ok_or_else(|| words.unexpected("AS or RETURN"))?;
+    let body = match (is_javascript, is_string) {
+        (true, true) => script_body(ScriptBody { code, is_strict, rows })?,
+        (true, false) => return Err(invalid("RETURN needs LANGUAGE SQL").with_hint("write the code as AS $$ … $$")),
+        (false, true) => sql_body(code.trim_end().trim_end_matches(';'), is_strict, &rows)?,
+        (false, false) => sql_body(&code, is_strict, &rows)?,
+    };
+    Ok((returns, body, bytes))
+}
+
+/// Reads what follows `RETURNS`.
+fn result(words: &mut TokenCursor<'_>) -> Result<(DataType, Rows), SqlError> {
+    if !words.accept(&["TABLE"]) {
+        let rows = if words.accept(&["SETOF"]) { Rows::Set } else { Rows::One };
+        return Ok((words.data_type()?, rows));
+    }
+
+    let named = parameters(words)?.into_iter().map(|column| Some((column.name?, column.data_type)));
+    let columns = named.collect::<Option<Vec<_>>>().filter(|columns| !columns.is_empty());
+    let columns = columns.ok_or_else(|| invalid("RETURNS TABLE needs a name and a type for each column"))?;
+    Ok((DataType::JSONB, Rows::Table(columns)))
+}
+
+/// Fails for a language other than SQL and JavaScript.
+fn names_javascript(language: &str) -> Result<bool, SqlError> {
+    match &*language.to_ascii_lowercase() {
+        "sql" => Ok(false),
+        "javascript" => Ok(true),
+        _ => Err(SqlError::unsupported(format!("language \"{language}\" is not supported"))
+            .with_hint("use LANGUAGE SQL or LANGUAGE javascript")),
+    }
+}
+
+fn sql_body(select: &str, is_strict: bool, rows: &Rows) -> Result<Body, SqlError> {
+    if *rows != Rows::One {
+        let error = SqlError::unsupported("a function cannot return rows if its language is SQL");
+        return Err(error.with_hint("use CREATE VIEW or LANGUAGE javascript"));
+    }
     // A rename changes the names in the body by its tokens.
-    tokenize(&select).map_err(|error| SqlError { position: None, ..error })?;
-    Ok((returns, Body::Scalar { select: StoredQuery::new(&select), is_strict }, bytes))
+    tokenize(select).map_err(|error| SqlError { position: None, ..error })?;
+    Ok(Body::Scalar { select: StoredQuery::new(select), is_strict })
+}
+
+fn script_body(body: ScriptBody) -> Result<Body, SqlError> {
+    if body.code.len() <= CODE_BYTES_MAX {
+        return Ok(Body::Script(body));
+    }
+    let message = format!("the code has {} bytes, but the limit is {CODE_BYTES_MAX}", body.code.len());
+    Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("minify it, or use a smaller library"))
 }
 
 /// Volatility follows from the body, whatever is declared.

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use datafusion::logical_expr::LogicalPlan;
-use datafusion::sql::sqlparser::ast::{Expr, Ident, Value};
+use datafusion::sql::sqlparser::ast::{DataType, Expr, Ident, Value};
 use daybook_text::{quote_identifier, sqlstate};
 
 use super::aggregate::TextColumns;
+use super::javascript::script_function;
 use super::{Expansion, cast, not_an_expression, signature};
-use crate::parse::create_function::{Body, CreateFunction, invalid};
+use crate::parse::create_function::{Body, CreateFunction, Rows, invalid};
 use crate::walk::plan::has_node;
 use crate::{QueryContext, SqlError};
 
@@ -31,13 +32,17 @@ impl CreateFunction {
                 let arguments = self.parameters.iter().enumerate().map(|(at, each)| cast(column(at), &each.data_type));
                 expansion.inline(self, select, *is_strict, arguments.collect::<Result<_, _>>()?)?
             }
+            Body::Script(body) => {
+                self.types().try_for_each(|data_type| context.field_of(data_type).map(drop))?;
+                return script_function(self, body).check();
+            }
             Body::Aggregate { step, initial_value, .. } => {
-                expansion.plan_fold(self, step, initial_value.as_deref())?;
+                expansion.plan_fold(self, step, initial_value.as_deref(), false)?;
                 Expr::value(initial_value.clone().map_or(Value::Null, Value::SingleQuotedString))
             }
         };
 
-        let plan = columns.plan(cast(value, &self.returns)?, context)?;
+        let plan = columns.plan(cast(value, &self.returns)?, &expansion)?;
         if has_node(&plan, |node| !matches!(node, LogicalPlan::Projection(_) | LogicalPlan::TableScan(_))) {
             return Err(not_an_expression());
         }
@@ -56,7 +61,9 @@ impl CreateFunction {
             let planned = built_in.plan(&format!("SELECT {written}({}) FROM t", vec!["c0"; count].join(", ")));
             planned.is_err_and(|error| error.message == format!("function \"{name}\" does not exist"))
         };
-        if (0..=PROBED_ARGUMENTS_MAX).all(is_unknown) {
+        let in_from = built_in.plan(&format!("SELECT * FROM {written}('a') AS t (a text)"));
+        let is_unknown_in_from = in_from.is_err_and(|error| error.message.ends_with("is not a table function"));
+        if is_unknown_in_from && (0..=PROBED_ARGUMENTS_MAX).all(is_unknown) {
             return Ok(());
         }
         Err(SqlError::new(sqlstate::DUPLICATE_FUNCTION, format!("\"{name}\" is a built-in function or a keyword"))
@@ -65,13 +72,26 @@ impl CreateFunction {
 
     fn check_same_types(&self, replaced: &Self, context: &QueryContext) -> Result<(), SqlError> {
         let types = |function: &Self| {
-            let all = function.parameters.iter().map(|parameter| &parameter.data_type).chain([&function.returns]);
-            all.map(|data_type| context.field_of(data_type)).collect::<Result<Vec<_>, _>>()
+            function.types().map(|data_type| context.field_of(data_type)).collect::<Result<Vec<_>, _>>()
         };
-        if self.is_aggregate() == replaced.is_aggregate() && types(self)? == types(replaced)? {
+        let kind = |function: &Self| {
+            let names = Vec::from_iter(function.columns().iter().map(|(name, _)| name.clone()));
+            (function.is_aggregate(), *function.rows() == Rows::One, names)
+        };
+        if kind(self) == kind(replaced) && types(self)? == types(replaced)? {
             return Ok(());
         }
         Err(invalid(format!("cannot change the kind or the types of {}", signature(replaced)))
             .with_hint("drop the function first, or use another name"))
+    }
+
+    /// The types of the parameters, of the result and of its columns.
+    fn types(&self) -> impl Iterator<Item = &DataType> {
+        let parameters = self.parameters.iter().map(|parameter| &parameter.data_type);
+        parameters.chain([&self.returns]).chain(self.columns().iter().map(|(_, data_type)| data_type))
+    }
+
+    fn columns(&self) -> &[(String, DataType)] {
+        if let Rows::Table(columns) = self.rows() { columns } else { &[] }
     }
 }

@@ -11,7 +11,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::physical_expr::window::{PlainAggregateWindowExpr, WindowExpr};
 use datafusion::physical_planner::create_window_expr;
-use daybook_query::{ColumnWatermark, length_range_us, literal};
+use daybook_query::{ColumnWatermark, fold_of_window, length_range_us, literal};
 
 use crate::compile::order::sort_key_codec;
 use crate::compile::{Compiler, NodeDescription, codec, list, row_codec};
@@ -19,7 +19,7 @@ use crate::operator::window::{self as operator, Call, Codecs, Extent, FrameEnd, 
 use crate::state::{Sorted, Timers};
 use crate::{CompileError, batch_plan};
 
-/// The aggregates that meet the conditions of [`Method::Aggregate`].
+/// The built-in aggregates that meet the conditions of [`Method::Aggregate`].
 const RUNNING_AGGREGATES: [&str; 9] =
     ["count", "sum", "numeric_sum", "avg", "min", "max", "bit_and", "bit_or", "bit_xor"];
 
@@ -228,7 +228,7 @@ fn running_method(call: &WindowFunction, function: &dyn WindowExpr) -> Option<Me
         "first_value" if !ignores_nulls(call) && includes_start_and_current_row(frame) => Method::FirstValue,
         "last_value" if ignores_nulls(call) => Method::LatestValue(end()?),
         "asof_value" => Method::LatestValue(end()?),
-        name if RUNNING_AGGREGATES.contains(&name) && !call.params.distinct => {
+        name if (RUNNING_AGGREGATES.contains(&name) || fold_of_window(call).is_some()) && !call.params.distinct => {
             let function = function.as_any().downcast_ref::<PlainAggregateWindowExpr>()?.get_aggregate_expr();
             Method::Aggregate(Box::new(function.clone()), end()?)
         }

@@ -83,7 +83,7 @@ impl FoldCall {
 
         for (at, ((row, weight), input)) in rows.iter().zip(inputs).enumerate() {
             if let Some(input) = input {
-                state = (0..*weight).fold(state, |state, _| self.fold.next_state(state, input));
+                state = (0..*weight).try_fold(state, |state, _| self.fold.next_state(state, input))?;
             }
 
             keeps_rows |= !versions.is_some_and(|versions| versions.is_valid(at) && versions.value(at) == next_version);
