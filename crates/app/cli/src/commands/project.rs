@@ -5,6 +5,7 @@
 
 mod expectation;
 mod folder;
+mod include;
 mod test_file;
 mod test_server;
 mod variables;

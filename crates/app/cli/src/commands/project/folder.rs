@@ -8,6 +8,7 @@ use daybook_text::quote_identifier;
 use serde::Deserialize;
 
 use super::Change;
+use super::include::included;
 use super::variables::{Unset, substitute};
 use crate::commands::sql::Client;
 
@@ -53,11 +54,15 @@ impl Folder {
         let mut characters = 0;
         for path in sql_files(root, Some(&root.join(TESTS)))? {
             let text = std::fs::read_to_string(&path).with_context(|| format!("can't read {}", path.display()))?;
+            let file_start = folder.script.len();
             // The last statement of a file needs no semicolon.
             for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().chain([";"])) {
                 let location = format!("{}:{number}", path.display());
-                let substituted =
-                    substitute(line, unset, &|name| std::env::var(name).ok()).context(location.clone())? + "\n";
+                let code = included(line, &path, &folder.script[file_start..]).context(location.clone())?;
+                let substituted = match code {
+                    Some(code) => code,
+                    None => substitute(line, unset, &|name| std::env::var(name).ok()).context(location.clone())?,
+                } + "\n";
                 folder.lines.push(Line { start: characters, location, text: line.to_owned() });
                 characters += substituted.chars().count();
                 folder.script += &substituted;
@@ -116,13 +121,14 @@ pub(super) fn explained(error: &ServerError, line: Option<(&str, &str)>) -> anyh
     anyhow!(text)
 }
 
-/// The SQL files in `dir` and below it, sorted by their paths. Hidden files and folders are omitted.
+/// The SQL files in `dir` and below it, sorted by their paths. Hidden files and folders, and the packages of npm, are omitted.
 fn sql_files(dir: &Path, omitted: Option<&Path>) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).with_context(|| format!("can't list {}", dir.display()))? {
         let entry = entry.with_context(|| format!("can't list {}", dir.display()))?;
         let path = entry.path();
-        if entry.file_name().as_encoded_bytes().starts_with(b".") || Some(&*path) == omitted {
+        let name = entry.file_name();
+        if name.as_encoded_bytes().starts_with(b".") || name == "node_modules" || Some(&*path) == omitted {
             continue;
         }
 
