@@ -17,6 +17,9 @@ export const compact = known((value) => (Math.abs(value) < 1 ? fraction : short)
 export const rate = known((value) => `${compact(value)}/s`);
 export const percent = known((share) => `${Math.round(share * 100)}%`);
 
+/** Distinguishes a small share from none. */
+export const smallPercent = known((share) => (share > 0 && share < 0.005 ? "<1%" : percent(share)));
+
 export const bytes = known((value) => {
   const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
   const power = Math.min(Math.floor(Math.log2(Math.max(value, 1)) / 10), units.length - 1);

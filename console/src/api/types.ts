@@ -82,7 +82,7 @@ export type Connection = Record<"name" | "kind" | "definition", string> & Record
 /** A row of `daybook.tables`. */
 export type TableStatus = { name: string; stored: boolean } & Columns<
   "topic" | "key" | "source" | "retain" | "reason",
-  "backfill_progress" | "lsn" | "oldest_lsn" | "lag_records" | "rows" | "state_bytes" | "rejected"
+  "backfill_progress" | "lsn" | "oldest_lsn" | "lag_records" | "rows" | "state_bytes" | "rejected" | "cpu_share"
 >;
 
 export type Reader = Item<"/distances/readers">;

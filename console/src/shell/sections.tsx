@@ -1,6 +1,7 @@
 // The list of all sections. The navigation, the router and "Go to" are derived from it.
 
 import {
+  Activity,
   ArrowRightFromLine,
   ArrowRightToLine,
   Braces,
@@ -30,6 +31,7 @@ import { GroupPage } from "../pages/groups/group";
 import { GroupsPage } from "../pages/groups/list";
 import { MembersPage } from "../pages/members/page";
 import { OverviewPage } from "../pages/overview/page";
+import { PerformancePage } from "../pages/performance/page";
 import { SchemasPage } from "../pages/schemas/list";
 import { SubjectPage } from "../pages/schemas/subject";
 import { SqlPage } from "../pages/sql/page";
@@ -58,6 +60,7 @@ interface Section {
 export const SECTIONS: Section[] = [
   { segment: "", title: "Overview", icon: LayoutDashboard, page: () => <OverviewPage /> },
   { segment: "distances", title: "Distances", icon: Gauge, page: () => <DistancesPage /> },
+  { segment: "performance", title: "Performance", icon: Activity, page: () => <PerformancePage /> },
   { segment: "sql", title: "SQL", icon: SquareTerminal, page: () => <SqlPage /> },
   {
     heading: "Data",

@@ -5,7 +5,7 @@ import { useLoad } from "../api/hooks";
 import { send } from "../api/request";
 import type { Paged } from "../api/types";
 import { count } from "../format";
-import { type Query, queryString } from "../route";
+import { parameter, type Query, queryString, setParameters } from "../route";
 import { SearchBox } from "./controls";
 import { Card } from "./layout";
 import { Loaded } from "./states";
@@ -55,4 +55,20 @@ export function List<T>({ path, query, load, plain, filters, actions, ...table }
       </Loaded>
     </Card>
   );
+}
+
+/**
+ * Lets the user choose among ORDER BY clauses, of which the first is the default. The address has only the name of the
+ * choice, so a link cannot inject SQL. `by` returns the `sort` of a column.
+ */
+export function ordering<Name extends string>(orders: Record<Name, string>) {
+  const names = Object.keys(orders) as Name[];
+  const chosen = names.find((name) => name === parameter("sort")) ?? names[0]!;
+  const sign = orders[chosen].includes("DESC") ? -1 : 1;
+
+  const by = (name: Name) => ({
+    sign: name === chosen ? sign : 0,
+    toggle: () => setParameters({ sort: name, page: null }),
+  });
+  return { order: orders[chosen], by };
 }

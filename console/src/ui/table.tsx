@@ -6,7 +6,7 @@ import { useState } from "preact/hooks";
 import { count, UNKNOWN } from "../format";
 import { link, parameter, route, setParameters } from "../route";
 import { Button } from "./controls";
-import { Empty } from "./states";
+import { Empty, type Tone } from "./states";
 
 export const PAGE_ROWS = 50;
 
@@ -29,9 +29,11 @@ export interface TableProps<T> {
   /** What a row shows when it is expanded. */
   details?: (row: T) => ComponentChildren;
   onExpand?: () => void;
+  /** Highlights a row. One of its cells must say why. */
+  mark?: (row: T) => Tone | false;
 }
 
-export function Table<T>({ label, rows, columns: optional, rowKey, empty, details, onExpand }: TableProps<T>) {
+export function Table<T>({ label, rows, columns: optional, rowKey, empty, details, onExpand, mark }: TableProps<T>) {
   const [expanded, setExpanded] = useState<string | number>();
   const columns = optional.filter((column) => column !== false);
 
@@ -48,6 +50,7 @@ export function Table<T>({ label, rows, columns: optional, rowKey, empty, detail
 
   function renderRow(row: T, index: number) {
     const key = rowKey?.(row) ?? index;
+    const tone = mark?.(row);
     const isOpen = key === expanded;
     const toggle = () => {
       setExpanded(isOpen ? undefined : key);
@@ -62,7 +65,7 @@ export function Table<T>({ label, rows, columns: optional, rowKey, empty, detail
 
     return (
       <Fragment key={key}>
-        <tr class={details && "expandable"} onClick={details && click}>
+        <tr class={`${details ? "expandable" : ""} ${tone ? `marked ${tone}` : ""}`} onClick={details && click}>
           {details && (
             <td class="actions">
               <Button

@@ -18,6 +18,7 @@ import { Empty, Loaded, Notice } from "../../ui/states";
 import { Status } from "../../ui/status";
 import type { Column } from "../../ui/table";
 import { Distance } from "../distances/distance";
+import { RecentErrors } from "../recent-errors";
 import { Inputs } from "../relations";
 import { Omissions, SinkOmissionsNotice, SourceOmissionsNotice } from "./omissions";
 import { ParkedRows } from "./parked-rows";
@@ -134,7 +135,14 @@ function SourceTabs({ source: { name, kind, state, definition } }: { source: Sou
   return (
     <>
       {hasTables && <SourceOmissionsNotice source={name} />}
-      <Tabs tabs={{ Progress: progress, Omissions: omissions, Definition: definitionTab(definition) }} />
+      <Tabs
+        tabs={{
+          Progress: progress,
+          Omissions: omissions,
+          Errors: <RecentErrors kind="source" name={name} />,
+          Definition: definitionTab(definition),
+        }}
+      />
     </>
   );
 }
@@ -166,7 +174,12 @@ function SinkTabs({ sink }: { sink: Sink }) {
         </Notice>
       )}
       <Tabs
-        tabs={{ Progress: progress, "Parked rows": <ParkedRows sink={sink} />, Definition: definitionTab(definition) }}
+        tabs={{
+          Progress: progress,
+          "Parked rows": <ParkedRows sink={sink} />,
+          Errors: <RecentErrors kind="sink" name={name} />,
+          Definition: definitionTab(definition),
+        }}
       />
     </>
   );

@@ -1,4 +1,4 @@
-// What needs attention: readers in danger, things that are stuck, and missed contracts.
+// What needs attention: readers in danger, things that are stuck, missed contracts, and costly views.
 
 import { CircleAlert, CircleCheck, TriangleAlert } from "lucide-preact";
 import { useLoad } from "../../api/hooks";
@@ -7,8 +7,9 @@ import type { Contract, Paged, Reader, Stuck } from "../../api/types";
 import { count, duration, plural, rate, sentence, words } from "../../format";
 import { Code } from "../../ui/code";
 import { Card } from "../../ui/layout";
-import { Badge, Loaded, type Tone } from "../../ui/states";
+import { Badge, Loaded, Loading, type Tone } from "../../ui/states";
 import { toneOf } from "../../ui/status";
+import { type Costly, costText, loadCostly, planLink } from "../performance/cost";
 import { held, linkTo } from "./readers";
 
 const SHOWN_OF_EACH = 4;
@@ -20,11 +21,19 @@ interface Finding {
   href?: string;
   text?: string;
   remedy?: string | null;
+  /** The address of the plan that shows the cause. */
+  plan?: string;
 }
 
-export function Attention() {
+/** `hasProblems` means that the page shows a problem elsewhere, so this must not say that all is well. */
+export function Attention({ hasProblems }: { hasProblems: boolean }) {
   const resource = useLoad("attention", "", load);
+  // The other findings need no SQL, so they must not wait for it or fail with it.
+  const costs = useLoad("costly", "", (signal) => loadCostly(SHOWN_OF_EACH, signal));
+  const costly = costs.data ?? [];
+  const isComplete = Boolean(costs.data ?? costs.error);
   const more = resource.data?.more;
+  if (hasProblems && resource.data?.findings.length === 0 && !costly.length) return null;
 
   return (
     <Card
@@ -32,29 +41,38 @@ export function Attention() {
       actions={<a href="#/distances">{more ? `Show ${count(more)} more` : "All distances"}</a>}
     >
       <Loaded resource={resource}>
-        {({ findings }) => (
-          <ul class="findings">
-            {!findings.length && (
-              <li class="good">
-                <CircleCheck size={18} />
-                Nothing that you can see is stuck or about to lose data.
-              </li>
-            )}
-            {findings.map(({ tone, title, name, href, text, remedy }) => (
-              <li class={tone}>
-                {tone === "bad" ? <CircleAlert size={18} /> : <TriangleAlert size={18} />}
-                <div class="grow">
-                  <div class="row">
-                    <a href={href}>{name}</a>
-                    <Badge tone={tone}>{title}</Badge>
+        {({ findings }) =>
+          !findings.length && !isComplete ? (
+            <Loading />
+          ) : (
+            <ul class="findings">
+              {!findings.length && !costly.length && (
+                <li class="good">
+                  <CircleCheck size={18} />
+                  Nothing that you can see is stuck or about to lose data.
+                </li>
+              )}
+              {withCosts(findings, costly).map(({ tone, title, name, href, text, remedy, plan }) => (
+                <li class={tone}>
+                  {tone === "bad" ? <CircleAlert size={18} /> : <TriangleAlert size={18} />}
+                  <div class="grow">
+                    <div class="row">
+                      <a href={href}>{name}</a>
+                      <Badge tone={tone}>{title}</Badge>
+                    </div>
+                    <p class="muted">{text}</p>
                   </div>
-                  <p class="muted">{text}</p>
-                </div>
-                {remedy && <Code label="Remedy" text={remedy} />}
-              </li>
-            ))}
-          </ul>
-        )}
+                  {plan && (
+                    <a class="button" href={plan}>
+                      See the plan
+                    </a>
+                  )}
+                  {remedy && <Code label="Remedy" text={remedy} />}
+                </li>
+              ))}
+            </ul>
+          )
+        }
       </Loaded>
     </Card>
   );
@@ -95,9 +113,29 @@ export function advice({ detail, fix }: Contract): Pick<Finding, "text" | "remed
   return { text: `${sentence(detail)} ${sentence(fix)}` };
 }
 
-export function stuckLink({ reader_kind, name, topic }: Stuck): string | undefined {
+export function stuckLink({ kind, reader_kind, name, topic }: Stuck): string | undefined {
+  if (reader_kind && kind === "slow_reader") return planLink(reader_kind, name);
   if (reader_kind) return linkTo(reader_kind, name);
   return topic ? linkTo("topic", topic) : undefined;
+}
+
+/** The cost of a view that is already listed as slow becomes part of that finding. */
+function withCosts(findings: Finding[], costly: Costly[]): Finding[] {
+  const costs = costly.map((each): Finding => {
+    const plan = planLink(each.kind, each.name);
+    return { tone: "warning", title: `Costly ${each.kind}`, name: each.name, href: plan, text: costText(each), plan };
+  });
+
+  const explained = findings.map((finding) => {
+    const cost = costs.find(({ plan }) => plan === finding.plan);
+    return cost ? { ...finding, text: `${finding.text} ${cost.text}` } : finding;
+  });
+  return [...explained, ...costs.filter((cost) => !findings.some(({ plan }) => plan === cost.plan))];
+}
+
+/** The server's text refers to its command, which the console replaces by a link to the plan. */
+function slowText({ seconds }: Stuck): string {
+  return `It is ${duration(seconds)} behind although its inputs are not, so queries that need it can time out.`;
 }
 
 async function load(signal: AbortSignal) {
@@ -128,8 +166,9 @@ async function load(signal: AbortSignal) {
       title: words(each.kind),
       name: each.name,
       href: stuckLink(each),
-      text: sentence(each.problem),
-      remedy: each.command,
+      ...(each.kind === "slow_reader"
+        ? { text: slowText(each), plan: stuckLink(each) }
+        : { text: sentence(each.problem), remedy: each.command }),
     })),
     ...missed.map((each): Finding => ({
       tone: "warning",

@@ -34,7 +34,7 @@ function StuckList() {
       path="distances/stuck"
       empty={
         <Empty icon={CircleCheck} title="Nothing is stuck" permittedOnly>
-          Poison records, open transactions, parked messages and idle slots are listed here.
+          Poison records, open transactions, parked messages, slow views and idle slots are listed here.
         </Empty>
       }
       columns={[

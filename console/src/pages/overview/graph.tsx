@@ -31,7 +31,8 @@ const ICONS: Record<string, LucideIcon> = {
   subscription: Inbox,
 };
 
-export function FlowGraph({ graph }: { graph: Graph }) {
+/** `cause` is the id of a node to emphasize. */
+export function FlowGraph({ graph, cause }: { graph: Graph; cause?: string }) {
   const nodes = graph.nodes.toSorted((a, b) => a.id.localeCompare(b.id));
   const edges = graph.edges.toSorted((a, b) => a.from.localeCompare(b.from) || a.to.localeCompare(b.to));
   const structure = JSON.stringify([nodes.map((node) => node.id), edges.map((edge) => [edge.from, edge.to])]);
@@ -54,7 +55,12 @@ export function FlowGraph({ graph }: { graph: Graph }) {
                 />
               ))}
           </svg>
-          {nodes.map((node) => layout.hasNode(node.id) && <Node key={node.id} node={node} at={layout.node(node.id)} />)}
+          {nodes.map(
+            (node) =>
+              layout.hasNode(node.id) && (
+                <Node key={node.id} node={node} at={layout.node(node.id)} isCause={node.id === cause} />
+              ),
+          )}
         </div>
       ))}
     </div>
@@ -76,7 +82,7 @@ function arrange(nodes: Graph["nodes"], edges: Graph["edges"]) {
   });
 }
 
-function Node({ node, at }: { node: Graph["nodes"][number]; at: Point }) {
+function Node({ node, at, isCause }: { node: Graph["nodes"][number]; at: Point; isCause: boolean }) {
   const Icon = ICONS[node.kind] ?? Users;
   const style = {
     left: `${at.x - NODE.width / 2}px`,
@@ -86,7 +92,12 @@ function Node({ node, at }: { node: Graph["nodes"][number]; at: Point }) {
   };
 
   return (
-    <a class={`node ${alarm(node.status)}`} style={style} href={linkTo(node.kind, node.name)} title={node.name}>
+    <a
+      class={`node ${alarm(node.status)} ${isCause ? "cause" : ""}`}
+      style={style}
+      href={linkTo(node.kind, node.name)}
+      title={node.name}
+    >
       <Icon size={15} />
       <span class="grow">
         <strong>{node.name}</strong>

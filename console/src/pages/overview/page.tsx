@@ -5,12 +5,15 @@ import { useGet } from "../../api/hooks";
 import { lacksOnCluster } from "../../api/rights";
 import type { Cluster, Graph } from "../../api/types";
 import { byteRate, bytes, count, duration, rate } from "../../format";
+import { parameter, setParameters } from "../../route";
 import { Code } from "../../ui/code";
+import { Button } from "../../ui/controls";
 import { Card, Page } from "../../ui/layout";
 import { Empty, Loaded, Notice } from "../../ui/states";
 import { Attention } from "../distances/findings";
 import { Period, type PlotChoice, Plots, useHistory } from "../distances/history";
 import { FlowGraph } from "./graph";
+import { hasProblems, ProblemGraphs } from "./problems";
 
 const PLOTS: PlotChoice[] = [
   { title: "Records", series: { In: "write_rate", Out: "read_rate" }, format: rate },
@@ -24,16 +27,19 @@ export function OverviewPage() {
   const history = useHistory(seesMember ? {} : null);
   const graph = useGet<Graph>("distances/graph");
   const omitted = graph.data?.omitted;
+  const isFailing = Boolean(graph.data && hasProblems(graph.data));
+  const isCollapsed = isFailing && Boolean(omitted) && !parameter("graph");
 
   return (
     <Page title="Overview" actions={seesMember && <Period />}>
       {seesMember && <MemberProblems />}
+      {graph.data && <ProblemGraphs graph={graph.data} />}
       {seesMember && <Plots history={history} plots={PLOTS} />}
-      <Attention />
+      <Attention hasProblems={isFailing} />
       <Card
         title="Data flow"
         actions={
-          omitted ? (
+          isCollapsed ? undefined : omitted ? (
             <a href="#/distances">{count(omitted)} more are not shown</a>
           ) : (
             <small>Records per second, and lag in records</small>
@@ -42,7 +48,14 @@ export function OverviewPage() {
       >
         <Loaded resource={graph}>
           {(graph) =>
-            graph.nodes.length ? (
+            isCollapsed ? (
+              <div class="padded row">
+                <span class="grow muted">
+                  The graph has {count(graph.nodes.length + graph.omitted)} parts, so only the problems are drawn above.
+                </span>
+                <Button onClick={() => setParameters({ graph: true })}>Show the graph</Button>
+              </div>
+            ) : graph.nodes.length ? (
               <FlowGraph graph={graph} />
             ) : (
               <Empty icon={Workflow} title="No data yet" permittedOnly>

@@ -14,6 +14,8 @@ import { Status } from "../../ui/status";
 import { PAGE_ROWS, Table } from "../../ui/table";
 import { Distance, Explanation, useReader } from "../distances/distance";
 import { MembersOf } from "../members/placements";
+import { CostNotice, Plan } from "../performance/plan";
+import { RecentErrors } from "../recent-errors";
 import { Indexes, ReadersOf } from "../relations";
 import { QueryRows } from "../sql/result";
 import { TopicOf } from "./list";
@@ -45,11 +47,13 @@ export function TablePage({ name }: { name: string }) {
           <>
             <Progress table={table} />
             {reader && !table.reason && <Explanation reader={reader} />}
+            <CostNotice kind="table" name={name} share={table.cpu_share ?? null} />
             {table.state_bytes != null && <Sizes table={table} />}
             <Tabs
               tabs={{
                 "First rows": <FirstRows table={table} query={query} />,
                 Columns: <Columns name={name} />,
+                Plan: table.cpu_share != null && <Plan name={name} />,
                 Indexes: table.stored && (
                   <Indexes name={name} elsewhere={table.state === "elsewhere"} primaryKey={table.key} />
                 ),
@@ -62,19 +66,22 @@ export function TablePage({ name }: { name: string }) {
                   </Card>
                 ),
                 Errors: table.rejected != null && (
-                  <Card>
-                    <QueryRows
-                      label="Errors"
-                      query={errors}
-                      empty={
-                        table.rejected ? (
-                          <Empty title="Invalid records are shown only to users who may read the topic" />
-                        ) : (
-                          <Empty icon={CircleCheck} title="No invalid records" />
-                        )
-                      }
-                    />
-                  </Card>
+                  <>
+                    <RecentErrors kind="table" name={name} />
+                    <Card title="Invalid records">
+                      <QueryRows
+                        label="Errors"
+                        query={errors}
+                        empty={
+                          table.rejected ? (
+                            <Empty title="Invalid records are shown only to users who may read the topic" />
+                          ) : (
+                            <Empty icon={CircleCheck} title="No invalid records" />
+                          )
+                        }
+                      />
+                    </Card>
+                  </>
                 ),
               }}
             />

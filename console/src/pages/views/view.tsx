@@ -4,24 +4,30 @@ import { ArrowRightFromLine, CircleCheck, SquareTerminal } from "lucide-preact";
 import { useLoad } from "../../api/hooks";
 import { Problem } from "../../api/request";
 import { literal, qualified, selectRows } from "../../api/sql";
-import { plural, sentence } from "../../format";
+import { bytes, count, duration, plural, sentence, smallPercent } from "../../format";
 import { link } from "../../route";
 import { Code } from "../../ui/code";
-import { Card, Page, Tabs } from "../../ui/layout";
+import { Card, Figures, Page, Tabs } from "../../ui/layout";
 import { Empty, Loaded, Notice } from "../../ui/states";
 import { Status } from "../../ui/status";
 import { PAGE_ROWS } from "../../ui/table";
-import { Distance } from "../distances/distance";
+import { Distance, Explanation, useReader } from "../distances/distance";
 import { MembersOf } from "../members/placements";
+import { CostNotice, Plan } from "../performance/plan";
+import { RecentErrors } from "../recent-errors";
 import { Indexes, Inputs, ReadersOf } from "../relations";
 import { QueryRows } from "../sql/result";
 
-type Described = { kind: string; state: string | null; reason: string | null; rows: number | null; definition: string };
+type Described = { kind: string; state: string | null; reason: string | null; definition: string } & Record<
+  "rows" | "cpu_share" | "state_bytes" | "memory_bytes",
+  number | null
+>;
 
 export function ViewPage({ name }: { name: string }) {
   const resource = useLoad(name, "", (signal) => describe(name, signal));
   const view = resource.data;
   const isStored = view?.kind === "materialized view";
+  const reader = useReader("view", name).data?.items[0];
   const query = `SELECT * FROM ${qualified(name)}`;
   const errors = `SELECT time, topic, partition, "offset", reason, value FROM daybook.errors WHERE view = ${literal(name)}`;
 
@@ -52,10 +58,27 @@ export function ViewPage({ name }: { name: string }) {
       }
     >
       <Loaded resource={resource}>
-        {({ state, reason, definition }) => (
+        {({ state, reason, definition, cpu_share, state_bytes, memory_bytes }) => (
           <>
             {reason && <Notice tone="warning">{sentence(reason)}</Notice>}
-            {isStored && <Distance kind="view" name={name} />}
+            {reader && <Explanation reader={reader} />}
+            <CostNotice kind="view" name={name} share={cpu_share} />
+            {isStored && state !== "elsewhere" && (
+              <Figures
+                figures={{
+                  Status: reader !== undefined && <Status word={reader.status} />,
+                  Processor: cpu_share != null && (
+                    <>
+                      {smallPercent(cpu_share)} <small>of a core</small>
+                    </>
+                  ),
+                  "Unread records": count(reader?.lag_records),
+                  "Lag in time": duration(reader?.lag_seconds),
+                  "Size on disk": bytes(state_bytes),
+                  Memory: bytes(memory_bytes),
+                }}
+              />
+            )}
             <Tabs
               tabs={{
                 "First rows": (
@@ -68,22 +91,27 @@ export function ViewPage({ name }: { name: string }) {
                     />
                   </Card>
                 ),
+                Plan: isStored && <Plan name={name} />,
                 Indexes: isStored && <Indexes name={name} elsewhere={state === "elsewhere"} />,
                 Readers: <ReadersOf name={name} />,
                 Members: isStored && <MembersOf name={name} />,
+                Lag: isStored && reader !== undefined && <Distance kind="view" name={name} explained />,
                 Definition: (
                   <Card padded>
                     <Code label="Definition" text={definition} />
                   </Card>
                 ),
                 Errors: isStored && state !== "elsewhere" && (
-                  <Card>
-                    <QueryRows
-                      label="Errors"
-                      query={errors}
-                      empty={<Empty icon={CircleCheck} title="No invalid records or failing rows" />}
-                    />
-                  </Card>
+                  <>
+                    <RecentErrors kind="view" name={name} />
+                    <Card title="Invalid records and failing rows">
+                      <QueryRows
+                        label="Errors"
+                        query={errors}
+                        empty={<Empty icon={CircleCheck} title="No invalid records or failing rows" />}
+                      />
+                    </Card>
+                  </>
                 ),
               }}
             />
@@ -95,7 +123,7 @@ export function ViewPage({ name }: { name: string }) {
 }
 
 async function describe(name: string, signal: AbortSignal) {
-  const query = `SELECT d.kind, v.state, v.reason, v.rows, d.definition
+  const query = `SELECT d.kind, v.state, v.reason, v.rows, v.cpu_share, v.state_bytes, v.memory_bytes, d.definition
     FROM daybook.definitions d LEFT JOIN daybook.views v ON d.name = v.name
     WHERE d.name = ${literal(name)} AND d.kind IN ('view', 'materialized view')`;
   const [view] = await selectRows<Described>(query, signal);
