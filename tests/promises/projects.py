@@ -183,7 +183,7 @@ def test_a_view_of_another_kind_keeps_its_policies_and_grants():
 
 
 def test_a_view_on_a_schedule_follows_its_inputs():
-    with Deployment() as app:
+    with SignedIn() as app:
         project = Project(app, """
             CREATE TABLE items (id int PRIMARY KEY, n int);
             CREATE VIEW chosen AS SELECT id, n FROM items;

@@ -10,7 +10,7 @@ use daybook_command::DefinitionChange;
 use daybook_handle::DefinitionKind;
 use daybook_query::{CreateView, SqlError};
 use daybook_sql_catalog::{
-    CatalogItem, Commented, FORCED_ROW_SECURITY_KEY, REFRESH_OPTION, ROW_SECURITY_KEY, SqlCatalog,
+    CatalogItem, Commented, FORCED_ROW_SECURITY_KEY, IndexKind, REFRESH_OPTION, ROW_SECURITY_KEY, SqlCatalog,
 };
 use daybook_statement::{Kind, Statement};
 use daybook_text::{quote_identifier, sqlstate};
@@ -120,19 +120,17 @@ impl Deployment<'_> {
         let definitions = self.session.state.definitions();
         let new = definitions.get(&old.name).ok_or_else(|| SqlError::unknown_relation(&old.name))?;
 
-        // A part of the project that no statement has declared yet either follows later, or is no longer wanted.
+        // The project may be about to remove the parts that the new view cannot have. If it keeps them, their statements fail.
         let managed = Managed::of(old, self.project);
-        let declared = self.declared.get(&old.name).cloned().unwrap_or_default();
+        let is_plain = new.kind == DefinitionKind::View;
         let mut statements = Vec::new();
         for (key, keyword) in [(ROW_SECURITY_KEY, "ENABLE"), (FORCED_ROW_SECURITY_KEY, "FORCE")] {
-            if old.properties.contains_key(key)
-                && (!managed.properties.contains(key) || declared.properties.contains(key))
-            {
+            if old.properties.contains_key(key) && !(is_plain && managed.properties.contains(key)) {
                 statements.push(format!("ALTER TABLE {} {keyword} ROW LEVEL SECURITY", sql_name(&definitions, new)));
             }
         }
-        for (name, index) in old.indexes().iter().filter(|_| new.kind != DefinitionKind::View) {
-            if !managed.indexes.contains(name) || declared.indexes.contains(name) {
+        for (name, index) in old.indexes().iter().filter(|_| !is_plain) {
+            if index.kind == IndexKind::Plain || !managed.indexes.contains(name) {
                 statements.push(index_statement(&definitions, new, name, index));
             }
         }
