@@ -23,7 +23,7 @@ const SHOWN_BYTES_MAX: usize = 100;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ScriptFunction {
     /// The name in SQL, for errors.
-    name: String,
+    sql_name: String,
     call_name: String,
     signature: Signature,
     script: Script,
@@ -39,7 +39,7 @@ impl ScriptFunction {
             count => Signature::exact(vec![DataType::Utf8; count], Volatility::Immutable),
         };
         let call_name = format!("javascript_{:032x}", xxh3_128(definition.as_bytes()));
-        Self { name: name.to_owned(), call_name, signature, script, is_strict }
+        Self { sql_name: name.to_owned(), call_name, signature, script, is_strict }
     }
 
     /// The name in plans.
@@ -50,7 +50,7 @@ impl ScriptFunction {
     /// Fails with SQLSTATE 42P13 if the code does not compile.
     pub fn check(&self) -> Result<(), SqlError> {
         self.script.check().map_err(|error| {
-            let message = format!("cannot compile function \"{}\": {error}", self.name);
+            let message = format!("cannot compile function \"{}\": {error}", self.sql_name);
             SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message)
         })
     }
@@ -64,14 +64,14 @@ impl ScriptFunction {
         let result = daybook_account::for_all_users(|| self.script.call(arguments, || check_interruption().is_err()));
         result.map_err(|error| match error {
             CallError::Exception(message) => {
-                let message = format!("function \"{}\" failed: {message}", self.name);
+                let message = format!("function \"{}\" failed: {message}", self.sql_name);
                 SqlError::new(sqlstate::EXTERNAL_ROUTINE_EXCEPTION, message)
             }
             CallError::Limit(Limit::Canceled) => {
                 SqlError::new(sqlstate::QUERY_CANCELED, "the computation was canceled")
             }
             CallError::Limit(limit) => {
-                let message = format!("the call {}({}) has reached {limit}", self.name, shown(arguments));
+                let message = format!("the call {}({}) has reached {limit}", self.sql_name, shown(arguments));
                 SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message)
                     .with_hint("correct the code with CREATE OR REPLACE FUNCTION")
             }
@@ -106,7 +106,7 @@ impl ScalarUDFImpl for ScriptFunction {
 
             let bytes = results.values_slice().len();
             if bytes > checked_bytes + UNCHECKED_BYTES_MAX {
-                check_growth(&self.name, [bytes]).map_err(external)?;
+                check_growth(&self.sql_name, [bytes]).map_err(external)?;
                 checked_bytes = bytes;
             }
         }

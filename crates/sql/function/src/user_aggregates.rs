@@ -46,7 +46,7 @@ pub struct Fold(pub Arc<FoldPlan>);
 
 #[derive(Debug)]
 pub struct FoldPlan {
-    pub name: String,
+    pub sql_name: String,
     /// The name in plans.
     pub call_name: String,
     /// Whether it is called with `OVER`. It then gets its inputs in order, and has a result after each.
@@ -94,7 +94,7 @@ impl Fold {
             if sqlstate::depends_on_machine(error.sqlstate) {
                 return Err(external(error));
             }
-            Ok(format!("!{} in aggregate \"{}\": {}", error.sqlstate, self.0.name, error.message))
+            Ok(format!("!{} in aggregate \"{}\": {}", error.sqlstate, self.0.sql_name, error.message))
         })
     }
 

@@ -40,7 +40,7 @@ pub(super) fn call_of(fold: &Fold, given: &Function, arguments: Vec<Expr>) -> Re
     let name = ObjectName::from(vec![Ident::with_quote('"', &fold.0.call_name)]);
     let mut folded = Function { name, ..given.clone() };
     let Some(keys) = sort_keys(&mut folded) else {
-        let name = &fold.0.name;
+        let name = &fold.0.sql_name;
         let message = format!("aggregate \"{name}\" needs ORDER BY, and accepts neither DISTINCT nor a window frame");
         let hint = format!("call it as {name}(… ORDER BY version) or {name}(…) OVER (PARTITION BY … ORDER BY version)");
         return Err(SqlError::unsupported(message).with_hint(hint));
@@ -112,7 +112,7 @@ impl Expansion<'_> {
         }
 
         let fold = Fold(Arc::new(FoldPlan {
-            name: name.clone(),
+            sql_name: name.clone(),
             call_name,
             is_running,
             definition: self.bodies.join("\0"),
