@@ -80,8 +80,11 @@ impl Deployment<'_> {
         for view in definitions.inputs_first().iter().filter(|view| view.is_scheduled()) {
             let is_declared = self.declared.get(&view.name).is_some_and(|declared| declared.is_defined);
             if is_declared && outdated.contains(&view.name) && !self.replaced.contains(&view.name) {
-                let refresh = format!("REFRESH MATERIALIZED VIEW {}", sql_name(&definitions, view));
-                self.execute_alone(&implied(&refresh, None)?).await?;
+                if !self.is_dry_run {
+                    let refresh = format!("REFRESH MATERIALIZED VIEW {}", sql_name(&definitions, view));
+                    self.execute(&implied(&refresh, None)?).await?;
+                    self.end_stage().await?;
+                }
                 self.changes.push(ListedChange::of("rebuild", view).with_detail("an input changes"));
             }
         }
