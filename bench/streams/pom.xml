@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Kafka Streams as the peer of bench/tables. -->
+<!-- Kafka Streams as the peer of bench/tables and bench/functions. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>daybook</groupId>

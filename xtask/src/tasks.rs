@@ -74,6 +74,7 @@ pub const TASKS: &[Task] = &[
     ("bench compare", "bench/compare", "one node, compared with Apache Kafka"),
     ("bench compare-events", "bench/compare-events", "the event store, compared with PostgreSQL, Redis and UmaDB"),
     ("bench console", "bench/console", "the pages of the console on a large node"),
+    ("bench functions", "bench/functions", "functions in JavaScript, compared with SQL and Kafka Streams"),
     ("bench groups", "bench/groups", "rebalances of a large consumer group"),
     ("bench limited-disk", "bench/limited-disk", "sustained writes to a slow disk, compared with Apache Kafka"),
     ("bench load", "bench/load", "COPY, `daybook load` and schema validation"),
