@@ -8,7 +8,7 @@ use crate::sources::is_test;
 use crate::tree::Tree;
 
 /// Each is a module with its submodules, or a whole crate.
-const PARSERS: [&str; 9] = [
+const PARSERS: [&str; 10] = [
     "crates/sql/text/src",
     "crates/sql/connector_statements/src/options/statement",
     "crates/sql/query/src/parse",
@@ -19,6 +19,8 @@ const PARSERS: [&str; 9] = [
     "crates/sql/connector_statements/src/source/selection",
     // It reads the statements in the binlog of MySQL.
     "crates/connector/mysql/src/statement",
+    // It reads the statements that only the tests of a project have.
+    "crates/app/cli/src/commands/project/test_file",
 ];
 /// The stages of the planner expand syntax from templates, which they parse.
 const PLANNER: &str = "crates/sql/query/src";

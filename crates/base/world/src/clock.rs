@@ -9,7 +9,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 const SUSPENSION_MS_MIN: u64 = 1000;
 
 /// The environment variable with which `daybook test` sets the time of its server. It names a file that contains the
-/// milliseconds since the Unix epoch. The time stands still until that file changes.
+/// milliseconds since the Unix epoch. The time changes only when that file changes.
 pub const CLOCK_FILE_VARIABLE: &str = "_DAYBOOK_CLOCK_FILE";
 
 /// Wall-clock time.

@@ -53,7 +53,7 @@ pub use grant::{Grant, GrantTarget, ObjectClass, Objects, Rules};
 pub use normalized::Normalized;
 pub use owner::{AlterOwner, OwnerStatement};
 pub use policy::{PolicyAction, PolicyStatement};
-pub use project::Project;
+pub use project::{Project, has_same_words};
 pub use query::QueryStatement;
 pub use rename::Rename;
 pub use role::{Password, RoleOptions, RoleStatement};

@@ -58,3 +58,27 @@ impl Project {
         (0..words.len()).any(|at| TokenCursor::new(script, &words[at..]).sees(&["APPLY", "PROJECT"]))
     }
 }
+
+/// Whether two statements differ only in spaces, comments, the case of keywords, and clauses that affect only their execution.
+pub fn has_same_words(one: &str, other: &str) -> bool {
+    const IGNORED: [&[&str]; 4] =
+        [&["OR", "REPLACE"], &["IF", "NOT", "EXISTS"], &["WITH", "NO", "DATA"], &["WITH", "DATA"]];
+
+    let words_of = |text: &str| {
+        let tokens = daybook_text::tokenize(text).ok()?;
+        let mut cursor = TokenCursor::new(text, &tokens);
+        let mut words = Vec::new();
+        while let Some(next) = cursor.peek() {
+            if IGNORED.iter().any(|clause| cursor.accept(clause)) {
+                continue;
+            }
+            words.push(match &next.token {
+                Token::Word(word) if word.quote_style.is_none() => word.value.to_lowercase(),
+                _ => text[next.start..next.end].to_owned(),
+            });
+            cursor.advance();
+        }
+        Some(words)
+    };
+    words_of(one).is_some_and(|one| Some(one) == words_of(other))
+}

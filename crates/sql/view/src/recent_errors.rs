@@ -32,7 +32,7 @@ impl SharedView {
     /// Remembers that the query has failed over a row. The server's log gets the code, unless this is a repeat.
     pub fn note_failing_row(&self, sqlstate: &str) {
         let mut error = RecentError::new(TimestampMs(self.clock.now_ms()), &format!("(SQLSTATE {sqlstate})"), true);
-        error.message.insert_str(0, "the query has failed over a row: ");
+        error.message = format!("the query has failed over a row: {}", error.message);
 
         let name = self.name();
         let mut errors = self.status.recent_errors.lock();

@@ -1,4 +1,4 @@
-//! The temporary server of one test, whose clock stands still until the test sets it.
+//! The temporary server of one test, whose clock changes only when the test sets it.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;

@@ -4,7 +4,7 @@ use daybook_connector_statements::sink::sink_of_view;
 use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
-use daybook_text::{Token, TokenCursor};
+use daybook_statement::has_same_words;
 use daybook_view::Draft;
 
 use crate::execute::pending::draft::sees_view;
@@ -69,30 +69,6 @@ fn is_same((before, old): (&SqlCatalog, &CatalogItem), (after, new): (&SqlCatalo
         && has_same_statement
         && state(old) == state(new)
         && old.indexes() == new.indexes()
-}
-
-/// Whether two statements differ only in spaces, comments, the case of keywords, and clauses that affect only their execution.
-pub(crate) fn has_same_words(one: &str, other: &str) -> bool {
-    const IGNORED: [&[&str]; 4] =
-        [&["OR", "REPLACE"], &["IF", "NOT", "EXISTS"], &["WITH", "NO", "DATA"], &["WITH", "DATA"]];
-
-    let words_of = |text: &str| {
-        let tokens = daybook_text::tokenize(text).ok()?;
-        let mut cursor = TokenCursor::new(text, &tokens);
-        let mut words = Vec::new();
-        while let Some(next) = cursor.peek() {
-            if IGNORED.iter().any(|clause| cursor.accept(clause)) {
-                continue;
-            }
-            words.push(match &next.token {
-                Token::Word(word) if word.quote_style.is_none() => word.value.to_lowercase(),
-                _ => text[next.start..next.end].to_owned(),
-            });
-            cursor.advance();
-        }
-        Some(words)
-    };
-    words_of(one).is_some_and(|one| Some(one) == words_of(other))
 }
 
 /// Adds to `changes` which views the finished `draft` builds, and what it would lose.

@@ -21,6 +21,7 @@ use crate::execute::project::declaration::{Declaration, Subject, implied, locate
 use crate::execute::project::managed::{Managed, refuse_other_project};
 use crate::execute::source::replace_source;
 use crate::resolve::resolved_table;
+use crate::session::Session;
 
 const DETAIL_CHARACTERS_MAX: usize = 100;
 
@@ -261,7 +262,7 @@ impl Deployment<'_> {
         index: &IndexDefinition,
     ) -> Result<(), SqlError> {
         let definitions = self.session.state.definitions();
-        let indexes = |session: &crate::Session| session.state.definitions().get(relation).map(|found| found.indexes());
+        let indexes = |session: &Session| session.state.definitions().get(relation).map(|found| found.indexes());
         let before = indexes(self.session).unwrap_or_default();
         let is_meant = |(stored, present): &(&String, &IndexDefinition)| match name {
             Some(name) => definitions.split_name(stored).1 == name,

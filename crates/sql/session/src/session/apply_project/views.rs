@@ -12,14 +12,14 @@ use daybook_query::{CreateView, SqlError};
 use daybook_sql_catalog::{
     CatalogItem, Commented, FORCED_ROW_SECURITY_KEY, IndexKind, REFRESH_OPTION, ROW_SECURITY_KEY, SqlCatalog,
 };
-use daybook_statement::{Kind, Statement};
+use daybook_statement::{Kind, Statement, has_same_words};
 use daybook_text::{quote_identifier, sqlstate};
 
 use super::Deployment;
 use crate::execute::dump::{index_statement, object_in_sql, sql_name};
 use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::change_together;
-use crate::execute::project::changes::{ListedChange, has_same_words};
+use crate::execute::project::changes::ListedChange;
 use crate::execute::project::declaration::{Declaration, implied};
 use crate::execute::project::managed::{KEY_PREFIX, Managed};
 
