@@ -3,7 +3,7 @@
 import datetime
 import json
 
-from event_store import ANY, append, consumer_of, event_store, labels_of, next_message, url_of
+from event_store import ANY, append, consumer_of, event_store, labels_of, next_message, produce, url_of
 from harness import WAIT_SECONDS_MAX, long_tier
 from kurrentdbclient import KurrentDBClient, NewEvent
 from three_members import running_cluster, sql
@@ -31,6 +31,11 @@ UPCAST = """CREATE SINK upcast FROM (
 COLLECT = """CREATE SINK collect FROM (
                  SELECT 'digest-all' AS stream, type, data, stream AS cause, position AS cause_position FROM events('cart') WHERE type = 'Noted'
              ) INTO EVENTS (category = 'digest')"""
+NUMBER = """CREATE SINK numbered FROM (
+                SELECT 'number-' || split_part(stream, '-', 2) AS stream, type, to_jsonb(number) AS data, stream AS cause, position AS cause_position
+                FROM (SELECT stream, type, position, {call} AS number FROM {events} WHERE type = 'Noted') AS numbers
+            ) INTO EVENTS (category = 'number')"""
+COUNT = "count(*) OVER (PARTITION BY stream ORDER BY version)"
 
 
 def note(store, order, event_type, minutes):
@@ -74,6 +79,57 @@ def test_one_stream_has_the_order_of_causes_in_several_partitions():
 
         app.sql(COLLECT, "WAIT FOR SINK collect")
         assert labels_of(store.get_stream("digest-all")) == labels
+
+
+def test_a_window_that_follows_each_stream_is_appended_at_once():
+    with event_store() as (app, store):
+        app.run("topic", "create", "cart", "--partitions", 4, "--config", "daybook.streams=true")
+        for cart in range(6):
+            append(store, f"cart-{cart}", "a", "b")
+        app.sql(NUMBER.format(call=COUNT, events="events('cart')"), "WAIT FOR SINK numbered")
+
+        store.delete_stream("cart-0", **ANY)
+        app.restart()
+        with KurrentDBClient(url_of(app)) as restarted:
+            for cart in range(6):
+                append(restarted, f"cart-{cart}", "c")
+            app.sql("WAIT FOR SINK numbered")
+            assert [labels_of(restarted.get_stream(f"number-{cart}")) for cart in range(6)] == [[1, 2, 3]] * 6
+
+
+def test_a_window_whose_results_can_change_is_not_appended():
+    carts = "events('cart')"
+    cases = [
+        ("count(*) OVER (ORDER BY position)", carts),
+        ("count(*) OVER (PARTITION BY id ORDER BY position)", carts),
+        ("count(*) OVER (PARTITION BY stream)", carts),
+        ("count(*) OVER (PARTITION BY stream ORDER BY version DESC)", carts),
+        ("count(*) OVER (PARTITION BY stream ORDER BY time, version)", carts),
+        ("lead(version) OVER (PARTITION BY stream ORDER BY version)", carts),
+        (COUNT, "events()"),
+        (COUNT, "stored"),
+        (COUNT, f"(SELECT stream, type, position, -version AS version FROM {carts}) AS reversed"),
+        (COUNT, f"(SELECT * FROM {carts} UNION ALL SELECT * FROM {carts}) AS twice"),
+        (COUNT, f"{carts} AS carts JOIN wanted ON label = data #>> '{{}}'"),
+        (COUNT, f"{carts} AS carts, unnest(tags) AS tag"),
+    ]
+    with event_store() as (app, store):
+        append(store, "cart-1", "a")
+        app.sql("CREATE TABLE wanted (label text)", f"CREATE MATERIALIZED VIEW stored AS SELECT stream, type, version, position FROM {carts}")
+        for call, events in cases:
+            refusal = str(app.refusal(NUMBER.format(call=call, events=events)))
+            assert "only grows" in refusal, (call, events, refusal)
+
+
+def test_an_event_out_of_order_stalls_the_query_of_the_sink():
+    with event_store() as (app, store):
+        append(store, "cart-1", "a")
+        app.sql(NUMBER.format(call=COUNT, events="events('cart')"))
+        # Events without a stream have no versions, so each changes the count of the others.
+        assert produce(app, "cart", [(None, b"1", "Noted", 0)]) == []
+        app.wait_for_rows("SELECT count(*) FROM daybook.parked_rows", [(1,)])
+        assert produce(app, "cart", [(None, b"2", "Noted", 0)]) == []
+        app.wait_for_rows("SELECT state FROM daybook.views WHERE reason LIKE '%stream IS NOT NULL%'", [("stalled",)])
 
 
 def test_a_longer_timeout_does_not_expire_an_order_again():

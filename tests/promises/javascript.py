@@ -94,7 +94,11 @@ def test_the_ported_projections_run():
         app.sql(*(example for example in examples("guides/move-from-kurrentdb.md") if "AGGREGATE" in example or "order_state" in example))
         app.expect("SELECT stream, state ->> 'total', state ->> 'shipped' FROM order_states", [("order-1", "121", "true"), ("order-2", "20", None)])
         app.expect("SELECT customer, latest FROM latest_payments", [("ann", [20, 50, 1])])
-        app.expect("SELECT stream, version, event ->> 'type' FROM large_orders", [("order-1", 1, "BecameLarge")])
+
+        store.append_to_stream("order-2", events=[NewEvent("paid", b'{"amount": 90}')], **ANY)
+        app.sql("WAIT FOR SINK large_orders")
+        emitted = [(event.type, json.loads(event.data)["amount"], json.loads(event.metadata)["cause"]["key"]) for event in store.get_stream("large-orders")]
+        assert emitted == [("BecameLarge", 50, "order-1"), ("BecameLarge", 90, "order-2")], emitted
 
 
 def test_views_equal_their_queries():

@@ -38,6 +38,10 @@ const STREAM_BLOCK: usize = 256;
 /// Fewer entries of the index are read one after the other, instead of being skipped by a search.
 const SEARCH_EVENTS_MIN: u64 = 1024;
 
+pub(crate) const STREAM_COLUMN: usize = 0;
+/// The columns `version` and `position`.
+pub(crate) const SEQUENCE_COLUMNS: [usize; 2] = [1, 6];
+
 pub(crate) fn schema() -> SchemaRef {
     let jsonb = |name: &str| Field::new(name, DataType::Utf8, true).with_metadata([(PG_TYPE_KEY, "jsonb")]);
     let text = |name: &str, nullable: bool| Field::new(name, DataType::Utf8, nullable);

@@ -10,6 +10,7 @@ use daybook_record::DecodedRecords;
 use daybook_types::{Lsn, Offset, PartitionId, ProducerId, TopicId};
 
 use crate::definition::{Column, Envelope, TableDefinition};
+use crate::events::{SEQUENCE_COLUMNS, STREAM_COLUMN};
 use crate::relation::Relation;
 
 /// Judges the rows of one table.
@@ -101,9 +102,14 @@ impl Relation {
     /// Describes which rows of the relation are final.
     pub fn finality(&self) -> Finality {
         let (Self::Table { definition, .. }, Some((column, key))) = (self, self.watermark()) else {
-            return match self.is_keyed() {
-                true => Finality::changing(format!("{self} can update or delete rows, and has no watermark")),
-                false => Finality::growing(format!("{self} has no watermark")),
+            let growing = Finality::growing(format!("{self} has no watermark"));
+            return match self {
+                // In `events()`, two topics can have streams with the same name.
+                Self::Events { topic: Some(_), .. } => growing.with_stream_order(STREAM_COLUMN, SEQUENCE_COLUMNS),
+                _ if self.is_keyed() => {
+                    Finality::changing(format!("{self} can update or delete rows, and has no watermark"))
+                }
+                _ => growing,
             };
         };
 

@@ -41,6 +41,15 @@ pub struct Finality {
     nulls: BTreeSet<usize>,
     /// For a keyed table: the column at whose value a version begins, and the bound of new versions.
     versions: Option<(usize, ColumnWatermark)>,
+    /// Empty unless each row is a different event, and the events of a stream arrive in their order.
+    event_columns: BTreeMap<usize, EventColumn>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum EventColumn {
+    Stream,
+    /// The version or the position. A new row has a higher value than all earlier rows of its stream.
+    Sequence,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,6 +87,14 @@ impl Finality {
         Self { versions: Some((column, ColumnWatermark::of_table(key))), ..self }
     }
 
+    /// Adds that the rows with one value of the column `stream` arrive in the ascending order of both `sequences`.
+    #[must_use]
+    pub fn with_stream_order(self, stream: usize, sequences: [usize; 2]) -> Self {
+        let mut event_columns = BTreeMap::from(sequences.map(|column| (column, EventColumn::Sequence)));
+        event_columns.insert(stream, EventColumn::Stream);
+        Self { event_columns, ..self }
+    }
+
     /// The same result as the readers of the materialized view `name` see it. They may not know its inputs.
     #[must_use]
     pub fn of_view(&self, name: &str) -> Self {
@@ -87,6 +104,7 @@ impl Finality {
             missing_watermark: self.missing_watermark.as_ref().map(|_| about("has an input without a watermark")),
             is_constant: false,
             versions: None,
+            event_columns: BTreeMap::new(),
             ..self.clone()
         }
     }
@@ -127,6 +145,7 @@ impl Finality {
             indexes.entry(column).or_insert(at);
             selected.times.extend(self.times.get(&column).map(|time| (at, time.clone())));
             selected.nulls.extend(self.nulls.contains(&column).then_some(at));
+            selected.event_columns.extend(self.event_columns.get(&column).map(|kind| (at, *kind)));
         }
 
         let moved = |([a, b], distance): (&[usize; 2], &i64)| Some(([*indexes.get(a)?, *indexes.get(b)?], *distance));
@@ -160,11 +179,18 @@ impl Finality {
             distances_us: BTreeMap::new(),
             nulls: BTreeSet::new(),
             versions: None,
+            event_columns: BTreeMap::new(),
         }
     }
 
     fn without_columns(&self) -> Self {
-        Self { times: BTreeMap::new(), distances_us: BTreeMap::new(), nulls: BTreeSet::new(), ..self.clone() }
+        Self {
+            times: BTreeMap::new(),
+            distances_us: BTreeMap::new(),
+            nulls: BTreeSet::new(),
+            event_columns: BTreeMap::new(),
+            ..self.clone()
+        }
     }
 
     /// Adds what holds for any operator that also reads `other`.

@@ -26,8 +26,9 @@ pub(crate) fn indexes_for_sinks(name: &str, shape: &Shape, definitions: &SqlCata
 pub(super) fn append_keys(sink: &SinkDefinition, shape: &Shape) -> Result<RowKeys, SqlError> {
     if let Some(cause) = shape.change_cause().filter(|_| sink.appends_events()) {
         let message = format!("an event cannot be taken back, so its sink needs a result that only grows, but {cause}");
-        return Err(SqlError::unsupported(message)
-            .with_hint("for windows, lookups, outer joins and first rows, end the query with EMIT ON WINDOW CLOSE"));
+        let hint = "for a fold, read events('topic') with OVER (PARTITION BY stream ORDER BY version); for windows, \
+                    lookups, outer joins and first rows, end the query with EMIT ON WINDOW CLOSE";
+        return Err(SqlError::unsupported(message).with_hint(hint));
     }
     if let Some(cause) = shape.change_cause() {
         let hint = "for windows, lookups, outer joins and first rows, end the query with EMIT ON WINDOW CLOSE; otherwise \

@@ -69,8 +69,22 @@ impl Derivation<'_> {
         if let Some(cause) = hidden_input(node) {
             finality = Finality { is_constant: false, ..finality }.unbounded(cause);
         }
+        if !finality.event_columns.is_empty() && !self.keeps_event_order(node) {
+            finality.event_columns.clear();
+        }
         self.nodes.insert(node, finality.clone());
         finality
+    }
+
+    /// Whether `node` passes on each event at most once, and in its order. Any other node can repeat or delay an event.
+    fn keeps_event_order(&mut self, node: &LogicalPlan) -> bool {
+        match node {
+            LogicalPlan::TableScan(_) => true,
+            LogicalPlan::Projection(_) | LogicalPlan::Filter(_) | LogicalPlan::SubqueryAlias(_) => {
+                !has_subquery(node) && !self.of(node.inputs()[0]).event_columns.is_empty()
+            }
+            _ => false,
+        }
     }
 
     fn by_rule(&mut self, node: &LogicalPlan) -> Finality {

@@ -4,7 +4,7 @@ use datafusion::common::DFSchema;
 use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::{Expr, ExprSchemable};
 
-use super::{Finality, TimeColumn};
+use super::{EventColumn, Finality, TimeColumn};
 use crate::time::intervals::shifted_time;
 use crate::time::{constant_length_us, has_zone, lower_bound};
 
@@ -20,6 +20,7 @@ impl Finality {
         for (at, value) in values.iter().enumerate() {
             output.nulls.extend(self.is_null(value, schema).then_some(at));
             output.times.extend(self.time_of(value, schema).map(|time| (at, time)));
+            output.event_columns.extend(self.event_column(value, schema).map(|kind| (at, kind)));
         }
 
         let related = Vec::from_iter(output.times.keys().copied().take(RELATED_COLUMNS_MAX));
@@ -46,6 +47,15 @@ impl Finality {
             is_window: time.is_window || value.exists(is_window).ok()?,
             ..*time
         })
+    }
+
+    pub(super) fn event_column(&self, value: &Expr, schema: &DFSchema) -> Option<EventColumn> {
+        if self.event_columns.is_empty() {
+            return None;
+        }
+
+        let column = schema.maybe_index_of_column(without_alias(value).try_as_col()?)?;
+        self.event_columns.get(&column).copied()
     }
 
     fn is_null(&self, value: &Expr, schema: &DFSchema) -> bool {

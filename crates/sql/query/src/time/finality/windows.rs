@@ -1,7 +1,7 @@
 //! The finality of aggregates, window functions and `DISTINCT ON`.
 //!
 //! A changed input row affects only its own group or partition. If the rows are ordered by time and none reads a later one,
-//! it also affects no earlier row.
+//! it also affects no earlier row. If each new row is the last one of its partition, no result ever changes.
 
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::expr::{GroupingSet, WindowFunction};
@@ -11,7 +11,7 @@ use datafusion::logical_expr::{
 use daybook_function::{SESSION_END, SESSION_START};
 
 use super::values::{upper_bound, without_alias};
-use super::{Finality, TimeColumn};
+use super::{EventColumn, Finality, TimeColumn};
 use crate::time::constant_length_us;
 
 impl Finality {
@@ -25,6 +25,9 @@ impl Finality {
             _ => None,
         });
         let calls = calls.collect::<Option<Vec<_>>>().unwrap_or_default();
+        if !calls.is_empty() && calls.iter().all(|call| self.follows_streams(call, schema)) {
+            return self.clone();
+        }
 
         let of_calls = calls.iter().map(|call| {
             let order = if reads_no_later_row(call) { &call.params.order_by[..] } else { &[] };
@@ -61,6 +64,18 @@ impl Finality {
         let mut groups = self.project(&keys, aggregate.input.schema());
         groups.times.values_mut().for_each(|time| time.is_padded = false);
         groups.retracting("a later row can change the result of an aggregate")
+    }
+
+    /// Whether a new event cannot change the result of `call` for an earlier one.
+    ///
+    /// A view reads the partitions of a topic one after another, so an event of another stream can arrive with a lower
+    /// position. The order by position is therefore not enough.
+    fn follows_streams(&self, call: &WindowFunction, schema: &DFSchema) -> bool {
+        let is = |value: &Expr, kind: EventColumn| self.event_column(value, schema) == Some(kind);
+        self.is_append_only()
+            && reads_no_later_row(call)
+            && call.params.partition_by.iter().any(|key| is(key, EventColumn::Stream))
+            && call.params.order_by.first().is_some_and(|key| key.asc && is(&key.expr, EventColumn::Sequence))
     }
 
     /// A row whose time is NULL can arrive at any time, so the order gives a bound only if such rows come last.
