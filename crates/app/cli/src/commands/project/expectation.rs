@@ -3,6 +3,8 @@
 //! The server compares them. The expected rows are inserted into a temporary table with the columns of the view, so they
 //! need no casts, and `4.5` equals `4.50`.
 
+use std::time::Duration;
+
 use anyhow::bail;
 use daybook_client::output::counted;
 use daybook_text::{SqlError, Token, TokenCursor};
@@ -11,6 +13,9 @@ use crate::commands::sql::Client;
 
 const EXPECTED: &str = "pg_temp.daybook_expected";
 const SHOWN_ROWS_MAX: usize = 20;
+/// A watermark advances once a second. These retries wait for ten such rounds.
+const RETRIES_MAX: usize = 100;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct Expectation {
     /// The name or the query, as it can follow `FROM`.
@@ -39,8 +44,25 @@ impl Expectation {
         Ok(Self { relation, values: Some(words.rest().to_owned()) })
     }
 
-    /// The error lists the rows that differ.
+    /// The error lists the rows that differ. If a table has a watermark, rows can appear after their input was written, so
+    /// the comparison is repeated for a limited time.
     pub fn check(&self, client: &mut Client) -> anyhow::Result<()> {
+        if !client.rows("SELECT name FROM daybook.watermarks")?.is_empty() {
+            for _ in 0..RETRIES_MAX {
+                if self.differences(client)?.is_none() {
+                    return Ok(());
+                }
+                std::thread::sleep(RETRY_PAUSE);
+            }
+        }
+
+        let Some(differences) = self.differences(client)? else { return Ok(()) };
+        let name = if self.relation.starts_with('(') { "the query" } else { &self.relation };
+        bail!("{name} has other rows than expected{differences}")
+    }
+
+    /// One line for each row that differs. `None` if the rows are as expected.
+    fn differences(&self, client: &mut Client) -> anyhow::Result<Option<String>> {
         let actual = format!("SELECT * FROM {} AS actual", self.relation);
         let (missing, unexpected) = match &self.values {
             None => (Vec::new(), client.rows(&actual)?),
@@ -54,16 +76,8 @@ impl Expectation {
                 (missing, unexpected)
             }
         };
-        if missing.is_empty() && unexpected.is_empty() {
-            return Ok(());
-        }
-
-        let name = if self.relation.starts_with('(') { "the query" } else { &self.relation };
-        bail!(
-            "{name} has other rows than expected{}{}",
-            listed("- missing   ", missing),
-            listed("+ unexpected", unexpected)
-        )
+        let lines = [listed("- missing   ", missing), listed("+ unexpected", unexpected)].concat();
+        Ok(Some(lines).filter(|lines| !lines.is_empty()))
     }
 }
 
