@@ -2,13 +2,17 @@
 
 import datetime
 import json
+import shutil
+import subprocess
 
 from event_store import ANY, append, consumer_of, event_store, labels_of, next_message, produce, url_of
-from harness import WAIT_SECONDS_MAX, long_tier
+from harness import PROGRAM, ROOT, WAIT_SECONDS_MAX, long_tier
 from kurrentdbclient import KurrentDBClient, NewEvent
+from projects import Project
 from three_members import running_cluster, sql
 
 START = datetime.datetime(2025, 1, 1, tzinfo=datetime.UTC)
+ORDERS = ROOT / "examples" / "orders" / "project"
 ORDERS_PER_ROUND = 12
 
 ORDER_EVENTS = """CREATE TABLE order_events (stream text FROM KEY, type text FROM HEADER 'ce_type', record_offset bigint FROM OFFSET,
@@ -190,61 +194,89 @@ def test_the_owner_needs_the_rights_to_read_the_causes_and_to_append():
         assert labels_of(store.get_stream("digest-all")) == ["first"]
 
 
-def place_orders(store, round_number):
-    """Places orders two hours after those of the round before, and pays every third one. Returns the names of the others."""
+def place_orders(store, round_number, expected):
+    """Places orders two hours after those of the round before, and pays every third one. Adds the streams that must get an event to `expected`."""
     # The names descend, so a sink that sorted by value would reverse them.
-    orders = [f"order-{9999 - round_number * ORDERS_PER_ROUND - number}" for number in range(ORDERS_PER_ROUND)]
-    for number, order in enumerate(orders):
-        note(store, order, "OrderPlaced", 120 * round_number + number)
-    for order in orders[::3]:
-        note(store, order, "OrderPaid", 120 * round_number + 30)
-    return [order for order in orders if order not in orders[::3]]
+    ids = [9999 - round_number * ORDERS_PER_ROUND - number for number in range(ORDERS_PER_ROUND)]
+    paid = ids[::3]
+    for minute, event_type, orders in [(0, "OrderPlaced", ids), (10, "OrderPacked", paid[::2]), (20, "OrderPaid", paid), (30, "OrderPacked", ids)]:
+        for order in orders:
+            note(store, f"order-{order}", event_type, 120 * round_number + minute)
+
+    expected["OrderReady"] += [f"dispatch-{order}" for order in paid[::2] + paid[1::2]]
+    expected["OrderExpired"] += [f"expiry-{order}" for order in ids if order not in paid]
 
 
-def receive(store, received, count):
+def receive(store, event_type, received, count):
     """Continues the subscription after the last event in `received`, until that list has `count` events."""
-    last = received[-1].stream_position if received else None
-    with store.subscribe_to_stream("expiry-all", stream_position=last, timeout=WAIT_SECONDS_MAX) as subscription:
+    last = received[-1].commit_position if received else None
+    with store.subscribe_to_all(commit_position=last, filter_include=[event_type], timeout=WAIT_SECONDS_MAX) as subscription:
         while len(received) < count:
             received.append(next(subscription))
 
 
-def expire_orders_with_kills(kills):
+def process_orders_with_kills(kills):
+    expected = {"OrderReady": [], "OrderExpired": []}
+    received = {event_type: [] for event_type in expected}
     with running_cluster() as cluster:
         leader = cluster.settle()[0]
-        with KurrentDBClient(url_of(leader)) as store:
-            unpaid = place_orders(store, 0)
-        create_expiry(lambda statement: sql(leader, statement))
+        project = Project(leader, "")
+        shutil.copytree(ORDERS, project.path, dirs_exist_ok=True)
+        # The events have past times, so they would be late if the watermark followed the clock during an election.
+        project.edit("idle = '1 minute'", "idle = '1 day'", "events.sql")
+        leader.run("apply", project.path)
 
-        received = []
-        for round_number in range(1, kills + 1):
-            if round_number == kills // 2 + 1:
-                sql(leader, DESCRIBE.format(form=2))
+        for round_number in range(kills):
+            if round_number == kills // 2:
+                sql(leader, "WAIT FOR SINK dispatch")
+                project.edit('"post"', '"courier"', "ready.sql")
+                leader.run("apply", project.path)
+
+            counts = {event_type: len(streams) for event_type, streams in expected.items()}
             with KurrentDBClient(url_of(leader)) as store:
-                unpaid += place_orders(store, round_number)
-                # The other kills happen at once, usually before the watermark has advanced.
+                place_orders(store, round_number, expected)
+                # The other kills happen at once, often before the sinks have appended the events of the round.
                 if round_number % 2:
-                    receive(store, received, (round_number - 1) * len(unpaid) // (round_number + 1) + 1)
+                    receive(store, "OrderReady", received["OrderReady"], counts["OrderReady"] + 1)
+                    receive(store, "OrderExpired", received["OrderExpired"], counts["OrderExpired"])
             leader.kill()
             leader = cluster.settle()[0]
 
         with KurrentDBClient(url_of(leader)) as store:
-            note(store, "order-0", "OrderPaid", 120 * (kills + 1))
-            receive(store, received, len(unpaid))
-        assert orders_of(received) == unpaid, orders_of(received)
-        assert [json.loads(event.data)["form"] for event in (received[0], received[-1])] == [1, 2]
+            note(store, "order-0", "OrderPlaced", 120 * kills)
+            for event_type, streams in expected.items():
+                receive(store, event_type, received[event_type], len(streams))
+                assert [event.stream_name for event in received[event_type]] == streams, received[event_type]
 
-        sql(leader, "WAIT FOR SINK expire")
-        for member in cluster.members:
-            ids = sql(member, "SELECT id FROM events('expiry') ORDER BY position")
-            assert ids == [(str(event.id),) for event in received], f"{member} has {len(ids)} of {len(received)} events"
-            assert sorted(sql(member, "SELECT stream FROM unpaid")) == sorted((order,) for order in unpaid)
+        carriers = [json.loads(event.data)["carrier"] for event in received["OrderReady"]]
+        assert carriers == ["post"] * (len(carriers) // 2) + ["courier"] * (len(carriers) // 2), carriers
+        expect_equal_members(cluster, received)
 
 
-def test_orders_expire_once_and_in_order_on_three_members():
-    expire_orders_with_kills(2)
+def expect_equal_members(cluster, received):
+    """Each member must have exactly the `received` events, and the same rows in its views."""
+    leader = cluster.settle()[0]
+    for sink in ("dispatch", "expire"):
+        sql(leader, f"WAIT FOR SINK {sink}")
+    states = sql(leader, "SELECT stream, order_state(type ORDER BY version) FROM events('order') GROUP BY stream ORDER BY stream")
+    unpaid = sorted((event.stream_name.replace("expiry", "order"),) for event in received["OrderExpired"])
+
+    for member in cluster.members:
+        for event_type, events in received.items():
+            ids = sql(member, f"SELECT id FROM events() WHERE type = '{event_type}' ORDER BY position")
+            assert ids == [(str(event.id),) for event in events], f"{member} has {len(ids)} of {len(events)} events {event_type}"
+        assert sql(member, "SELECT * FROM order_states ORDER BY stream") == states, f"{member} has other states"
+        assert sorted(sql(member, "SELECT stream FROM unpaid")) == unpaid, f"{member} has other unpaid orders"
+
+
+def test_the_orders_example_passes_its_tests():
+    subprocess.run([PROGRAM, "test", ORDERS], check=True, stdout=subprocess.DEVNULL, timeout=WAIT_SECONDS_MAX)
+
+
+def test_the_orders_example_emits_once_and_in_order_on_three_members():
+    process_orders_with_kills(2)
 
 
 @long_tier
-def test_orders_expire_once_and_in_order_with_30_kills():
-    expire_orders_with_kills(30)
+def test_the_orders_example_emits_once_and_in_order_with_30_kills():
+    process_orders_with_kills(30)
