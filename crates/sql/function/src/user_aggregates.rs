@@ -4,6 +4,7 @@
 //! a SQLSTATE and a message. A failure is a state that never changes, and only [`FOLD_RESULT`] reports it. Views store
 //! both texts, so they are part of the disk format.
 
+use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
 
@@ -29,6 +30,11 @@ use crate::{Function, external, failure};
 pub const FOLD_INPUT: &str = "daybook_fold_input";
 /// Returns the value of a state as text, or fails with its error.
 pub const FOLD_RESULT: &str = "daybook_fold_result";
+
+/// The number of steps that are evaluated together.
+const BATCH_ROWS_MAX: usize = 1024;
+/// A batch takes no further step once its states and inputs have this size.
+const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The codes that a failed step keeps. Others become `DATA_EXCEPTION`.
 const SQLSTATES: [&str; 6] = [
@@ -98,17 +104,71 @@ impl Fold {
         })
     }
 
-    fn step(&self, value: Option<&str>, input: &str) -> Result<String> {
-        let column = |text: Option<&str>| Arc::new(StringArray::from(vec![text])) as ArrayRef;
-        let columns = [value].into_iter().chain(unpack(input)).map(column).collect();
-        let mut row = RecordBatch::try_new(Arc::clone(&self.0.input), columns)?;
-
-        for (schema, expressions) in &self.0.stages {
-            let columns = expressions.iter().map(|expression| expression.evaluate(&row)?.into_array(1));
-            let options = RecordBatchOptions::new().with_row_count(Some(1));
-            row = RecordBatch::try_new_with_options(Arc::clone(schema), columns.collect::<Result<_>>()?, &options)?;
+    /// Applies all of `inputs[n]` to `states[n]`, with the results and errors of [`Self::next_state`].
+    ///
+    /// Evaluating an expression has a fixed cost that is several times its cost per row. The steps of one state depend on
+    /// each other, so each batch has the next step of many states.
+    pub fn advance<'i>(&self, states: &mut [String], inputs: Vec<impl Iterator<Item = &'i str>>) -> Result<()> {
+        let mut unfinished: VecDeque<_> = inputs.into_iter().enumerate().collect();
+        while !unfinished.is_empty() {
+            let mut batch = Vec::new();
+            let mut bytes = 0;
+            for _ in 0..unfinished.len().min(BATCH_ROWS_MAX) {
+                let Some((at, mut rest)) = unfinished.pop_front() else { break };
+                let Some(input) = rest.next().filter(|_| !states[at].starts_with('!')) else { continue };
+                unfinished.push_back((at, rest));
+                batch.push((at, input));
+                bytes += states[at].len() + input.len();
+                if bytes >= BATCH_BYTES_MAX {
+                    break;
+                }
+            }
+            self.advance_once(states, &batch)?;
         }
-        Ok(state_of(cast(row.column(0), &DataType::Utf8)?.as_string::<i32>().iter().flatten().next()))
+        Ok(())
+    }
+
+    /// `batch` has the indexes of different states that have not failed, each with its next input.
+    fn advance_once(&self, states: &mut [String], batch: &[(usize, &str)]) -> Result<()> {
+        if batch.len() > 1 {
+            let rows: Vec<_> = batch.iter().map(|&(at, input)| (states[at].strip_prefix('='), input)).collect();
+            if let Ok(values) = self.next_values(&rows) {
+                for (&(at, _), value) in batch.iter().zip(values.as_string::<i32>()) {
+                    states[at] = state_of(value);
+                }
+                return Ok(());
+            }
+        }
+
+        // The error of a batch does not identify its row, and can be caused by the size of the batch.
+        for &(at, input) in batch {
+            states[at] = self.next_state(std::mem::take(&mut states[at]), input)?;
+        }
+        Ok(())
+    }
+
+    fn step(&self, value: Option<&str>, input: &str) -> Result<String> {
+        let values = self.next_values(&[(value, input)])?;
+        Ok(state_of(values.as_string::<i32>().iter().flatten().next()))
+    }
+
+    /// Each row is the value of a state and an input. Returns a text for each.
+    fn next_values(&self, rows: &[(Option<&str>, &str)]) -> Result<ArrayRef> {
+        let mut texts: Vec<Vec<Option<&str>>> = vec![Vec::new(); self.0.input.fields().len()];
+        for &(value, input) in rows {
+            for (column, text) in texts.iter_mut().zip([value].into_iter().chain(unpack(input))) {
+                column.push(text);
+            }
+        }
+        let columns = texts.into_iter().map(|column| Arc::new(StringArray::from(column)) as ArrayRef).collect();
+        let mut batch = RecordBatch::try_new(Arc::clone(&self.0.input), columns)?;
+
+        let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
+        for (schema, expressions) in &self.0.stages {
+            let columns = expressions.iter().map(|expression| expression.evaluate(&batch)?.into_array(rows.len()));
+            batch = RecordBatch::try_new_with_options(Arc::clone(schema), columns.collect::<Result<_>>()?, &options)?;
+        }
+        Ok(cast(batch.column(0), &DataType::Utf8)?)
     }
 }
 

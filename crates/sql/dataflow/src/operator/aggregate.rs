@@ -47,10 +47,16 @@ impl Operator for Aggregate {
         let mut columns = self.calls.iter().map(|call| Column::new(&call.kind)).collect::<Vec<_>>();
         let mut keys = Arena::default();
         let mut weights = Vec::new();
+
+        let mut states_before = self.fold_states(&changes)?;
+        self.change_folds(&changes)?;
+        let mut states_after = self.fold_states(&changes)?;
+
         for (group, key) in changes.keys.iter().enumerate() {
-            let before = self.values_or_failure(key, first, -1, &mut columns)?;
+            let folds = group * self.folds.len()..(group + 1) * self.folds.len();
+            let before = self.values_or_failure(key, first, -1, &mut states_before[folds.clone()], &mut columns)?;
             self.change(key, group, &changes)?;
-            let after = self.values_or_failure(key, false, 1, &mut columns)?;
+            let after = self.values_or_failure(key, false, 1, &mut states_after[folds], &mut columns)?;
             if before && after && columns.iter().all(Column::ends_equal) {
                 columns.iter_mut().for_each(|column| column.truncate(weights.len()));
                 continue;
@@ -119,24 +125,56 @@ impl Operator for Aggregate {
 }
 
 impl Aggregate {
+    /// For each changed group in turn, the current state of each fold.
+    fn fold_states(&mut self, changes: &Changes) -> Result<Vec<String>, DataflowError> {
+        let mut states = Vec::with_capacity(changes.keys.len() * self.folds.len());
+        for key in changes.keys.iter() {
+            for fold in &mut self.folds {
+                states.push(fold.state(key)?);
+            }
+        }
+        Ok(states)
+    }
+
+    /// Unlike other calls, a fold changes all groups together.
+    fn change_folds(&mut self, changes: &Changes) -> Result<(), DataflowError> {
+        for (call, values) in self.calls.iter().zip(&changes.values) {
+            let (Kind::Fold { at }, Some(values)) = (&call.kind, values) else { continue };
+            let mut appended = Vec::new();
+            for (group, key) in changes.keys.iter().enumerate() {
+                let rows = changes.members(group).map(|index| (values.rows.row(index), values.counts[index]));
+                appended.extend(self.folds[*at].change(key, rows)?);
+            }
+            self.folds[*at].update_states(&appended)?;
+        }
+        Ok(())
+    }
+
     /// Like [`Self::values`]. A group whose value overflows has no row, and is a failure with the weight `sign`.
     fn values_or_failure(
         &mut self,
         key: &[u8],
         first: bool,
         sign: i64,
+        fold_states: &mut [String],
         columns: &mut [Column],
     ) -> Result<bool, DataflowError> {
         let rows = columns.first().map_or(0, Column::len);
-        self.values(key, first, columns).or_else(|error| {
+        self.values(key, first, fold_states, columns).or_else(|error| {
             columns.iter_mut().for_each(|column| column.truncate(rows));
             self.failures.push_group(error, self.key_codec.decode([key])?, sign).map(|()| false)
         })
     }
 
     /// Appends a group's current values to the columns. Returns false if the group does not exist. A global aggregate
-    /// always has a group, except before the first step.
-    fn values(&mut self, key: &[u8], first: bool, columns: &mut [Column]) -> Result<bool, DataflowError> {
+    /// always has a group, except before the first step. The values of folds are taken out of `fold_states`.
+    fn values(
+        &mut self,
+        key: &[u8],
+        first: bool,
+        fold_states: &mut [String],
+        columns: &mut [Column],
+    ) -> Result<bool, DataflowError> {
         let totals = self.groups.get(key)?;
         let always = self.keys.is_empty() && !first;
         if !always && totals.is_none_or(|totals| totals.rows <= 0) {
@@ -148,7 +186,9 @@ impl Aggregate {
                 Kind::Extreme { at, greatest } => column.push_extreme(self.extremes[at].value(key, greatest)?),
                 Kind::Percentile { at, fraction } => column.push_extreme(self.extremes[at].percentile(key, fraction)?),
                 Kind::CountDistinct { at } => column.push_count(self.extremes[at].different(key)?),
-                Kind::Fold { at } => column.push_extreme(Some(self.folds[at].state(key)?.into_bytes().into())),
+                Kind::Fold { at } => {
+                    column.push_extreme(Some(std::mem::take(&mut fold_states[at]).into_bytes().into()))
+                }
                 _ => column.push(&call.kind, sum.unwrap_or(&Sum::NONE))?,
             }
         }
@@ -168,10 +208,6 @@ impl Aggregate {
             }
         })?;
         for (call, values) in self.calls.iter().zip(&changes.values) {
-            if let (Kind::Fold { at }, Some(values)) = (&call.kind, values) {
-                let rows = changes.members(group).map(|index| (values.rows.row(index), values.counts[index]));
-                self.folds[*at].change(key, rows)?;
-            }
             if let (Kind::Extreme { at, .. } | Kind::Percentile { at, .. } | Kind::CountDistinct { at }, Some(values)) =
                 (&call.kind, values)
             {

@@ -149,3 +149,26 @@ async fn a_fold_keeps_one_state_for_a_stream_in_two_partitions() {
     let plan = client.rows("EXPLAIN MATERIALIZED VIEW v").await.concat();
     assert!(plan.contains("(state 2 rows"), "{plan}");
 }
+
+#[tokio::test]
+async fn a_fold_of_many_groups_fails_only_in_the_group_of_the_failing_row() {
+    let node = Node::start().await;
+    let mut client = node.client();
+    for statement in [
+        "CREATE TABLE t (id INT PRIMARY KEY, k INT, n INT)",
+        "CREATE FUNCTION joined(a TEXT, n INT) RETURNS TEXT RETURN concat(a, ' ', 10000 / n)",
+        "CREATE AGGREGATE spell(INT) (SFUNC = joined, STYPE = TEXT)",
+        "CREATE MATERIALIZED VIEW v AS SELECT k, spell(n ORDER BY id) FILTER (WHERE id % 7 > 0) FROM t GROUP BY k",
+        // The groups do not fit in one batch, and have different numbers of rows.
+        "INSERT INTO t SELECT i, i % 1100, nullif(i - 1500, 1) FROM generate_series(1, 3000) AS s (i)",
+    ] {
+        client.done(statement).await;
+    }
+    let error = client.error("SELECT * FROM v").await;
+    assert!(error.message.contains("division by zero"), "{}", error.message);
+
+    client.done("DELETE FROM t WHERE n = 0").await;
+    let query = "SELECT k, spell(n ORDER BY id) FILTER (WHERE id % 7 > 0) FROM t GROUP BY k";
+    let expected = client.sorted(query).await;
+    assert_eq!(client.sorted("SELECT * FROM v").await, expected);
+}

@@ -7,8 +7,13 @@
 //!
 //! One event cannot be taken out of that state. So the first deletion or truncation of a stream retracts all its events,
 //! which discards the state. A later step inserts the remaining events again.
+//!
+//! The function is much faster for a batch than for single rows. So a step first stores the rows of all its groups, and
+//! then computes their states together.
 
-use datafusion::arrow::array::{Array, AsArray};
+use std::ops::Range;
+
+use datafusion::arrow::array::{Array, AsArray, StringArray};
 use datafusion::arrow::datatypes::Int64Type;
 use daybook_query::Fold;
 
@@ -32,12 +37,36 @@ pub(crate) struct FoldCall {
     pub stored: Sorted,
 }
 
+/// Rows that were appended to a group, and that its stored states do not include yet.
+pub(super) struct Appended<'k> {
+    key: &'k [u8],
+    inputs: StringArray,
+    weights: Vec<i64>,
+    /// How many of the first rows continue the prefix, and so are not kept.
+    prefix_rows: usize,
+    /// The number of versions in the prefix, including those rows.
+    next_version: i64,
+}
+
+impl Appended<'_> {
+    /// The input of each copy of `rows` that the call's filter accepts.
+    fn inputs_of(&self, rows: Range<usize>) -> impl Iterator<Item = &str> {
+        let accepted = rows.filter(move |at| self.inputs.is_valid(*at));
+        accepted.flat_map(move |at| (0..self.weights[at]).map(move |_| self.inputs.value(at)))
+    }
+}
+
 impl FoldCall {
     pub fn state(&mut self, key: &[u8]) -> Result<String, DataflowError> {
         Ok(self.state_before(key, ROW)?.0)
     }
 
-    pub fn change<'r>(&mut self, key: &[u8], rows: impl Iterator<Item = (&'r [u8], i64)>) -> Result<(), DataflowError> {
+    /// Stores the changed rows of a group. The caller must pass the result to [`Self::update_states`].
+    pub(super) fn change<'k, 'r>(
+        &mut self,
+        key: &'k [u8],
+        rows: impl Iterator<Item = (&'r [u8], i64)>,
+    ) -> Result<Option<Appended<'k>>, DataflowError> {
         let mut rows: Vec<_> = rows.map(|(row, weight)| ([ROW, row].concat(), weight)).collect();
         rows.sort_unstable();
         rows.dedup_by(|(row, weight), (earlier, sum)| {
@@ -47,7 +76,7 @@ impl FoldCall {
         });
         rows.retain(|(_, weight)| *weight != 0);
         if rows.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
 
         let mut keeps_rows = false;
@@ -58,7 +87,7 @@ impl FoldCall {
             false
         })?;
         if is_append {
-            return self.append(key, &rows, keeps_rows);
+            return self.append(key, &rows, keeps_rows).map(Some);
         }
 
         for (row, weight) in rows.drain(..) {
@@ -70,35 +99,57 @@ impl FoldCall {
         }
         self.stored.remove_range(key, ROW, None, |kept| rows.push((kept.row.to_vec(), kept.weight)))?;
         self.stored.put(key, LATEST, 0, &[])?;
-        self.append(key, &rows, false)
+        self.append(key, &rows, false).map(Some)
+    }
+
+    /// Applies the function to the appended rows of different groups, and stores the states.
+    pub(super) fn update_states(&mut self, groups: &[Appended<'_>]) -> Result<(), DataflowError> {
+        let mut states = groups.iter().map(|group| self.state(group.key)).collect::<Result<Vec<_>, _>>()?;
+
+        let inputs: Vec<_> = groups.iter().map(|group| group.inputs_of(0..group.prefix_rows)).collect();
+        self.fold.advance(&mut states, inputs)?;
+        for (group, state) in groups.iter().zip(&states) {
+            if group.prefix_rows > 0 {
+                self.stored.put(group.key, PREFIX, group.next_version, state.as_bytes())?;
+            }
+        }
+
+        let inputs: Vec<_> =
+            groups.iter().map(|group| group.inputs_of(group.prefix_rows..group.weights.len())).collect();
+        self.fold.advance(&mut states, inputs)?;
+        for (group, state) in groups.iter().zip(&states) {
+            if group.prefix_rows < group.weights.len() {
+                self.stored.put(group.key, LATEST, 1, state.as_bytes())?;
+            }
+        }
+        Ok(())
     }
 
     /// `rows` are sorted, and follow all kept rows.
-    fn append(&mut self, key: &[u8], rows: &[(Vec<u8>, i64)], mut keeps_rows: bool) -> Result<(), DataflowError> {
+    fn append<'k>(
+        &mut self,
+        key: &'k [u8],
+        rows: &[(Vec<u8>, i64)],
+        mut keeps_rows: bool,
+    ) -> Result<Appended<'k>, DataflowError> {
         let columns = self.codec.decode(rows.iter().map(|(row, _)| &row[ROW.len()..]))?;
-        let inputs = columns[columns.len() - 1].as_string::<i32>();
+        let inputs = columns[columns.len() - 1].as_string::<i32>().clone();
         let versions = columns[0].as_primitive_opt::<Int64Type>().filter(|_| self.follows_versions);
-        let mut state = self.state(key)?;
         let mut next_version = self.state_before(key, LATEST)?.1;
+        let mut prefix_rows = 0;
 
-        for (at, ((row, weight), input)) in rows.iter().zip(inputs).enumerate() {
-            if let Some(input) = input {
-                state = (0..*weight).try_fold(state, |state, _| self.fold.next_state(state, input))?;
-            }
-
+        for (at, (row, weight)) in rows.iter().enumerate() {
             keeps_rows |= !versions.is_some_and(|versions| versions.is_valid(at) && versions.value(at) == next_version);
             if keeps_rows {
                 self.stored.add(key, row, *weight)?;
             } else {
                 next_version += 1;
-                self.stored.put(key, PREFIX, next_version, state.as_bytes())?;
+                prefix_rows += 1;
             }
         }
 
-        if keeps_rows {
-            self.stored.put(key, LATEST, 1, state.as_bytes())?;
-        }
-        Ok(())
+        let weights = rows.iter().map(|(_, weight)| *weight).collect();
+        Ok(Appended { key, inputs, weights, prefix_rows, next_version })
     }
 
     /// The last state that is stored before `end`, and its weight.
