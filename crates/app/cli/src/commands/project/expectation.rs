@@ -13,7 +13,8 @@ use crate::commands::sql::Client;
 
 const EXPECTED: &str = "pg_temp.daybook_expected";
 const SHOWN_ROWS_MAX: usize = 20;
-/// A watermark advances once a second. These retries wait for ten such rounds.
+/// A watermark advances once a second. The first comparison waits for two such rounds, and the retries for ten more.
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const RETRIES_MAX: usize = 100;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -48,6 +49,8 @@ impl Expectation {
     /// the comparison is repeated for a limited time.
     pub fn check(&self, client: &mut Client) -> anyhow::Result<()> {
         if !client.rows("SELECT name FROM daybook.watermarks")?.is_empty() {
+            // Otherwise the expectation of no rows would hold before the watermark could add any.
+            std::thread::sleep(FIRST_PAUSE);
             for _ in 0..RETRIES_MAX {
                 if self.differences(client)?.is_none() {
                     return Ok(());
