@@ -136,6 +136,20 @@ def test_an_event_out_of_order_stalls_the_query_of_the_sink():
         app.wait_for_rows("SELECT state FROM daybook.views WHERE reason LIKE '%stream IS NOT NULL%'", [("stalled",)])
 
 
+def test_the_events_of_failing_rows_are_not_lost_when_the_function_is_corrected():
+    define = "CREATE OR REPLACE FUNCTION checked(data jsonb) RETURNS jsonb LANGUAGE javascript AS $$ {} return data $$".format
+    copy = COLLECT.replace("type, data,", "type, checked(data) AS data,")
+    with event_store() as (app, store):
+        append(store, "cart-1", "a")
+        app.sql(define("if (data === 'b') throw new Error('not yet');"), copy)
+        append(store, "cart-1", "b", "c")
+        app.sql("WAIT FOR SINK collect")
+
+        assert "has failed for some rows" in str(app.refusal(define("")))
+        app.sql("DROP SINK collect", define(""), copy, "WAIT FOR SINK collect")
+        assert labels_of(store.get_stream("digest-all")) == ["a", "c", "b"]
+
+
 def test_a_longer_timeout_does_not_expire_an_order_again():
     with event_store() as (app, store):
         note(store, "order-1", "OrderPlaced", 0)

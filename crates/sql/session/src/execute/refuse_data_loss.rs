@@ -16,6 +16,9 @@ use crate::context::engine_context::EngineContext;
 use crate::execute::pending::draft::view_in_message;
 use crate::execute::session_state::SessionState;
 
+const FAILED_ROWS_HINT: &str = "to get them, drop the sink, make the change, and create the sink again; a sink of events then \
+    omits those that it has appended, and any other sends all rows; to omit them, SET daybook.allow_data_loss = on";
+
 pub(super) async fn refuse_loss(session: &mut SessionState, replacements: &[Replacement]) -> Result<(), SqlError> {
     for name in replacements.iter().filter_map(|replacement| replacement.discards.as_ref()) {
         let is_allowed = session.settings.allows_data_loss();
@@ -23,6 +26,12 @@ pub(super) async fn refuse_loss(session: &mut SessionState, replacements: &[Repl
             continue;
         }
 
+        if let Some(sink) = sink_with_failed_rows(&session.shared, name) {
+            let named = view_in_message(&session.privileges, &session.definitions(), sink);
+            let message =
+                format!("the query of {named} has failed for some rows, and a new query would not append them");
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(FAILED_ROWS_HINT));
+        }
         let Some(cause) = rebuild_loss(&session.shared, name).await? else { continue };
 
         let message = format!(
@@ -43,6 +52,17 @@ pub(super) async fn refuse_loss(session: &mut SessionState, replacements: &[Repl
         return Err(if sees_inputs_of(session, name) { error.with_detail(cause) } else { error });
     }
     Ok(())
+}
+
+/// The sink that appends the rows of `view`, if that has failing rows or is stalled. A replacement would omit them.
+pub(crate) fn sink_with_failed_rows<'v>(shared: &EngineContext, view: &'v str) -> Option<&'v str> {
+    let name = daybook_connector_statements::sink::sink_of_view(view)?;
+    let appends = shared.definitions().get(name)?.sink().ok()?.requires_appends();
+    let handle = shared.views.view(view)?;
+    let has_failed = handle.failing_count() > 0
+        || matches!(handle.status().state, ViewState::Stalled { .. })
+        || shared.views.has_failing_rows_elsewhere(view);
+    (appends && has_failed).then_some(name)
 }
 
 /// Fails if `changes` drop a materialized view that the log cannot produce again, directly or by a cascade.

@@ -75,8 +75,9 @@ pub(super) async fn stop_appends(
     let not_ready = |sink: &str| {
         let named = view_in_message(privileges, draft.base(), sink);
         let message = format!("{named} has not delivered the rows of its present query, so nothing was changed");
-        SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_hint("daybook.sinks has its state; resume it or repair its target, and try again")
+        SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
+            "daybook.sinks has its state; resume it or repair its target, or drop it if its query is stalled",
+        )
     };
 
     // The new view then knows which of its rows follow the position of the sink.

@@ -8,7 +8,7 @@ use daybook_statement::has_same_words;
 use daybook_view::Draft;
 
 use crate::execute::pending::draft::sees_view;
-use crate::execute::refuse_data_loss::{loss_by_drop, rebuild_loss};
+use crate::execute::refuse_data_loss::{loss_by_drop, rebuild_loss, sink_with_failed_rows};
 use crate::execute::session_state::SessionState;
 
 /// The columns of the result of `APPLY PROJECT`.
@@ -95,6 +95,9 @@ pub(crate) async fn add_builds_and_losses(
             change.detail = if change.action == "rebuild" { "an input changes" } else { "is built" }.to_owned();
         }
         change.loss = cause.map(|cause| format!("a part of its result, because {cause}")).unwrap_or_default();
+        if old.is_some_and(|old| sink_with_failed_rows(&session.shared, &old.name).is_some()) {
+            change.loss = "the rows for which its query has failed, unless you first run DROP SINK".to_owned();
+        }
     }
 
     for dropped in before.all().filter(|old| after.by_id(old.id).is_none()) {
