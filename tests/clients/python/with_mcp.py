@@ -42,8 +42,8 @@ class Shop(Daybook):
                                    timeout=PATIENCE_S, trust_env=False)
 
         address = f"postgresql://{postgres.user}@127.0.0.1:{postgres.port}/postgres"
-        pipeline = string.Template((EXAMPLE / "daybook.sql").read_text()).safe_substitute(SHOP_POSTGRES=address)
-        self.sql(";".join(statement for statement in pipeline.split(";") if "CREATE SINK" not in statement))
+        for name in "source.sql", "views.sql":
+            self.sql(string.Template((EXAMPLE / "project" / name).read_text()).safe_substitute(SHOP_POSTGRES=address))
         self.sql((EXAMPLE / "analyst.sql").read_text())
         self.sql("WAIT FOR SOURCE shop")
         postgres.sql(ORDERS)
