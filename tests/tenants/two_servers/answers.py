@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 import psycopg
 
 # Positions in the log, clocks and random ids. docs/guides/row-security.md says that LSNs show the activity of other users.
-VARYING_COLUMNS = re.compile(r"(.*_)?lsn|.*_(at|start)|state_change|pid|client_port|cpu_(seconds|share)")
+VARYING_COLUMNS = re.compile(r"(.*_)?lsn|.*_(at|start)|state_change|pid|client_port|cpu_(seconds|share)|.*_(exec|cpu|wait)_time|stats_since")
 VARYING_TEXT = re.compile(r"LSN \d+|\.[0-9a-f]{12}\b|\d+-[0-9a-f]{16}\b")
 # The input of each COPY FROM STDIN.
 COPIED_ROW = "50\teve\t1\t50\t\\N\n"

@@ -197,6 +197,8 @@ SCRIPTS = {
     "Prepare": ["PREPARE p AS SELECT {q} + $1; EXECUTE p (1); DEALLOCATE p", "PREPARE p AS DELETE FROM {t} WHERE id = $1; EXECUTE p (1); EXECUTE p (101)"],
     "Execute": ["PREPARE p AS SELECT $1::int; ?EXECUTE p ({q})", "PREPARE p AS SELECT * FROM {r} WHERE id = $1; EXECUTE p (1); EXECUTE p (-1)"],
     "Sink": ["!CREATE SINK s FROM orders INTO TOPIC (topic = 'out'); !CREATE SINK s FROM (SELECT {q}) INTO TOPIC (topic = 'out')"],
+    "Project": ["APPLY PROJECT p DRY RUN AS $$ CREATE VIEW eve.planned AS SELECT * FROM orders $$",
+                "!APPLY PROJECT p AS $$ CREATE MATERIALIZED VIEW eve.copied AS SELECT * FROM orders $$"],
     "Source": ["!CREATE SOURCE s FROM POSTGRES (connection = 'postgresql://eve@localhost/shop', tables = 'orders')"],
     "SourceInquiry": ["!VERIFY SOURCE s; !WAIT FOR SOURCE s"],
     "TableOfSource": ["!CREATE TABLE eve.t FROM SOURCE s TABLE public.orders"],

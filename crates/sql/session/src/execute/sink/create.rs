@@ -167,7 +167,6 @@ fn changed_sinks<'d>(pending: &[Pending], definitions: &'d SqlCatalog) -> Vec<&'
 
 /// Checks the rights of the user. With `has_new_input`, a query over events omits those that are hidden now.
 fn bind_sink(session: &mut SessionState, sink: &SinkDefinition, has_new_input: bool) -> Result<BoundSink, SqlError> {
-    sink_control(&session.shared)?;
     let mut sink = with_bound_options(session, sink);
     let mut uses = check_sink(session, &sink)?;
     // A sink of a table or a view follows its columns instead.
@@ -176,6 +175,7 @@ fn bind_sink(session: &mut SessionState, sink: &SinkDefinition, has_new_input: b
         sink.scope = session.context().with_names(names).bind_query(&select).map_err(without_position)?;
     }
 
+    sink_control(&session.shared)?;
     let views = session.shared.views.with_draft(session.definitions());
     let view = view_of_sink(session, &views, &sink).map_err(without_position)?;
     let reads_records = view.is_none() && has_query(&sink, &session.definitions());
