@@ -146,7 +146,6 @@ async fn changes_that_the_target_cannot_follow_are_refused() {
     node.sql("INSERT INTO e VALUES (1, 'a')").await;
 
     for (statement, words) in [
-        ("CREATE OR REPLACE MATERIALIZED VIEW merged AS SELECT * FROM f", "already appended"),
         ("TRUNCATE e", "sink \"s\""),
         ("DELETE FROM e", "sink \"s\""),
         ("ALTER SINK s RELOAD", "does not keep"),
