@@ -346,7 +346,7 @@ def test_the_shop_is_deployed_on_three_members_with_a_kill_in_the_middle():
             assert interrupted.wait(WAIT_SECONDS_MAX) == 1, "the kill comes before the switch"
 
             project.server = survivors[0]
-            assert project.apply() == ["replace materialized view accounts"]
+            assert project.apply() == ["drop materialized view accounts (replacement)", "replace materialized view accounts"]
             for page in readers.pages:
                 wait_until("the new rows on the page", lambda page=page: (page.get(("c10", 299)), page.get(("c10", 300))) == (1, 0))
         finally:

@@ -114,6 +114,7 @@ impl<'a> Deployment<'a> {
             declarations.split_at(declarations.partition_point(|each| each.rank < Rank::Query));
 
         self.begin();
+        self.drop_unfinished_replacements().await?;
         for rank in preparing.chunk_by(|one, other| one.rank == other.rank) {
             self.declare_all(rank).await?;
             self.end_stage().await?;
@@ -134,7 +135,6 @@ impl<'a> Deployment<'a> {
         self.end_stage().await?;
 
         self.refresh_outdated().await?;
-        self.drop_unfinished_replacements().await?;
         self.drop_inputs().await?;
         if self.is_dry_run {
             self.describe_draft().await?

@@ -53,7 +53,8 @@ impl Deployment<'_> {
             self.execute(&implied(&format!("DROP {} CASCADE", object_in_sql(&definitions, view)), None)?).await?;
             self.changes.push(ListedChange::of("drop", view).with_detail("is left from an interrupted build"));
         }
-        Ok(())
+        // A new build needs the same names.
+        self.end_stage().await
     }
 
     /// Drops the obsolete columns, and all other obsolete definitions.
