@@ -91,6 +91,63 @@
     define(Error, "captureStackTrace", () => {});
   }
 
+  // QuickJS checks the limits between steps, but some methods of arrays visit all indexes in one step. They trust the
+  // property `length`, so `Array.prototype.reverse.call({length: 9e15})` would run for years. A call of a proxy's trap is a
+  // step. So these methods get a proxy in place of each object that could be longer than an array that fits into the memory.
+  function countVisitsOfIndexes() {
+    const LENGTH_MAX = 1 << 22;
+    const NativeProxy = Proxy;
+    const { apply, get, has, set } = Reflect;
+    const { isArray } = Array;
+    const traps = {
+      get: (target, key) => get(target, key),
+      has: (target, key) => has(target, key),
+      set: (target, key, value) => set(target, key, value),
+    };
+    const counted = (value) =>
+      Object(value) !== value || (isArray(value) && value.length <= LENGTH_MAX) ? value : new NativeProxy(value, traps);
+
+    for (const name of ["copyWithin", "fill", "join", "reverse", "shift", "slice", "sort", "splice", "toLocaleString", "unshift"]) {
+      const native = Array.prototype[name];
+      define(Array.prototype, name, function (...parameters) {
+        const receiver = counted(this);
+        const result = apply(native, receiver, parameters);
+        return result === receiver ? this : result;
+      });
+    }
+
+    const { concat } = Array.prototype;
+    const countedIfSpread = (value) => (isArray(value) || value?.[Symbol.isConcatSpreadable] ? counted(value) : value);
+    define(Array.prototype, "concat", function (...values) {
+      return apply(concat, countedIfSpread(this), values.map(countedIfSpread));
+    });
+
+    // These two also visit the indexes of inner arrays. Each index that `forEach` visits is a step.
+    const { forEach, map } = Array.prototype;
+    function flatten(values, depth, result) {
+      forEach.call(values, (value) => (depth >= 1 && isArray(value) ? flatten(value, depth - 1, result) : result.push(value)));
+      return result;
+    }
+    define(Array.prototype, "flat", function (depth = 1) {
+      return flatten(this, +depth, []);
+    });
+    define(Array.prototype, "flatMap", function (callback, receiver) {
+      return flatten(map.call(this, callback, receiver), 1, []);
+    });
+
+    // A proxy of an array passes for an array, and could report a short length only to the check above.
+    const withCountedVisits = (proxy) => new NativeProxy(proxy, { has: traps.has, get: (...visit) => get(...visit) });
+    const revocable = (target, handler) => {
+      const { proxy, revoke } = NativeProxy.revocable(target, handler);
+      return { proxy: withCountedVisits(proxy), revoke };
+    };
+    function CountingProxy(target, handler) {
+      return withCountedVisits(new NativeProxy(target, handler));
+    }
+    define(CountingProxy, "revocable", revocable);
+    define(globalThis, "Proxy", CountingProxy);
+  }
+
   // If a prototype is frozen, `object.toString = …` fails also for an object that only inherits from it. A setter allows it again.
   function allowOverriding(prototype) {
     for (const name of Object.getOwnPropertyNames(prototype)) {
@@ -144,6 +201,7 @@
   replaceDate();
   removeCompilers();
   fixStackTraces();
+  countVisitsOfIndexes();
   for (const name of ["Atomics", "SharedArrayBuffer", "Promise", "queueMicrotask"]) delete globalThis[name];
   // Libraries look for the global object under this name.
   define(globalThis, "self", globalThis);

@@ -187,6 +187,43 @@ fn a_limit_is_never_a_result() {
 }
 
 #[test]
+fn a_method_that_visits_the_indexes_of_a_huge_object_can_be_stopped() {
+    let huge = "const huge = {length: 9e15, [Symbol.isConcatSpreadable]: true};
+                const sparse = new Array(4e9);
+                let reads = 0;
+                const changing = new Proxy([], {get: (_, key) => key == 'length' ? reads++ && 9e15 : undefined});";
+    for call in [
+        "[].reverse.call(huge)",
+        "[].copyWithin.call(huge, 0, 1)",
+        "[].join.call(huge, '')",
+        "[].shift.call(huge)",
+        "[].unshift.call(huge, 1)",
+        "[].splice.call(huge, 0, 1)",
+        "[].sort.call(huge)",
+        "[].concat(huge)",
+        "sparse.slice()",
+        "Array(1000).fill(sparse).flat()",
+        "Array(1000).fill(0).flatMap(() => sparse)",
+        "[].reverse.call(changing)",
+    ] {
+        let endless = script(&[], Output::Value(Text), &format!("{huge} {call}"));
+        assert_eq!(endless.call(&[], || true), Err(CallError::Limit(Limit::Canceled)), "{call}");
+    }
+}
+
+#[test]
+fn the_methods_whose_steps_are_counted_keep_their_results() {
+    let body = "const like = {0: 'b', 1: 'a', length: 2};
+                const date = new Date(0);
+                const logged = new Proxy([1, 2], {get: (target, key) => key == '0' ? 7 : target[key]});
+                return JSON.stringify([
+                    [].sort.call(like) === like, [].slice.call(like), [].join.call('xy'), [1].concat([2], date)[2] === date,
+                    [1, [2, [3, , [4]]]].flat(), [1, [2, [3, , [4]]]].flat(Infinity), [1, 2].flatMap(n => [n, [n]]), logged.slice(),
+                ])";
+    assert_eq!(text(body), r#"[true,["a","b"],"x,y",true,[1,2,[3,null,[4]]],[1,2,3,4],[1,[1],2,[2]],[7,2]]"#);
+}
+
+#[test]
 fn a_function_works_again_after_a_limit() {
     let depth = script(&[Integer], Output::Value(Integer), "const f = n => n && 1 + f(n - 1); return f(x)");
     assert_eq!(depth.call(&[Some("1000000")], || false), Err(CallError::Limit(Limit::Stack)));
