@@ -19,6 +19,11 @@ pub enum FoldError {
          must be a valid topic name and must not begin with _"
     )]
     Category { category: String },
+    #[error(
+        "stream {stream} is stored in topic {topic}, but this fold reads only topic {category}; give its streams names \
+         such as {category}-17"
+    )]
+    OtherStream { stream: String, topic: String, category: String },
     #[error("fold {name} is running; clone its handle, or use another name")]
     Running { name: String },
     #[error("{FOLDS_MAX} folds are running, which is the maximum; combine some of them")]
@@ -50,6 +55,7 @@ impl FoldError {
         match self {
             Self::Name { .. }
             | Self::Category { .. }
+            | Self::OtherStream { .. }
             | Self::Running { .. }
             | Self::TooMany
             | Self::Failed { .. }

@@ -5,6 +5,7 @@
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use daybook_event_store::StreamName;
 use daybook_types::Position;
 use tokio::sync::{Notify, watch};
 
@@ -20,6 +21,8 @@ pub struct FoldHandle<S> {
     log: LogWatch,
     /// Makes an idle fold check its files.
     wake: Arc<Notify>,
+    /// If the keys are the names of streams, the category whose topic the fold reads. `None` if the fold computes its keys.
+    category: Option<String>,
     state: PhantomData<fn() -> S>,
 }
 
@@ -75,8 +78,10 @@ impl<S: FoldState> FoldHandle<S> {
     ///
     /// # Errors
     /// The error that has stopped the fold, [`FoldError::State`] if the type of the state has changed without a new
-    /// version, and [`FoldError::Storage`] if the files cannot be read.
+    /// version, and [`FoldError::Storage`] if the files cannot be read. If the keys are streams,
+    /// [`FoldError::OtherStream`] for a stream whose events the fold does not read.
     pub async fn get(&self, key: &str) -> Result<Option<S>, FoldError> {
+        self.check_stream(key)?;
         let (_, states) = self.wait().await?;
         let key = key.to_owned();
         let found = run_blocking(move || states.get::<S>(&key)).await;
@@ -100,8 +105,25 @@ impl<S: FoldState> FoldHandle<S> {
         self.progress.borrow().status
     }
 
-    pub(super) fn new(progress: watch::Receiver<Progress>, log: LogWatch, wake: Arc<Notify>) -> Self {
-        Self { progress, log, wake, state: PhantomData }
+    pub(super) fn new(
+        progress: watch::Receiver<Progress>,
+        log: LogWatch,
+        wake: Arc<Notify>,
+        category: Option<String>,
+    ) -> Self {
+        Self { progress, log, wake, category, state: PhantomData }
+    }
+
+    /// A stream such as `cart_<uuid>` is not in the topic `cart`, so a fold over that category has no state for it. The
+    /// answer `None` would tell the program that the stream has no events.
+    fn check_stream(&self, key: &str) -> Result<(), FoldError> {
+        let Some(category) = &self.category else { return Ok(()) };
+        match StreamName::new(key).map(|stream| stream.topic().to_string()) {
+            Ok(topic) if topic != *category => {
+                Err(FoldError::OtherStream { stream: key.to_owned(), topic, category: category.clone() })
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn wait(&self) -> Result<(FoldStatus, States), FoldError> {
@@ -128,6 +150,7 @@ impl<S> Clone for FoldHandle<S> {
             progress: self.progress.clone(),
             log: self.log.clone(),
             wake: Arc::clone(&self.wake),
+            category: self.category.clone(),
             state: PhantomData,
         }
     }

@@ -89,6 +89,7 @@ impl Folds {
         check_name(&fold.name)?;
         check_category(&fold.category)?;
         let name = fold.name.clone();
+        let category_of_keys = fold.key.is_none().then(|| fold.category.clone());
         let registry = Arc::clone(&self.registry);
         let runner = run_blocking(move || {
             let claim = Claim::take(registry, &fold.name)?;
@@ -99,7 +100,7 @@ impl Folds {
         let (progress, receiver) = watch::channel(runner.progress());
         let log = LogWatch::new(self.registry.store.shard());
         let wake = Arc::new(Notify::new());
-        let handle = FoldHandle::new(receiver, log.clone(), Arc::clone(&wake));
+        let handle = FoldHandle::new(receiver, log.clone(), Arc::clone(&wake), category_of_keys);
         let driver = Driver { name, progress, log, wake, stop: self.running.subscribe() };
 
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);

@@ -69,7 +69,9 @@ async fn a_read_includes_every_append_that_has_returned() {
         assert_eq!(text_of(&fold, "note-1").await, expected);
     }
 
-    assert_eq!(read(&fold, "other-1").await, Ok(None));
+    for stream in ["other-1", "note_0a1b2c3d-0a1b-4a1b-8a1b-0a1b2c3d4e5f"] {
+        assert!(matches!(read(&fold, stream).await, Err(FoldError::OtherStream { .. })), "{stream}");
+    }
     assert_eq!(read(&fold, &"k".repeat(100_000)).await, Ok(None));
     assert_eq!(fold.status().start, FoldStart::New);
     assert_eq!(fold.status().position, daybook.end());
