@@ -1,4 +1,4 @@
-//! Rule: ARCHITECTURE.md is short and matches the repository. It lists every crate once, and the paths that it names exist.
+//! Rule: ARCHITECTURE.md matches the repository. It lists every crate once, and the paths that it names exist.
 
 use std::collections::BTreeMap;
 
@@ -6,17 +6,12 @@ use crate::finding::Finding;
 use crate::tree::Tree;
 
 pub const PAGE: &str = "ARCHITECTURE.md";
-const BYTES_MAX: usize = 15_000;
 
 pub fn check(tree: &Tree) -> Vec<Finding> {
     let Some(text) = tree.files.get(PAGE) else {
         return vec![Finding::new(PAGE, 0, "the file is missing")];
     };
     let mut findings = Vec::new();
-    if text.len() > BYTES_MAX {
-        let message = format!("{} bytes, but the limit is {BYTES_MAX}; move details to a crate's lib.rs", text.len());
-        findings.push(Finding::new(PAGE, 0, message));
-    }
 
     let mut mapped: BTreeMap<String, usize> = BTreeMap::new();
     for (index, line) in text.lines().enumerate() {

@@ -4,7 +4,8 @@ use crate::finding::Finding;
 use crate::rust_text::Code;
 use crate::tree::Tree;
 
-/// A longer file usually does more than one job.
+/// A file with more lines usually does more than one job. Comments do not count, so that explaining the code never forces
+/// a split.
 const LINES_MAX: usize = 600;
 /// Words that do not describe the purpose of a file.
 const VAGUE_WORDS: [&str; 9] = ["util", "utils", "helper", "helpers", "common", "misc", "manager", "managers", "impls"];
@@ -32,6 +33,11 @@ pub fn is_test(path: &str) -> bool {
         || path.starts_with("crates/test/")
 }
 
+/// Whether this line of Rust has only a comment.
+pub fn is_comment(line: &str) -> bool {
+    line.trim_start().starts_with("//")
+}
+
 fn check_source(path: &str, text: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut say = |line: usize, message: String| findings.push(Finding::new(path, line, message));
@@ -40,9 +46,9 @@ fn check_source(path: &str, text: &str) -> Vec<Finding> {
     if !matches!(file, "tests.rs" | "build.rs") && !text.starts_with("//!") {
         say(1, "the file must open with `//!`: its purpose and its invariants".to_owned());
     }
-    let lines = text.lines().count();
+    let lines = text.lines().filter(|line| !is_comment(line)).count();
     if lines > LINES_MAX && !is_test(path) {
-        say(LINES_MAX + 1, format!("{lines} lines, but the limit is {LINES_MAX}; split the file"));
+        say(0, format!("{lines} lines without comments, but the limit is {LINES_MAX}; split the file"));
     }
     for part in path.split('/') {
         let words = part.strip_suffix(".rs").unwrap_or(part).split(['_', '-']);

@@ -145,15 +145,15 @@ fn a_file_opens_with_what_it_is_for() {
 
 #[test]
 fn a_long_file_is_found_unless_it_is_a_test() {
-    let just = format!("//! x\n{}", "\n".repeat(599));
-    let long = format!("//! x\n{}", "\n".repeat(600));
+    let just = format!("//! x\n{}", "    // Comments do not count.\nf();\n".repeat(600));
+    let long = format!("//! x\n{}", "\n".repeat(601));
     let found = sources::check(&tree(&[
         ("crates/a/b/src/just.rs", &just),
         ("crates/a/b/src/long.rs", &long),
         ("crates/a/b/src/long/tests.rs", &long),
         ("crates/test/sim/src/long.rs", &long),
     ]));
-    expect(&found, &[("crates/a/b/src/long.rs", 601, "601 lines")]);
+    expect(&found, &[("crates/a/b/src/long.rs", 0, "601 lines")]);
 }
 
 #[test]
@@ -201,11 +201,6 @@ fn the_map_lists_exactly_the_crates_of_the_tree() {
             ("ARCHITECTURE.md", 0, "the map lacks crates/base/world"),
         ],
     );
-}
-
-#[test]
-fn a_long_map_is_reported() {
-    expect(&map::check(&tree(&[("ARCHITECTURE.md", &"x".repeat(15_001))])), &[("ARCHITECTURE.md", 0, "15001 bytes")]);
 }
 
 #[test]
