@@ -1,4 +1,4 @@
-"""A sink appends each event once, in the order of the causes, and with the rights of its owner (decision 317)."""
+"""A sink appends each event once, in the order of the causes, and with the rights of its owner."""
 
 import datetime
 import json

@@ -1,4 +1,4 @@
-"""A materialized view of events stays equal to its query when streams are deleted or truncated (decision 276)."""
+"""A materialized view of events stays equal to its query when streams are deleted or truncated."""
 
 import contextlib
 import json

@@ -1,4 +1,4 @@
-"""Functions in JavaScript have the same results in queries, in views and on all members, and harm no other view (decision 315)."""
+"""Functions in JavaScript have the same results in queries, in views and on all members, and harm no other view."""
 
 import datetime
 import decimal

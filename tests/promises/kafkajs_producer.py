@@ -1,4 +1,4 @@
-"""KafkaJS loses no records when the leader of a spread partition changes (decision 271)."""
+"""KafkaJS loses no records when the leader of a spread partition changes."""
 
 import json
 import os

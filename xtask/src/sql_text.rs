@@ -1,6 +1,7 @@
-//! Rule: only parsers tokenize SQL text, change it, or parse a text that `format!` has built (decisions 164 and 165).
+//! Rule: only parsers tokenize SQL text, change it, or parse a text that `format!` has built.
 //!
-//! Other code reads the typed catalog, builds syntax trees, and changes a statement through its typed value.
+//! Code that searches or edits the text of a statement is easily wrong for quoted names, comments and renamed objects. So
+//! other code reads the typed catalog, builds syntax trees, and changes a statement through its typed value.
 
 use crate::finding::Finding;
 use crate::rust_text::Code;
