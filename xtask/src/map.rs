@@ -1,4 +1,4 @@
-//! Rule: ARCHITECTURE.md matches the repository. It lists every crate once, and the paths that it names exist.
+//! Rule: ARCHITECTURE.md matches the repository. Its table of crates lists every crate once.
 
 use std::collections::BTreeMap;
 
@@ -16,18 +16,11 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
     let mut mapped: BTreeMap<String, usize> = BTreeMap::new();
     for (index, line) in text.lines().enumerate() {
         let number = index + 1;
-        if let Some(dir) = mapped_crate(line) {
-            if !tree.crates.contains_key(&dir) {
-                findings.push(Finding::new(PAGE, number, format!("the map lists {dir}, which is not a crate")));
-            } else if let Some(before) = mapped.insert(dir.clone(), number) {
-                findings.push(Finding::new(PAGE, number, format!("the map lists {dir} on line {before} already")));
-            }
-            continue;
-        }
-        for path in named_paths(line) {
-            if !tree.has(path) {
-                findings.push(Finding::new(PAGE, number, format!("{path} does not exist")));
-            }
+        let Some(dir) = mapped_crate(line) else { continue };
+        if !tree.crates.contains_key(&dir) {
+            findings.push(Finding::new(PAGE, number, format!("the map lists {dir}, which is not a crate")));
+        } else if let Some(before) = mapped.insert(dir.clone(), number) {
+            findings.push(Finding::new(PAGE, number, format!("the map lists {dir} on line {before} already")));
         }
     }
     for dir in tree.crates.keys().filter(|dir| !mapped.contains_key(dir.as_str())) {
@@ -41,15 +34,4 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
 fn mapped_crate(line: &str) -> Option<String> {
     let dir = line.strip_prefix("| `")?.split_once('`')?.0;
     (dir.matches('/').count() == 1).then(|| format!("crates/{dir}"))
-}
-
-/// Paths in backticks, written from the root.
-fn named_paths(line: &str) -> impl Iterator<Item = &str> {
-    let is_path = |text: &&str| {
-        let begins = ["crates/", "docs/", "xtask/", "fuzz/", "tests/", "bench/", "examples/"]
-            .iter()
-            .any(|folder| text.starts_with(folder));
-        begins && !text.contains(['*', '<', '{', '…', ' '])
-    };
-    line.split('`').skip(1).step_by(2).filter(is_path).map(|text| text.trim_end_matches('/'))
 }

@@ -184,8 +184,7 @@ fn tests_may_unwrap_but_not_be_ignored() {
 
 #[test]
 fn the_map_lists_exactly_the_crates_of_the_tree() {
-    let page = "# Map\n| `base/types` | words |\n| `base/types` | again |\n| `base/gone` | gone |\n\
-                See `crates/base/types/src/lib.rs` and `crates/base/types/src/lost.rs` and `crates/<layer>/x`.\n";
+    let page = "# Map\n| `base/types` | words |\n| `base/types` | again |\n| `base/gone` | gone |\n";
     let found = map::check(&tree(&[
         ("ARCHITECTURE.md", page),
         ("crates/base/types/Cargo.toml", &manifest("daybook-types", "")),
@@ -197,7 +196,6 @@ fn the_map_lists_exactly_the_crates_of_the_tree() {
         &[
             ("ARCHITECTURE.md", 3, "on line 2 already"),
             ("ARCHITECTURE.md", 4, "crates/base/gone, which is not a crate"),
-            ("ARCHITECTURE.md", 5, "lost.rs does not exist"),
             ("ARCHITECTURE.md", 0, "the map lacks crates/base/world"),
         ],
     );
@@ -214,6 +212,27 @@ fn a_link_leads_to_a_file_or_a_folder() {
     let below = "[root](../README.md) [self](./a.md)\n\n[outside](../../x.md) [gone](b.md)\n";
     let found = links::check(&tree(&[("README.md", page), ("docs/a.md", below)]));
     expect(&found, &[("README.md", 2, "docs/gone.md"), ("docs/a.md", 3, "../../x.md"), ("docs/a.md", 3, "b.md")]);
+}
+
+#[test]
+fn a_path_in_a_design_page_or_a_comment_exists() {
+    let page = "See `crates/a/b/src/lib.rs` and `crates/<layer>/x`.\nSee `crates/a/b/src/lost.rs`.\n";
+    let source = "//! `docs/design/log.md` and `tests/it/`\n    // `docs/design/gone.md`\nf(\"`docs/x`\");\n";
+    let found = links::check(&tree(&[
+        ("ARCHITECTURE.md", page),
+        ("crates/a/b/src/lib.rs", source),
+        ("crates/a/b/tests/it/main.rs", ""),
+        ("docs/design/log.md", page),
+        ("docs/guides/deploy.md", page),
+    ]));
+    expect(
+        &found,
+        &[
+            ("ARCHITECTURE.md", 2, "lost.rs does not exist"),
+            ("crates/a/b/src/lib.rs", 2, "gone.md does not exist"),
+            ("docs/design/log.md", 2, "lost.rs does not exist"),
+        ],
+    );
 }
 
 #[test]
