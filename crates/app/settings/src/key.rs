@@ -32,6 +32,11 @@ impl KeyInfo {
     pub fn environment_name(&self) -> String {
         format!("{ENVIRONMENT_PREFIX}{}", self.name.replace('.', "_").to_ascii_uppercase())
     }
+
+    /// Whether only tests need this key. It can be set like any other, but the lists for users omit it.
+    pub fn is_for_tests(&self) -> bool {
+        self.meaning.trim_start().starts_with("For tests.")
+    }
 }
 
 /// Where a value came from.

@@ -3,6 +3,9 @@
 //! A row has a description (as a comment), the key, its type, its default as text and, for numbers, an inclusive range.
 //! To add a key, add a row.
 //!
+//! Some keys exist only so that a test can reach a mechanism with little data or in little time. Begin the description of
+//! such a key with "For tests." It then works like any other, but the reference and `daybook config --keys` omit it.
+//!
 //! The SQL process receives only the keys and sections that are marked `for sql_process`, and sees the defaults of all
 //! others. A secret cannot have this mark, because its value is hidden in the entries that are sent.
 
@@ -229,10 +232,10 @@ settings! {
         /// A materialized view normally processes each change as a separate step. If the waiting changes would take longer
         /// than this many milliseconds, it processes them together, and omits the results in between.
         view_behind_ms_max: u64 = "500" in 1 ..= 86400000;
-        /// If more than this number of changes wait for a table or a materialized view, it processes them together, however
-        /// fast its steps are.
+        /// For tests. If more than this number of changes wait for a table or a materialized view, it processes them together,
+        /// however fast its steps are.
         view_steps_behind_max: u32 = "1000" in 1 ..= 100000;
-        /// Milliseconds between checkpoints of a changed materialized view; roughly the work repeated at startup.
+        /// For tests. Milliseconds between checkpoints of a changed materialized view; roughly the work repeated at startup.
         view_checkpoint_interval_ms: u64 = "10000" in 10 ..= 86400000;
         /// When a view or a sink is behind, the table or view that it reads keeps the unread changes on disk, up to this size.
         /// If there are more, the reader must load its whole input again.
@@ -275,7 +278,7 @@ settings! {
         /// When a write is acknowledged: "always", after fsync; "os", once the operating system has it, so a power
         /// failure may lose the latest writes.
         sync: WalSync = "always", for sql_process;
-        /// Size to which a file of the log is preallocated.
+        /// For tests. Size to which a file of the log is preallocated.
         segment_bytes: ByteSize = "64MiB" in 1048576 ..= 1073741824;
         /// To keep the write-ahead log on another device, name an existing directory there. The next start moves the log to it.
         /// If empty, the log stays where it is.
@@ -342,7 +345,7 @@ settings! {
 
     /// Measuring how far readers are behind.
     distance: DistanceSettings {
-        /// Milliseconds between samples. Rates are averages over 12 samples.
+        /// For tests. Milliseconds between samples. Rates are averages over 12 samples.
         interval_ms: u64 = "5000" in 100 ..= 3600000;
         /// Milliseconds without progress after which a reader or a transaction counts as stuck.
         stall_ms: u64 = "300000" in 100 ..= 604800000;
@@ -353,9 +356,9 @@ settings! {
 
     /// Retention and compaction of topics.
     cleaner: CleanerSettings {
-        /// Milliseconds between retention checks, and before the first check.
+        /// For tests. Milliseconds between retention checks, and before the first check.
         retention_interval_ms: u64 = "300000" in 100 ..= 86400000;
-        /// Milliseconds until the next compaction check if no partition needed compaction.
+        /// For tests. Milliseconds until the next compaction check if no partition needed compaction.
         compaction_interval_ms: u64 = "15000" in 10 ..= 86400000;
         /// Maximum bytes per second that compaction reads and writes.
         bytes_per_second_max: ByteSize = "64MiB" in 65536 ..= 1099511627776;

@@ -239,6 +239,12 @@ impl Settings {
         &self.entries
     }
 
+    /// The entries that `daybook config` shows. A key that only tests need is among them only if it was set.
+    pub fn entries_for_users(&self) -> impl Iterator<Item = &Entry> {
+        let entries = KEYS.iter().zip(&self.entries);
+        entries.filter(|(key, entry)| !key.is_for_tests() || entry.source != Source::Default).map(|(_, entry)| entry)
+    }
+
     /// The entries that the node passes to its SQL process.
     pub fn entries_for_sql_process(&self) -> impl Iterator<Item = &Entry> {
         KEYS.iter().zip(&self.entries).filter(|(key, _)| key.is_for_sql_process).map(|(_, entry)| entry)

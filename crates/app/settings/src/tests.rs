@@ -70,6 +70,19 @@ fn every_default_is_accepted_by_its_own_key_in_its_normal_form() {
 }
 
 #[test]
+fn a_key_for_tests_works_and_is_shown_only_if_it_is_set() {
+    let is_shown = |settings: &Settings, key: &str| settings.entries_for_users().any(|entry| entry.key == key);
+    assert!(is_shown(&Settings::defaults(), "wal.sync"));
+    assert!(!is_shown(&Settings::defaults(), "wal.segment_bytes"));
+
+    let mut layers = Layers::default();
+    layers.set_flag("wal.segment_bytes", "1MiB", "--set");
+    let settings = layers.resolve_settings().unwrap();
+    assert_eq!(settings.wal.segment_bytes, ByteSize(1 << 20));
+    assert!(is_shown(&settings, "wal.segment_bytes"));
+}
+
+#[test]
 fn names_in_the_environment_are_unique() {
     let mut names: Vec<_> = Settings::keys().iter().map(|key| key.environment_name()).collect();
     names.sort();

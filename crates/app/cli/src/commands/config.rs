@@ -189,7 +189,7 @@ pub fn run(session: &Session, arguments: &ConfigArguments) -> anyhow::Result<()>
         return print_keys(session);
     }
     let settings = arguments.settings.resolve_settings()?;
-    let rows = settings.entries().iter().map(|entry| ValueRow {
+    let rows = settings.entries_for_users().map(|entry| ValueRow {
         key: entry.key.to_owned(),
         value: entry.value.clone(),
         source: entry.source.to_string(),
@@ -213,7 +213,7 @@ pub fn run(session: &Session, arguments: &ConfigArguments) -> anyhow::Result<()>
 }
 
 fn print_keys(session: &Session) -> anyhow::Result<()> {
-    let rows = Settings::keys().iter().map(|key| KeyRow {
+    let rows = Settings::keys().iter().filter(|key| !key.is_for_tests()).map(|key| KeyRow {
         key: key.name,
         environment: key.environment_name(),
         default: key.default,
