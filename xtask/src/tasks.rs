@@ -66,6 +66,7 @@ pub const TASKS: &[Task] = &[
     ("suite tenants", "tests/tenants/run", "hostile users, who must not reach or stop other users"),
     ("suite tutorials", "tests/docs/run", "the commands of the README and the tutorials"),
 
+    ("bench overview", "bench/overview", "the parts that the first tables of bench/README.md show"),
     ("bench build", "bench/build", "the time of a build from an empty directory"),
     ("bench analytics", "bench/analytics", "product analytics over captured events, compared with DuckDB and PostgreSQL"),
     ("bench capture", "bench/capture", "the PostgreSQL source, compared with Debezium"),
