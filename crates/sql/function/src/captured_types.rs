@@ -21,13 +21,13 @@ use daybook_value::{
 
 use crate::builder::{Call, Returns};
 use crate::compared_text::{convert_array, invalid_value, marked_field};
-use crate::overloads::{Answer, Datum, Row, Table};
+use crate::overloads::{Answer, Datum, FunctionTable, Row};
 use crate::{Function, STAND_IN, Type, external};
 
 /// `anyrange` stands for each range type, and `anyelement` for the type of its elements.
-pub(super) const TABLES: [Table; 4] = [RANGES, HSTORES, ADDRESSES, VECTORS];
+pub(super) const TABLES: [FunctionTable; 4] = [RANGES, HSTORES, ADDRESSES, VECTORS];
 
-const RANGES: Table = &[
+const RANGES: FunctionTable = &[
     ("anyrange(anyelement?, anyelement?) anyrange", |row| constructed(row, "[)")),
     ("anyrange(anyelement?, anyelement?, text) anyrange", |row| constructed(row, row.text(2))),
     ("daybook_lower(anyrange) anyelement", |row| Ok(value_of(range(row, 0)?.lower()))),
@@ -55,7 +55,7 @@ const RANGES: Table = &[
     ("daybook_last_time(anyrange) anyelement", |row| included_time(row, range(row, 0)?.upper(), -1)),
 ];
 
-const HSTORES: Table = &[
+const HSTORES: FunctionTable = &[
     ("hstore(text, text?) hstore", |row| {
         let value = (!row.is_null(1)).then(|| row.text(1).to_owned());
         Ok(Hstore::new(vec![(row.text(0).to_owned(), value)]).to_string().into())
@@ -86,7 +86,7 @@ const HSTORES: Table = &[
 ];
 
 /// A `cidr` is accepted in place of an `inet`.
-const ADDRESSES: Table = &[
+const ADDRESSES: FunctionTable = &[
     ("host(inet) text", |row| Ok(address(row, 0)?.host().into())),
     ("family(inet) int", |row| Ok(i64::from(address(row, 0)?.family()).into())),
     ("masklen(inet) int", |row| Ok(i64::from(address(row, 0)?.mask_bits()).into())),
@@ -100,7 +100,7 @@ const ADDRESSES: Table = &[
     ("operator&&(inet, inet) bool", |row| Ok(nesting(row)?.is_some().into())),
 ];
 
-const VECTORS: Table = &[
+const VECTORS: FunctionTable = &[
     ("operator<->(vector, vector) float8; l2_distance(vector, vector) float8", |row| {
         Ok(vector(row, 0)?.l2_distance(&vector(row, 1)?)?.into())
     }),

@@ -14,7 +14,7 @@ use datafusion::arrow::array::{Array, ArrayRef, BooleanArray, StringBuilder};
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::{JSON_NESTING_MAX, Json, JsonKey, JsonText};
 
-use crate::overloads::{Answer, Batch, Datum, Kernels, RESULT_BYTES_MAX, Row, Table, Type};
+use crate::overloads::{Answer, Batch, Datum, FunctionTable, Kernels, RESULT_BYTES_MAX, Row, Type};
 use crate::patterns::{Recent, cached};
 use crate::work_limit::check_interruption;
 pub(super) use build::check_keys;
@@ -23,7 +23,7 @@ pub(super) use order::key as order_key;
 /// A kernel cannot be interrupted, so it leaves a longer path to the body of its function.
 const KERNEL_STEPS_MAX: usize = 8;
 
-pub(super) const TABLES: [Table; 4] = [TABLE, build::TABLE, edit::TABLE, path::TABLE];
+pub(super) const TABLES: [FunctionTable; 4] = [TABLE, build::TABLE, edit::TABLE, path::TABLE];
 
 const FIELD: &str = "jsonb_get(jsonb, text) jsonb; jsonb_get_text(jsonb, text) text; \
     json_get(json, text) json; json_get_text(json, text) text";
@@ -33,7 +33,7 @@ const AT_PATH: &str = "jsonb_get_path(jsonb, text[]) jsonb; jsonb_get_path_text(
     json_extract_path(json, text...) json; json_extract_path_text(json, text...) text; \
     jsonb_subscript(jsonb, text) jsonb";
 
-const TABLE: Table = &[
+const TABLE: FunctionTable = &[
     ("jsonb_in(text) jsonb", |row| stored(&parse(row.text(0))?)),
     ("json_in(text) json", |row| parse(row.text(0)).map(|_| row.text(0).into())),
     (FIELD, |row| get(row, |value| value.field(&JsonKey::new(row.text(1))))),

@@ -29,7 +29,7 @@ use crate::{captured_types, external, json, strings, time, to_char, to_char_numb
 use batch::Kernel;
 pub(super) use batch::{Batch, Kernels, map_values};
 use row::Body;
-pub(super) use row::{Answer, Datum, Row, Table};
+pub(super) use row::{Answer, Datum, FunctionTable, Row};
 pub use types::Type;
 
 /// The maximum output of one call for a batch of rows. Arrow's offsets have 31 bits.

@@ -4,14 +4,14 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_value::take;
 
 use crate::bytea_of_text;
-use crate::overloads::{Answer, Row, Table};
+use crate::overloads::{Answer, FunctionTable, Row};
 use crate::text::{quote_ident, quote_literal};
 use crate::work_limit::check_growth;
 
 /// The maximum length of one result of `format`.
 const FORMATTED_BYTES_MAX: usize = 1 << 26;
 
-pub(super) const TABLE: Table = &[
+pub(super) const TABLE: FunctionTable = &[
     ("format(text, any?...) text; variadic_format(text, any[]?) text", formatted),
     // For a comparison with `char(n)`.
     ("rtrim_items(text[]) text[]", |row| {

@@ -20,15 +20,15 @@ use daybook_value::{TimeError, Zone, date_of_text, interval_of_text, time_of_tex
 pub(super) use arithmetic::interval_between;
 
 use crate::Function;
-use crate::overloads::{Answer, Batch, Datum, Kernels, Row, Table};
+use crate::overloads::{Answer, Batch, Datum, FunctionTable, Kernels, Row};
 
 /// 2000-01-01. PostgreSQL rounds the distance of a timestamp from this time.
 const ORIGIN_MICROS: i64 = 946_684_800 * SECOND_MICROS;
 
-pub(super) const TABLES: [Table; 4] = [CASTS, CONSTRUCTORS, arithmetic::TABLE, fields::TABLE];
+pub(super) const TABLES: [FunctionTable; 4] = [CASTS, CONSTRUCTORS, arithmetic::TABLE, fields::TABLE];
 pub(super) const KERNELS: [Kernels; 3] = [CAST_KERNELS, arithmetic::KERNELS, fields::KERNELS];
 
-const CASTS: Table = &[
+const CASTS: FunctionTable = &[
     ("date(text) date", |row| input(row, date_of_text)),
     ("time(text) time", |row| input(row, time_of_text)),
     ("timestamp(text) timestamp", |row| input(row, |text| timestamp_of_text(text, None))),
@@ -83,7 +83,7 @@ const CAST_KERNELS: Kernels = &[
     }),
 ];
 
-const CONSTRUCTORS: Table = &[
+const CONSTRUCTORS: FunctionTable = &[
     ("make_date(year int, month int, day int) date", |row| date(made_date(row)?)),
     ("make_time(hour int, min int, sec float8) time", |row| Ok(made_time(row, 0)?.into())),
     ("make_timestamp(year int, month int, mday int, hour int, min int, sec float8) timestamp", |row| {

@@ -7,11 +7,11 @@ use daybook_value::calendar::{
     iso_week, iso_weekday, ordinal_period,
 };
 
-use crate::overloads::{Answer, Datum, Row, Table};
+use crate::overloads::{Answer, Datum, FunctionTable, Row};
 use crate::patterns::{Piece, Recent, TIME_KEYWORDS, cached, ordinal_suffix, pieces, roman};
 use crate::time::{Span, finite};
 
-pub(super) const TABLE: Table = &[
+pub(super) const TABLE: FunctionTable = &[
     ("to_char(timestamptz, text) text", |row| of_timestamp(row, Some(row.zone))),
     ("to_char(timestamp, text) text", |row| of_timestamp(row, None)),
     ("to_char(interval, text) text", |row| write(row.text(1), &|keyword| interval_part(keyword, Span::of(row, 0)))),

@@ -3,14 +3,14 @@
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::{Json, Numeric, Rounding, take};
 
-use crate::overloads::{Answer, Datum, Row, Table};
+use crate::overloads::{Answer, Datum, FunctionTable, Row};
 use crate::patterns::{Case, Piece, Recent, cached, ordinal_suffix, pieces, roman};
 
 const KEYWORDS: &str = ", . 0 9 B C D EEEE FM G L MI PL PR RN SG SP S TH V";
 /// Limits the digits of a result.
 const PATTERN_BYTES_MAX: usize = 1000;
 
-pub(super) const TABLE: Table = &[
+pub(super) const TABLE: FunctionTable = &[
     ("to_char(numeric, text) text", of_decimal),
     ("to_char(float8, text) text", |row| of_float(row, f64::DIGITS)),
     ("to_char(real, text) text", |row| of_float(row, f32::DIGITS)),

@@ -9,13 +9,13 @@ use daybook_value::calendar::{
 };
 use daybook_value::{Zone, take};
 
-use crate::overloads::{Answer, Row, Table};
+use crate::overloads::{Answer, FunctionTable, Row};
 use crate::patterns::{Piece, Recent, TIME_KEYWORDS, cached, pieces};
 use crate::time::{date, midnight, timestamp};
 
 const ROMAN_MONTHS: [&str; 12] = ["i", "ii", "iii", "iv", "v", "vi", "vii", "viii", "ix", "x", "xi", "xii"];
 
-pub(super) const TABLE: Table = &[
+pub(super) const TABLE: FunctionTable = &[
     ("to_date_by_pattern(text, text) date", |row| date(parsed(row)?.0)),
     ("to_timestamp_by_pattern(text, text) timestamptz", |row| {
         let (days, micros, zone) = parsed(row)?;

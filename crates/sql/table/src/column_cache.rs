@@ -40,7 +40,7 @@ pub use options::CacheOptions;
 pub use scan::{ChunkScan, Part};
 pub use set::{CachedRelation, ChunkSet, SetIdentity};
 pub use statistics::statistics;
-pub use worker::Progress;
+pub use worker::WorkStatus;
 pub use writer::{ChunkWriter, NewChunk};
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Turns the rows that SQL statements write into records, and commits them (decisions 85 and 86).
 //!
-//! A [`Table`] converts values and encodes rows. [`Writes`] keeps the records of one transaction outside the log, finds
+//! A [`WritableTable`] converts values and encodes rows. [`Writes`] keeps the records of one transaction outside the log, finds
 //! rows among the [`StoredKeys`], and commits. This module plans no queries and checks no rights.
 //!
 //! Where to look:
@@ -46,7 +46,7 @@ pub use removals::OwnChanges;
 pub use replace_rows::RowReplacement;
 pub use reservation::Reservation;
 pub use stored_keys::{StoredKeys, TABLE_IS_BEHIND, keys_of_rows};
-pub use table::{Encoded, Table};
+pub use table::{Encoded, WritableTable};
 pub use temporary::{TemporaryRows, TemporarySavepoint};
 pub use unique::{ExistingValues, UniqueKey};
 pub use writes::{FindStored, Found, ROW_BYTES_MAX, Savepoint, Writes};

@@ -4,9 +4,9 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_value::{Json, write_json_string};
 
 use super::parse;
-use crate::overloads::{Answer, Row, Table, Type};
+use crate::overloads::{Answer, FunctionTable, Row, Type};
 
-pub(super) const TABLE: Table = &[
+pub(super) const TABLE: FunctionTable = &[
     ("to_json(asjson) json; to_jsonb(asjson) jsonb", |row| built(row, row.text(0).to_owned())),
     ("array_to_json(value asjson, pretty bool = false) json", |row| in_lines(row, '[')),
     ("row_to_json(value asjson, pretty bool = false) json", |row| in_lines(row, '{')),

@@ -7,9 +7,9 @@ use daybook_value::Json;
 
 use super::build::joined;
 use super::{is_scalar, mismatch, parse};
-use crate::overloads::{Answer, Row, Table};
+use crate::overloads::{Answer, FunctionTable, Row};
 
-pub(super) const TABLE: Table = &[
+pub(super) const TABLE: FunctionTable = &[
     ("jsonb_concat(jsonb, jsonb) jsonb", |row| Ok(parse(row.text(0))?.and(parse(row.text(1))?).into())),
     ("jsonb_delete(jsonb, text) jsonb; jsonb_delete(jsonb, text[]) jsonb", |row| {
         let mut value = parse(row.text(0))?;

@@ -14,17 +14,17 @@ use daybook_value::{Json, Numeric, Rounding};
 
 use super::{is_scalar, order, parse};
 use crate::error::from_external;
-use crate::overloads::{Answer, Datum, Row, Table};
+use crate::overloads::{Answer, Datum, FunctionTable, Row};
 use crate::patterns::{Recent, cached};
 use crate::work_limit::check_interruption;
-use syntax::{Condition, LAST_LEVEL, Path, Step, Test, Value};
+use syntax::{Condition, LAST_LEVEL, Path, PathStep, Test, Value};
 
 /// The work for one value, in steps and copied bytes. Nested filters can need exponential time.
 const WORK_MAX: usize = 1 << 26;
 const STEP_WORK: usize = 8;
 const NUMBER_DIGITS_MAX: usize = 1000;
 
-pub(super) const TABLE: Table = &[
+pub(super) const TABLE: FunctionTable = &[
     ("jsonb_path_exists(target jsonb, path text, vars jsonb = {}, silent bool = false) bool", |row| {
         Ok(run(row, &mut |scope, value| scope.exists(value))?.into())
     }),
@@ -128,7 +128,8 @@ impl Scope<'_> {
             Value::Condition(condition) => emit(&self.holds(condition)?.map_or(Json::Null, Json::Bool)),
             Value::Step(input, step) => {
                 let scope = Self { skips_missing: self.skips_missing || descends(input), ..self };
-                let unwraps = matches!(**step, Step::Key(_) | Step::AllKeys | Step::Filter(_) | Step::Numeric(_));
+                let unwraps =
+                    matches!(**step, PathStep::Key(_) | PathStep::AllKeys | PathStep::Filter(_) | PathStep::Numeric(_));
                 self.items(input, &mut |item| {
                     self.elements(item, unwraps).iter().try_for_each(|item| scope.step(step, item, emit))
                 })
@@ -164,7 +165,7 @@ impl Scope<'_> {
         if self.skips_missing { Ok(()) } else { Err(Stop::Mismatch(sqlstate, message)) }
     }
 
-    fn step(self, step: &Step, item: &Json<'_>, emit: Emit<'_>) -> Flow {
+    fn step(self, step: &PathStep, item: &Json<'_>, emit: Emit<'_>) -> Flow {
         self.spend(0)?;
         let array = if let Json::Array(items) = item {
             Some(&items[..])
@@ -172,27 +173,27 @@ impl Scope<'_> {
             self.is_lax.then_some(std::slice::from_ref(item))
         };
         match (step, array) {
-            (Step::Key(key), _) => item
+            (PathStep::Key(key), _) => item
                 .field(key)
                 .map_or_else(|| self.missing(sqlstate::SQL_JSON_MEMBER_NOT_FOUND, "a key does not exist"), emit),
-            (Step::AllKeys, _) => match item {
+            (PathStep::AllKeys, _) => match item {
                 Json::Object(fields) => fields.iter().try_for_each(|(_, value)| emit(value)),
                 _ => self.missing(sqlstate::SQL_JSON_OBJECT_NOT_FOUND, ".* needs an object"),
             },
-            (Step::Levels(first, last), _) => self.descend(item, *first, *last, emit),
-            (Step::Filter(condition), _) => {
+            (PathStep::Levels(first, last), _) => self.descend(item, *first, *last, emit),
+            (PathStep::Filter(condition), _) => {
                 if (Scope { current: item, ..self }).holds(condition)? == Some(true) {
                     emit(item)
                 } else {
                     Ok(())
                 }
             }
-            (Step::Type, _) => emit(&Json::String(item.kind().into())),
-            (Step::Numeric(method), _) => emit(&Json::Number(numeric(method, item)?.to_string().into())),
+            (PathStep::Type, _) => emit(&Json::String(item.kind().into())),
+            (PathStep::Numeric(method), _) => emit(&Json::Number(numeric(method, item)?.to_string().into())),
             (_, None) => self.missing(sqlstate::SQL_JSON_ARRAY_NOT_FOUND, "an array is expected"),
-            (Step::Size, Some(items)) => emit(&Json::Number(items.len().to_string().into())),
-            (Step::AllElements, Some(items)) => items.iter().try_for_each(emit),
-            (Step::Elements(ranges), Some(items)) => ranges.iter().try_for_each(|(from, to)| {
+            (PathStep::Size, Some(items)) => emit(&Json::Number(items.len().to_string().into())),
+            (PathStep::AllElements, Some(items)) => items.iter().try_for_each(emit),
+            (PathStep::Elements(ranges), Some(items)) => ranges.iter().try_for_each(|(from, to)| {
                 let scope = Self { last: items.len() as i64 - 1, ..self };
                 let from = scope.index(from)?;
                 let to = to.as_ref().map_or(Ok(from), |to| scope.index(to))?;
@@ -327,7 +328,7 @@ fn error(sqlstate: &'static str, message: &str) -> Stop {
 }
 
 fn descends(value: &Value) -> bool {
-    matches!(value, Value::Step(input, step) if matches!(**step, Step::Levels(..)) || descends(input))
+    matches!(value, Value::Step(input, step) if matches!(**step, PathStep::Levels(..)) || descends(input))
 }
 
 fn string<'a>(item: &'a Json<'_>) -> Option<&'a str> {

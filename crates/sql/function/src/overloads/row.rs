@@ -20,7 +20,7 @@ use super::Type;
 pub(crate) type Answer<T = Datum> = std::result::Result<T, SqlError>;
 pub(crate) type Body = fn(&Row<'_>) -> Answer;
 /// Signatures with their bodies. Several signatures of one body are separated by `;`.
-pub(crate) type Table = &'static [(&'static str, Body)];
+pub(crate) type FunctionTable = &'static [(&'static str, Body)];
 
 pub(super) struct Column {
     cells: Cells,

@@ -9,14 +9,14 @@ use daybook_value::Zone;
 use daybook_value::calendar::{DATES, DAY_MICROS, TIMESTAMPS, civil, days_of_month, days_since_1970};
 
 use super::{Span, all_moved, date, finite, interval, micros_of, midnight, moved, out_of_range, timestamp};
-use crate::overloads::{Answer, Batch, Datum, Kernels, Row, Table, map_values};
+use crate::overloads::{Answer, Batch, Datum, FunctionTable, Kernels, Row, map_values};
 
 /// A series is built in memory.
 const SERIES_ROWS_MAX: usize = 10_000_000;
 /// About 100,000 years. DataFusion treats the bound of a frame as absent if it is after the year 262142.
 const RANGE_KEY_DAYS_MAX: i64 = 36_500_000;
 
-pub(super) const TABLE: Table = &[
+pub(super) const TABLE: FunctionTable = &[
     ("operator+(interval, interval) interval", |row| sum(Span::of(row, 0), Span::of(row, 1))),
     ("operator+(date, int) date", |row| days_later(row.int(0), row.int(1))),
     ("operator+(int, date) date", |row| days_later(row.int(1), row.int(0))),

@@ -14,7 +14,7 @@ use daybook_value::calendar::{
 use daybook_value::{Cells, Zone};
 
 use super::{Span, all_moved, finite, midnight, moved, zone};
-use crate::overloads::{Answer, Batch, Datum, Kernels, Row, Table, map_values};
+use crate::overloads::{Answer, Batch, Datum, FunctionTable, Kernels, Row, map_values};
 
 const DATE_PART: &str = "date_part(text, timestamptz) float8; date_part(text, timestamp) float8; \
     date_part(text, date) float8; date_part(text, time) float8; date_part(text, interval) float8";
@@ -26,7 +26,7 @@ const EXTRACT: &str = "extract(text, timestamptz) decimal0; extract(text, timest
     extract6(text, timestamptz) decimal6; extract6(text, timestamp) decimal6; \
     extract6(text, date) decimal0; extract6(text, time) decimal6; extract6(text, interval) decimal6";
 
-pub(super) const TABLE: Table = &[
+pub(super) const TABLE: FunctionTable = &[
     (DATE_PART, date_part),
     (EXTRACT, extract),
     ("date_trunc(text, timestamptz) timestamptz; date_trunc(text, timestamp) timestamp", |row| {

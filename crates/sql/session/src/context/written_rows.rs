@@ -13,7 +13,7 @@ use datafusion::datasource::memory::MemorySourceConfig;
 use datafusion::logical_expr::Expr;
 use datafusion::physical_plan::ExecutionPlan;
 use daybook_query::SqlError;
-use daybook_table::write::Table;
+use daybook_table::write::WritableTable;
 use daybook_table::{UnfitColumn, unfit_error};
 
 use crate::context::read_at::ReadAt;
@@ -21,7 +21,7 @@ use crate::context::read_at::ReadAt;
 /// `existing`, `proposed` and `defaults` are relations in the internal schema of a write.
 #[derive(Debug)]
 pub(crate) struct WrittenRows {
-    pub table: Arc<Table>,
+    pub table: Arc<WritableTable>,
     pub existing: RecordBatch,
     /// The columns in which `existing` can have placeholders.
     pub unfit_columns: Vec<usize>,
@@ -54,7 +54,7 @@ pub(crate) fn is_blind_target(at: &ReadAt, name: &str) -> bool {
 
 /// Fails if any of the `unfit` columns `is_read`.
 pub(crate) fn refuse_unfit_columns(
-    table: &Table,
+    table: &WritableTable,
     unfit: &[usize],
     is_read: impl Fn(usize) -> bool,
 ) -> Result<(), SqlError> {
@@ -79,7 +79,7 @@ fn rows(at: &ReadAt, name: &str) -> Option<RecordBatch> {
 }
 
 impl Scope {
-    pub fn open(at: &Arc<ReadAt>, table: &Arc<Table>) -> Self {
+    pub fn open(at: &Arc<ReadAt>, table: &Arc<WritableTable>) -> Self {
         let empty = RecordBatch::new_empty(Arc::clone(table.relation.schema()));
         *at.written.lock() = Some(WrittenRows {
             table: Arc::clone(table),

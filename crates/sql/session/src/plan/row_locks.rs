@@ -8,7 +8,7 @@ use daybook_handle::DefinitionKind;
 use daybook_query::{KeyedQuery, LockableTable, LockedTable, Names, QueryContext, SqlError, take_row_locks};
 use daybook_sql_catalog::has_row_security;
 use daybook_statement::{Kind, QueryStatement};
-use daybook_table::write::Table;
+use daybook_table::write::WritableTable;
 use daybook_text::is_temporary;
 
 use crate::plan::names::SessionNames;
@@ -20,7 +20,7 @@ pub(crate) struct LockingQueries {
     pub outer: LockingQuery,
     pub inner: Vec<LockingQuery>,
     /// The locked tables, by name.
-    pub tables: BTreeMap<String, Arc<Table>>,
+    pub tables: BTreeMap<String, Arc<WritableTable>>,
 }
 
 /// A query whose last columns are the keys of the `locked` tables.
@@ -68,7 +68,7 @@ fn lockable_table(
     names: &SessionNames,
     schema: Option<&str>,
     name: &str,
-) -> Result<Option<(LockableTable, Table)>, SqlError> {
+) -> Result<Option<(LockableTable, WritableTable)>, SqlError> {
     // This checks the right to read it, so the errors below reveal nothing.
     let stored = names.search_path().resolve(schema, name);
     if names.relation(schema, name)?.is_none() {
@@ -98,7 +98,7 @@ fn lockable_table(
         return Err(refused("shares its topic with a table that has another KEY FORMAT", "drop that table"));
     }
 
-    let table = Table::new(definition, &names.shared.shard)?;
+    let table = WritableTable::new(definition, &names.shared.shard)?;
     let key = table.key.iter().map(|at| (*at, definition.columns[*at].name.clone())).collect();
     Ok(Some((LockableTable { name: item.name.clone(), key, has_policies: has_row_security(item) }, table)))
 }

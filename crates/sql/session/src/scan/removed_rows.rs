@@ -17,7 +17,7 @@ use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use daybook_query::SqlError;
 use daybook_sql_catalog::{UNCOMMITTED, conversion_of};
-use daybook_table::write::{OwnChanges, Table, in_background};
+use daybook_table::write::{OwnChanges, WritableTable, in_background};
 use daybook_table::{Envelope, Relation, TableDefinition, Uncommitted};
 use daybook_types::Lsn;
 use futures::TryStreamExt;
@@ -27,7 +27,7 @@ use crate::scan::relations::TopicScan;
 /// The committed rows without those that the transaction has removed, and then the rows that it has added.
 #[derive(Debug)]
 struct ChangedRows {
-    table: Arc<Table>,
+    table: Arc<WritableTable>,
     committed: Arc<dyn ExecutionPlan>,
     uncommitted: Arc<dyn Uncommitted>,
 }
@@ -60,7 +60,7 @@ impl TopicScan {
             true => Arc::new(EmptyExec::new(Arc::clone(self.relation.schema()))),
             false => scan.scan_rows(state, None, None, filters, None).await?,
         };
-        let table = Arc::new(Table::new(definition, &self.shard).map_err(external)?);
+        let table = Arc::new(WritableTable::new(definition, &self.shard).map_err(external)?);
         let rows = Arc::new(ChangedRows { table, committed, uncommitted: Arc::clone(uncommitted) });
         let schema = Arc::clone(self.relation.schema());
         Ok(Some(Arc::new(StreamingTableExec::try_new(schema, vec![rows], projection, [], false, None)?)))

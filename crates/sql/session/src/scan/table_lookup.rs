@@ -11,7 +11,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 use daybook_handle::Cut;
 use daybook_query::SqlError;
 use daybook_table::write::{
-    Destination, FindStored, Found, StoredKeys, TABLE_IS_BEHIND, Table, Writes, assign, in_background,
+    Destination, FindStored, Found, StoredKeys, TABLE_IS_BEHIND, WritableTable, Writes, assign, in_background,
 };
 use daybook_table::{Column, Relation, TableDefinition};
 use daybook_text::sqlstate;
@@ -31,7 +31,7 @@ const WAITS_MAX: usize = 5;
 
 #[derive(Clone, Debug)]
 pub(crate) struct TableLookup {
-    pub table: Arc<Table>,
+    pub table: Arc<WritableTable>,
     /// `None` if the transaction has created the table, or if it is suspended.
     stored: Option<TableHandle>,
     shared: Arc<EngineContext>,
@@ -47,12 +47,18 @@ impl TableLookup {
         at: &Arc<ReadAt>,
     ) -> Option<Self> {
         let Relation::Table { definition, .. } = relation else { return None };
-        let table =
-            Arc::new(Table::new(Some(definition).filter(|table| table.replaces_by_key())?, &shared.shard).ok()?);
+        let table = Arc::new(
+            WritableTable::new(Some(definition).filter(|table| table.replaces_by_key())?, &shared.shard).ok()?,
+        );
         Some(Self::new(table, stored, shared, at))
     }
 
-    pub fn new(table: Arc<Table>, stored: Option<TableHandle>, shared: &Arc<EngineContext>, at: &Arc<ReadAt>) -> Self {
+    pub fn new(
+        table: Arc<WritableTable>,
+        stored: Option<TableHandle>,
+        shared: &Arc<EngineContext>,
+        at: &Arc<ReadAt>,
+    ) -> Self {
         Self { table, stored, shared: Arc::clone(shared), at: Arc::clone(at) }
     }
 
@@ -92,7 +98,7 @@ impl TableLookup {
     async fn read<T: Send + 'static>(
         &self,
         snapshot: Cut,
-        read: impl Fn(&Writes, &Table, FindStored<'_>) -> Result<T, SqlError> + Send + Sync + 'static,
+        read: impl Fn(&Writes, &WritableTable, FindStored<'_>) -> Result<T, SqlError> + Send + Sync + 'static,
     ) -> Result<T, SqlError> {
         let read = Arc::new(read);
         let snapshot = Arc::new(snapshot);

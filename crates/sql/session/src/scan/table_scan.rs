@@ -18,7 +18,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_handle::Cut;
 use daybook_query::SqlError;
-use daybook_table::write::{KeySet, Table};
+use daybook_table::write::{KeySet, WritableTable};
 use daybook_table::{RelationTable, TableDefinition, Uncommitted};
 use daybook_text::sqlstate;
 use daybook_view::{ScanParts, SnapshotError, TableHandle};
@@ -40,7 +40,7 @@ enum StoredRows {
 
 /// What the transaction has written to the table.
 struct OwnRows {
-    table: Arc<Table>,
+    table: Arc<WritableTable>,
     keys: KeySet,
     rows: Arc<dyn ExecutionPlan>,
 }
@@ -204,7 +204,7 @@ impl TopicScan {
     async fn own_rows(
         &self,
         state: &dyn Session,
-        table: &Arc<Table>,
+        table: &Arc<WritableTable>,
         uncommitted: &Arc<dyn Uncommitted>,
     ) -> Result<OwnRows> {
         let definition = &table.definition;

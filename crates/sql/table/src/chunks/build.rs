@@ -14,7 +14,7 @@ use daybook_handle::{Cut, PartitionCut, StoredForm};
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs};
 
 use super::{Covered, LogChunk, ScannedRange, TopicChunks, count, divide, offsets_min, rewrites_in, stable_end};
-use crate::column_cache::{CacheError, ChunkWriter, Progress};
+use crate::column_cache::{CacheError, ChunkWriter, WorkStatus};
 use crate::decode::Decoded;
 use crate::scan_report::RecordCounts;
 
@@ -56,13 +56,13 @@ impl ChunkBuilder {
     }
 
     /// Writes at most one chunk.
-    pub fn step(&mut self) -> Result<Progress, CacheError> {
+    pub fn step(&mut self) -> Result<WorkStatus, CacheError> {
         let chunks = &self.chunks;
         let round = self.round.get_or_insert_with(|| Round::begin(chunks));
         while let Some(&partition) = round.left.last() {
             let has_written = round.work_on(chunks, partition);
             if matches!(has_written, Ok(true)) {
-                return Ok(Progress::More);
+                return Ok(WorkStatus::More);
             }
 
             let relation = &chunks.set.identity().relation;
@@ -72,7 +72,7 @@ impl ChunkBuilder {
         }
 
         let has_postponed = self.round.take().is_some_and(|round| round.has_postponed);
-        Ok(if has_postponed { Progress::After(Self::INTERVAL) } else { Progress::Done })
+        Ok(if has_postponed { WorkStatus::After(Self::INTERVAL) } else { WorkStatus::Done })
     }
 }
 

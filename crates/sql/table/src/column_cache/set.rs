@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use crate::column_cache::cache::CacheInner;
 use crate::column_cache::files::{Files, Size};
 use crate::column_cache::summary::Membership;
-use crate::column_cache::{CacheError, CacheOptions, Chunk, ChunkWriter, NewChunk, Progress};
+use crate::column_cache::{CacheError, CacheOptions, Chunk, ChunkWriter, NewChunk, WorkStatus};
 
 /// How long requests are ignored after the rows could not be read, and after other failures.
 const SOURCE_PAUSE: Duration = Duration::from_secs(5);
@@ -105,15 +105,15 @@ impl ChunkSet {
         self.note_scan_at(Instant::now());
     }
 
-    /// Has the background thread call `work` until it returns [`Progress::Done`] or fails. One call should write about
+    /// Has the background thread call `work` until it returns [`WorkStatus::Done`] or fails. One call should write about
     /// one chunk, because all sets take turns. A set has one work at a time: a request replaces the earlier one after
     /// the current call. Requests are ignored for some time after a failure, such as a full cache.
     ///
     /// With `is_immediate` the caller does the work, so request before calling [`Self::chunks`], and hold no lock.
-    pub fn request(&self, mut work: impl FnMut(&ChunkSet) -> Result<Progress, CacheError> + Send + 'static) {
+    pub fn request(&self, mut work: impl FnMut(&ChunkSet) -> Result<WorkStatus, CacheError> + Send + 'static) {
         if self.0.options.is_immediate {
             let _working = self.0.immediate_work.lock();
-            while !self.is_deleted() && matches!(work(self), Ok(Progress::More | Progress::Urgent)) {}
+            while !self.is_deleted() && matches!(work(self), Ok(WorkStatus::More | WorkStatus::Urgent)) {}
         } else if self.accepts_work()
             && let Some(cache) = self.0.cache.upgrade()
         {

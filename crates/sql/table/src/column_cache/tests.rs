@@ -330,10 +330,10 @@ fn the_background_thread_continues_after_work_that_panics() {
         let next = set.chunks().len() as i64;
         add(set, next..next + 1)?;
         if next < 2 {
-            return Ok(Progress::More);
+            return Ok(WorkStatus::More);
         }
         done.send(()).unwrap();
-        Ok(Progress::Done)
+        Ok(WorkStatus::Done)
     });
     ended.recv().unwrap();
     assert_eq!(set.chunks().len(), 3);

@@ -20,11 +20,11 @@ const NICE_INCREMENT: i32 = 10;
 /// Decoding a nested value is recursive.
 const STACK_BYTES: usize = 64 << 20;
 
-type Work = Box<dyn FnMut(&ChunkSet) -> Result<Progress, CacheError> + Send>;
+type Work = Box<dyn FnMut(&ChunkSet) -> Result<WorkStatus, CacheError> + Send>;
 
 /// Whether the work of a [`crate::column_cache::ChunkSet::request`] must be called again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub enum WorkStatus {
     More,
     /// Like `More`, with only a short pause on a busy machine.
     Urgent,
@@ -121,15 +121,15 @@ impl Worker {
         let Some(mut job) = self.take_due() else { return false };
         let pacing = pacing.get_or_insert_with(Pacing::begin);
 
-        let call = || if job.set.accepts_work() { (job.work)(&job.set) } else { Ok(Progress::Done) };
+        let call = || if job.set.accepts_work() { (job.work)(&job.set) } else { Ok(WorkStatus::Done) };
         let pause = match catch_unwind(AssertUnwindSafe(call)) {
-            Ok(Ok(Progress::More)) => Some(Duration::ZERO),
-            Ok(Ok(Progress::Urgent)) => {
+            Ok(Ok(WorkStatus::More)) => Some(Duration::ZERO),
+            Ok(Ok(WorkStatus::Urgent)) => {
                 pacing.shorten();
                 Some(Duration::ZERO)
             }
-            Ok(Ok(Progress::After(pause))) => Some(pause),
-            Ok(Ok(Progress::Done)) => None,
+            Ok(Ok(WorkStatus::After(pause))) => Some(pause),
+            Ok(Ok(WorkStatus::Done)) => None,
             Ok(Err(error)) => {
                 job.set.note_failure(&error);
                 None

@@ -21,7 +21,7 @@ use daybook_types::{Offset, Term, TimestampMs, TransactionalId};
 use tempfile::TempDir;
 
 use super::log::{Log, table};
-use crate::column_cache::{CacheOptions, CachedRelation, ColumnCache, Progress};
+use crate::column_cache::{CacheOptions, CachedRelation, ColumnCache, WorkStatus};
 use crate::{ChunkBuilder, Relation, RelationTable, ScanReport, ScannedRanges, TopicChunks};
 
 const TABLE: &str = "CREATE TABLE t (n BIGINT, o BIGINT FROM OFFSET, at BIGINT FROM TIMESTAMP) FROM TOPIC t";
@@ -199,10 +199,11 @@ fn the_records_after_a_full_chunk_wait_for_the_next_round() {
     append(&mut log, 0..19);
 
     let mut builder = ChunkBuilder::new(cached.chunks(&log));
-    let mut round = || std::iter::repeat_with(|| builder.step().unwrap()).find(|progress| *progress != Progress::More);
-    assert_eq!(round(), Some(Progress::After(ChunkBuilder::INTERVAL)));
+    let mut round =
+        || std::iter::repeat_with(|| builder.step().unwrap()).find(|progress| *progress != WorkStatus::More);
+    assert_eq!(round(), Some(WorkStatus::After(ChunkBuilder::INTERVAL)));
     assert_eq!(cached.sizes(&log), [8, 8]);
-    assert_eq!(round(), Some(Progress::Done));
+    assert_eq!(round(), Some(WorkStatus::Done));
     assert_eq!(cached.sizes(&log), [3, 8, 8]);
 }
 

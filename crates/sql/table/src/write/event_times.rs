@@ -13,19 +13,19 @@ use daybook_handle::WatermarkId;
 use daybook_text::{SqlError, sqlstate};
 
 use crate::write::error::{RowError, internal};
-use crate::write::{Table, Writes};
+use crate::write::{WritableTable, Writes};
 
 /// The earliest event time of the rows that a transaction has inserted into a table so far.
 #[derive(Debug)]
 pub(crate) struct EarliestTime {
     watermark: WatermarkId,
-    table: Arc<Table>,
+    table: Arc<WritableTable>,
     time_us: i64,
 }
 
 impl Writes {
     /// Fails if one of the new `rows` of `table` is late. Otherwise makes the commit fail if one is late by then.
-    pub fn require_timely(&mut self, table: &Arc<Table>, rows: &RecordBatch) -> Result<(), RowError> {
+    pub fn require_timely(&mut self, table: &Arc<WritableTable>, rows: &RecordBatch) -> Result<(), RowError> {
         let Some(column) = table.definition.watermark.map(|watermark| watermark.column) else { return Ok(()) };
         let topic = self.open(table)?.topic.id;
         let Some(watermark) = table.definition.watermark_id(topic) else { return Ok(()) };

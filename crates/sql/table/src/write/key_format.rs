@@ -17,7 +17,7 @@ use crate::reader::payload_of;
 use crate::subject::{Part, codec_of, schema_of};
 use crate::write::error::{conflict, internal};
 use crate::write::key_map::KeyMap;
-use crate::write::{KeyHash, Table};
+use crate::write::{KeyHash, WritableTable};
 use crate::{Column, ColumnOrigin, KeyDecoder, PrimaryKeyFormat, Relation, TableDefinition};
 
 /// Converts the JSON of a key into its format.
@@ -39,8 +39,8 @@ pub(crate) struct WrittenIdentities {
 }
 
 impl KeyEncoder {
-    pub fn new(table: &Table, format: &Format) -> Result<Self, SqlError> {
-        let Table { definition, shard, key, .. } = table;
+    pub fn new(table: &WritableTable, format: &Format) -> Result<Self, SqlError> {
+        let WritableTable { definition, shard, key, .. } = table;
         let codec = match format {
             Format::Registry(format) => {
                 let subject = definition.subject_of(Part::Key);
@@ -68,7 +68,7 @@ impl KeyEncoder {
     }
 }
 
-impl Table {
+impl WritableTable {
     /// Fails if one of `keys` would change another row than that with these `values`. A schema can round a value, and the
     /// text `{"id":"a"}` is a spelling of the key `a`.
     pub(super) fn verify_keys(&self, keys: &[Bytes], values: &[ArrayRef]) -> Result<(), SqlError> {
@@ -91,7 +91,7 @@ impl Table {
 }
 
 impl WrittenIdentities {
-    pub fn add(&mut self, table: &Table, keys: impl Iterator<Item = Bytes>) -> Result<(), SqlError> {
+    pub fn add(&mut self, table: &WritableTable, keys: impl Iterator<Item = Bytes>) -> Result<(), SqlError> {
         let definition = &table.definition;
         if !definition.replaces_by_key() || definition.has_verbatim_keys() {
             return Ok(());
@@ -152,7 +152,7 @@ fn respelled_keys(
         return Ok(Vec::new());
     }
 
-    let table = Table::new(definition, shard)?;
+    let table = WritableTable::new(definition, shard)?;
     let values = KeyDecoder::new(definition, shard)?.primary_keys(records, partition).map_err(internal)?;
     let of_column = |column: &usize| values.get(primary_key.iter().position(|at| at == column)?).cloned();
     Ok(table.keys(&Vec::from_iter(table.key.iter().filter_map(of_column)))?.hashes)

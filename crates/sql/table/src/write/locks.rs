@@ -12,7 +12,7 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_types::TopicId;
 
 use crate::write::writes::{Start, TopicWrites, check_writable, topic_of};
-use crate::write::{KeyHash, Table, Writes};
+use crate::write::{KeyHash, WritableTable, Writes};
 
 /// The entry of the commit has four bytes for each row.
 const LOCKED_ROWS_MAX: usize = 1_000_000;
@@ -21,7 +21,7 @@ const LOCKED_ROWS_MAX: usize = 1_000_000;
 #[derive(Debug)]
 pub(crate) struct Lock {
     topic: Arc<Topic>,
-    table: Arc<Table>,
+    table: Arc<WritableTable>,
     keys: Vec<Bytes>,
     is_exclusive: bool,
     /// The number of rows in this lock and in all earlier ones of the transaction.
@@ -38,7 +38,12 @@ pub(crate) struct LockedKeys {
 
 impl Writes {
     /// Locks rows of `table`. `key` has one array for each column of the table's key, without NULL.
-    pub fn lock_rows(&mut self, table: &Arc<Table>, key: &[ArrayRef], is_exclusive: bool) -> Result<(), SqlError> {
+    pub fn lock_rows(
+        &mut self,
+        table: &Arc<WritableTable>,
+        key: &[ArrayRef],
+        is_exclusive: bool,
+    ) -> Result<(), SqlError> {
         // No other transaction can see a table that this one has created.
         if self.stored_topic(table)?.is_none() {
             return Ok(());
@@ -59,7 +64,7 @@ impl Writes {
     }
 
     /// Locks a key of `topic` exclusively. It need not have a record.
-    pub(crate) fn lock_key(&mut self, topic: Arc<Topic>, table: &Arc<Table>, key: Bytes) {
+    pub(crate) fn lock_key(&mut self, topic: Arc<Topic>, table: &Arc<WritableTable>, key: Bytes) {
         let total_rows = self.locks.last().map_or(0, |last| last.total_rows) + 1;
         self.locks.push(Lock { topic, table: Arc::clone(table), keys: vec![key], is_exclusive: true, total_rows });
     }

@@ -14,21 +14,21 @@ use daybook_types::{Offset, TimestampMs};
 
 use crate::write::error::{RowError, check_interruption, conflict, internal};
 use crate::write::key_map::KeyMap;
-use crate::write::{Encoded, KeyHash, Table, Writes};
+use crate::write::{Encoded, KeyHash, WritableTable, Writes};
 use crate::{UNCOMMITTED_OFFSET, Uncommitted, is_removal};
 
 /// What the commit compares with the removals of other transactions. A rollback to a savepoint leaves it as it is.
 #[derive(Debug, Default)]
 pub(crate) struct RemovedRows {
     /// The versions of the table whose rows `hashes` has.
-    tables: Vec<Arc<Table>>,
+    tables: Vec<Arc<WritableTable>>,
     pub hashes: KeyMap<()>,
 }
 
 /// Applies the records of a transaction to the committed rows of a table.
 #[derive(Debug)]
 pub struct OwnChanges {
-    table: Arc<Table>,
+    table: Arc<WritableTable>,
     records: Arc<dyn Uncommitted>,
     /// For each removed row, how many equal rows must still be omitted.
     removed: HashMap<KeyHash, usize>,
@@ -36,10 +36,10 @@ pub struct OwnChanges {
 }
 
 impl Writes {
-    /// Appends `records`, which [`Table::removals`] has made from `rows`.
+    /// Appends `records`, which [`WritableTable::removals`] has made from `rows`.
     pub fn remove(
         &mut self,
-        table: &Arc<Table>,
+        table: &Arc<WritableTable>,
         (rows, records): (&RecordBatch, &Encoded),
         time: TimestampMs,
     ) -> Result<(), RowError> {
@@ -73,7 +73,7 @@ impl RemovedRows {
 
 impl OwnChanges {
     /// Reads all `records` once. Blocks.
-    pub fn read(table: Arc<Table>, records: Arc<dyn Uncommitted>) -> Result<Self, SqlError> {
+    pub fn read(table: Arc<WritableTable>, records: Arc<dyn Uncommitted>) -> Result<Self, SqlError> {
         let mut removed = HashMap::new();
         for batch in (0..).map_while(|number| records.batch(number)) {
             check_interruption()?;
@@ -111,7 +111,7 @@ impl OwnChanges {
 }
 
 /// The rows that `records` remove, or else those that they add.
-fn rows_of(table: &Table, records: &[Record], are_removed: bool) -> Result<RecordBatch, SqlError> {
+fn rows_of(table: &WritableTable, records: &[Record], are_removed: bool) -> Result<RecordBatch, SqlError> {
     let wanted = records.iter().filter(|record| is_removal(record) == are_removed);
     let added = |(record, at): (&Record, i64)| Record { offset: Offset(at), headers: Vec::new(), ..record.clone() };
     let records = Vec::from_iter(wanted.zip(UNCOMMITTED_OFFSET.0..).map(added));

@@ -21,7 +21,7 @@ use daybook_types::{Lsn, TimestampMs, TopicId};
 
 use crate::write::error::{check_interruption, unreadable};
 use crate::write::writes::topic_of;
-use crate::write::{Encoded, Table, Writes};
+use crate::write::{Encoded, WritableTable, Writes};
 use crate::{Envelope, RecordEncoder, TableDefinition, Uncommitted};
 
 /// Each replacement locks this key, which no row has.
@@ -33,7 +33,7 @@ const TOMBSTONES_PER_STEP: usize = 8192;
 #[derive(Debug)]
 pub struct RowReplacement {
     /// Encodes the values. It has no key, because the keys are made here.
-    table: Arc<Table>,
+    table: Arc<WritableTable>,
     /// `None` if the transaction has created the topic.
     stored: Option<TopicId>,
     own_records: Option<Arc<dyn Uncommitted>>,
@@ -62,7 +62,8 @@ impl RowReplacement {
         time: TimestampMs,
     ) -> Result<Self, SqlError> {
         assert!(table.replaces_by_key() && table.primary_key.is_empty(), "only the keys of records identify the rows");
-        let table = Arc::new(Table::new(&TableDefinition { envelope: Envelope::Append, ..table.clone() }, shard)?);
+        let table =
+            Arc::new(WritableTable::new(&TableDefinition { envelope: Envelope::Append, ..table.clone() }, shard)?);
 
         let stored = writes.stored_topic(&table)?;
         if stored.is_some() {
@@ -82,7 +83,7 @@ impl RowReplacement {
     }
 
     /// The table whose columns the new rows must have.
-    pub fn table(&self) -> &Table {
+    pub fn table(&self) -> &WritableTable {
         &self.table
     }
 

@@ -11,7 +11,7 @@ use daybook_handle::{Cut, PartitionCut, ShardClient};
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{Offset, PartitionId, PartitionIndex, TopicId};
 
-use crate::write::Table;
+use crate::write::WritableTable;
 use crate::write::error::{check_interruption, conflict, unreadable};
 use crate::{FoundKeys, KeyVersion, KeysOfRows, LastRecords, TableDefinition};
 
@@ -34,7 +34,7 @@ impl StoredKeys {
     /// Without one, this reads the whole topic. Fails with SQLSTATE 40001 if a key is known to have changed since
     /// `snapshot`. Blocks.
     pub fn at(
-        table: &Arc<Table>,
+        table: &Arc<WritableTable>,
         topic: TopicId,
         snapshot: &Cut,
         keys: &[Bytes],
@@ -65,16 +65,16 @@ impl StoredKeys {
 
 /// Computes the keys that SQL gives to the records of rows. `None` if SQL writes no keys to the table.
 pub fn keys_of_rows(definition: &TableDefinition, shard: &ShardClient) -> Option<KeysOfRows> {
-    let table = Table::new(definition, shard).ok().filter(|_| definition.replaces_by_key())?;
+    let table = WritableTable::new(definition, shard).ok().filter(|_| definition.replaces_by_key())?;
     Some(keys_of(Arc::new(table)))
 }
 
-fn keys_of(table: Arc<Table>) -> KeysOfRows {
+fn keys_of(table: Arc<WritableTable>) -> KeysOfRows {
     Box::new(move |rows: &RecordBatch| Some(table.deletions(rows).ok()?.keys()))
 }
 
 fn with_unapplied(
-    table: &Arc<Table>,
+    table: &Arc<WritableTable>,
     topic: TopicId,
     keys: &[Bytes],
     stored: Option<FoundKeys>,

@@ -36,7 +36,7 @@ const SHOWN_BYTES_MAX: usize = 64;
 
 /// A table whose rows can be turned into records.
 #[derive(Debug)]
-pub struct Table {
+pub struct WritableTable {
     pub definition: TableDefinition,
     pub relation: Arc<Relation>,
     pub(crate) shard: ShardClient,
@@ -69,7 +69,7 @@ struct Pieces {
     ranges: Vec<Range<usize>>,
 }
 
-impl Table {
+impl WritableTable {
     pub fn new(definition: &TableDefinition, shard: &ShardClient) -> Result<Self, SqlError> {
         let columns = &definition.columns;
         let in_key: Vec<_> =

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use crate::UNCOMMITTED_OFFSET;
 use crate::write::error::conflict;
 use crate::write::key_map::KeyMap;
-use crate::write::{Encoded, KeyHash, Table, Writes};
+use crate::write::{Encoded, KeyHash, WritableTable, Writes};
 
 /// The indexed values of a unique index.
 pub trait UniqueKey: Debug + Send + Sync {
@@ -42,7 +42,7 @@ pub(crate) struct UniqueValues {
 
 #[derive(Debug)]
 struct TrackedIndex {
-    table: Arc<Table>,
+    table: Arc<WritableTable>,
     key: Arc<dyn UniqueKey>,
     /// Set if the transaction creates the index. The commit adds the rows that were written since the snapshot.
     existing: Option<Mutex<ExistingValues>>,
@@ -53,7 +53,7 @@ impl Writes {
     /// record that the transaction has not written claims nothing.
     pub fn claim(
         &mut self,
-        table: &Arc<Table>,
+        table: &Arc<WritableTable>,
         key: Arc<dyn UniqueKey>,
         values: &[Option<KeyHash>],
         records: &Encoded,
@@ -91,7 +91,7 @@ impl Writes {
     /// a value.
     pub fn require_unique(
         &mut self,
-        table: &Arc<Table>,
+        table: &Arc<WritableTable>,
         key: Arc<dyn UniqueKey>,
         existing: ExistingValues,
     ) -> Result<(), SqlError> {

@@ -21,7 +21,7 @@ use crate::write::key_map::KeyMap;
 use crate::write::locks::{Lock, LockedKeys};
 use crate::write::removals::RemovedRows;
 use crate::write::unique::UniqueValues;
-use crate::write::{Destination, Encoded, KeyHash, KeySet, Reads, StoredKeys, Table};
+use crate::write::{Destination, Encoded, KeyHash, KeySet, Reads, StoredKeys, WritableTable};
 use crate::{RelationError, UNCOMMITTED_OFFSET, Uncommitted};
 
 /// A lookup by key reads a whole batch.
@@ -128,7 +128,7 @@ impl Writes {
     }
 
     /// Removes all rows of a table without a key. If `has_snapshot`, the commit fails rather than remove later rows.
-    pub fn truncate(&mut self, table: &Table, has_snapshot: bool) -> Result<(), SqlError> {
+    pub fn truncate(&mut self, table: &WritableTable, has_snapshot: bool) -> Result<(), SqlError> {
         let before = self.open(table)?;
         let topic = Arc::clone(&before.topic);
         let is_new = before.start == Start::Created;
@@ -151,7 +151,7 @@ impl Writes {
     /// Appends the given `rows` of `records`. `destinations` is empty, or comes from [`Self::destinations`] for these rows.
     pub fn push(
         &mut self,
-        table: &Table,
+        table: &WritableTable,
         records: &Encoded,
         rows: &[usize],
         destinations: Vec<Option<Destination>>,
@@ -207,7 +207,7 @@ impl Writes {
     /// the topic or must require it unchanged, because these keys are not compared with those of other writers.
     pub(crate) fn push_with_keys(
         &mut self,
-        table: &Table,
+        table: &WritableTable,
         records: &Encoded,
         rows: &[usize],
         time: TimestampMs,
@@ -229,7 +229,7 @@ impl Writes {
     /// Finds where the records of `keys` must go to replace the stored ones. `now` is the time of the transaction. Blocks.
     pub fn destinations(
         &self,
-        table: &Table,
+        table: &WritableTable,
         stored: FindStored<'_>,
         keys: &[Bytes],
         now: TimestampMs,
@@ -242,7 +242,7 @@ impl Writes {
     }
 
     /// Looks up keys, with the changes of this transaction. Blocks.
-    pub fn find(&self, table: &Table, stored: FindStored<'_>, keys: &[Bytes]) -> Result<Found, SqlError> {
+    pub fn find(&self, table: &WritableTable, stored: FindStored<'_>, keys: &[Bytes]) -> Result<Found, SqlError> {
         let writes = self.of_topic(&table.definition.topic);
         let mut by_batch = BTreeMap::<_, Vec<_>>::new();
         let mut others = Vec::new();
@@ -319,7 +319,7 @@ impl Writes {
     }
 
     /// The topic with the stored rows of `table`. `None` if this transaction has created or truncated it.
-    pub fn stored_topic(&self, table: &Table) -> Result<Option<TopicId>, SqlError> {
+    pub fn stored_topic(&self, table: &WritableTable) -> Result<Option<TopicId>, SqlError> {
         match self.of_topic(&table.definition.topic) {
             Some(writes) => Ok((writes.start == Start::Existing).then_some(writes.topic.id)),
             None => Ok(Some(topic_of(table)?.id)),
@@ -330,7 +330,7 @@ impl Writes {
         self.topics.iter().rfind(|writes| writes.topic.name.as_str() == name)
     }
 
-    pub(crate) fn open(&mut self, table: &Table) -> Result<&mut TopicWrites, SqlError> {
+    pub(crate) fn open(&mut self, table: &WritableTable) -> Result<&mut TopicWrites, SqlError> {
         let known = self.topics.iter().rposition(|writes| writes.topic.name.as_str() == table.definition.topic);
         let at = known.unwrap_or(self.topics.len());
         if known.is_none() {
@@ -409,7 +409,7 @@ impl Found {
         if self.exists.contains(&false) { Err(conflict()) } else { Ok(self.records) }
     }
 
-    fn decode(table: &Table, keys: usize, found: Vec<(usize, Record)>) -> Result<Self, SqlError> {
+    fn decode(table: &WritableTable, keys: usize, found: Vec<(usize, Record)>) -> Result<Self, SqlError> {
         let numbered = |(number, record)| Record { offset: Offset(UNCOMMITTED_OFFSET.0 + number as i64), ..record };
         let records: Vec<_> = found.into_iter().map(numbered).collect();
         let mut exists = vec![false; keys];
@@ -478,7 +478,7 @@ fn check_size(buffer: &Buffer) -> Result<(), SqlError> {
     Ok(())
 }
 
-pub(crate) fn check_writable(topic: &Topic, table: &Table) -> Result<(), SqlError> {
+pub(crate) fn check_writable(topic: &Topic, table: &WritableTable) -> Result<(), SqlError> {
     let cause = match &topic.settings {
         settings if settings.mirror_of.is_some() => "is a read-only mirror until ALTER SOURCE … PROMOTE",
         settings if settings.internal => "is internal",
@@ -489,7 +489,7 @@ pub(crate) fn check_writable(topic: &Topic, table: &Table) -> Result<(), SqlErro
     Err(SqlError::unsupported(format!("SQL cannot write to topic \"{}\", which {cause}", table.definition.topic)))
 }
 
-pub(crate) fn topic_of(table: &Table) -> Result<Arc<Topic>, SqlError> {
+pub(crate) fn topic_of(table: &WritableTable) -> Result<Arc<Topic>, SqlError> {
     let topic = &table.definition.topic;
     let missing =
         || SqlError::new(sqlstate::UNDEFINED_TABLE, RelationError::UnknownTopic { topic: topic.clone() }.to_string());

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::Bytes;
-use daybook_table::column_cache::{CachedRelation, ChunkSet, Progress, SetIdentity};
+use daybook_table::column_cache::{CachedRelation, ChunkSet, SetIdentity, WorkStatus};
 
 use super::RelationChunks;
 use super::range_chunks::ChunksById;
@@ -79,7 +79,7 @@ impl RelationChunks {
         let shared = Arc::downgrade(shared);
         set.request(move |set| match chunks.upgrade().zip(shared.upgrade()) {
             Some((chunks, shared)) => chunks.work(&shared, set),
-            None => Ok(Progress::Done),
+            None => Ok(WorkStatus::Done),
         });
     }
 

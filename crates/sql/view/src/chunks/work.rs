@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use datafusion::arrow::array::{Int32Array, RecordBatch};
-use daybook_table::column_cache::{CacheError, Chunk, ChunkSet, ChunkWriter, Progress};
+use daybook_table::column_cache::{CacheError, Chunk, ChunkSet, ChunkWriter, WorkStatus};
 use daybook_types::Lsn;
 use hashbrown::HashSet;
 
@@ -40,10 +40,10 @@ struct BaseStart {
 
 impl RelationChunks {
     /// Deletes the chunks that no range uses, and does the most urgent task.
-    pub(super) fn work(&self, shared: &SharedView, set: &ChunkSet) -> Result<Progress, CacheError> {
+    pub(super) fn work(&self, shared: &SharedView, set: &ChunkSet) -> Result<WorkStatus, CacheError> {
         let _working = self.working.lock();
         if !self.is_open_in(shared) {
-            return Ok(Progress::Done);
+            return Ok(WorkStatus::Done);
         }
 
         let mut ranges = self.ranges.lock();
@@ -66,12 +66,12 @@ impl RelationChunks {
         delete_others(set, &used)?;
 
         let Some((task, index, chunks)) = next else {
-            return Ok(if load == LoadState::Running { Progress::After(STEP_PAUSE) } else { Progress::Done });
+            return Ok(if load == LoadState::Running { WorkStatus::After(STEP_PAUSE) } else { WorkStatus::Done });
         };
         let progress = match (task, &chunks) {
             (Task::WriteBase | Task::WriteLoaded, _) => self.write_base(shared, set, index, task),
-            (Task::WritePatch, Some(chunks)) => self.write_patch(shared, set, index, chunks).map(|()| Progress::More),
-            (Task::WritePatch | Task::Forget, _) => Ok(Progress::More),
+            (Task::WritePatch, Some(chunks)) => self.write_patch(shared, set, index, chunks).map(|()| WorkStatus::More),
+            (Task::WritePatch | Task::Forget, _) => Ok(WorkStatus::More),
         };
 
         // Without room for new chunks, the old ones are still exact.
@@ -81,8 +81,8 @@ impl RelationChunks {
         }
 
         // While a load is applied, the machine is busy. With the usual pauses, its chunks would be minutes late.
-        let is_urgent = load != LoadState::None && matches!(progress, Ok(Progress::More));
-        if is_urgent { Ok(Progress::Urgent) } else { progress }
+        let is_urgent = load != LoadState::None && matches!(progress, Ok(WorkStatus::More));
+        if is_urgent { Ok(WorkStatus::Urgent) } else { progress }
     }
 
     /// Writes the rows of a range from the store. If they are too many for one chunk, the range is divided.
@@ -92,9 +92,9 @@ impl RelationChunks {
         set: &ChunkSet,
         index: usize,
         task: Task,
-    ) -> Result<Progress, CacheError> {
+    ) -> Result<WorkStatus, CacheError> {
         let mut writer = set.writer()?;
-        let Some(start) = self.begin_base(shared, index) else { return Ok(Progress::After(STEP_PAUSE)) };
+        let Some(start) = self.begin_base(shared, index) else { return Ok(WorkStatus::After(STEP_PAUSE)) };
 
         // Equal parts leave no rest that is too small for a chunk.
         let equal_rows = start.rows.div_ceil(start.rows.div_ceil(set.chunk_rows()).max(1));
@@ -103,7 +103,7 @@ impl RelationChunks {
         self.ranges.lock().all[index].is_scanned = false;
         if writer.rows() == 0 {
             self.ranges.lock().forget(index);
-            return Ok(Progress::More);
+            return Ok(WorkStatus::More);
         }
 
         let time = shared.key.as_deref().and_then(|key| time_column(self.codec.schema(), key, &writer));
@@ -123,7 +123,7 @@ impl RelationChunks {
         }
         drop(ranges);
         self.note_new_chunk(shared);
-        Ok(Progress::More)
+        Ok(WorkStatus::More)
     }
 
     /// `None` if the rows cannot be read now.

@@ -37,12 +37,12 @@ pub(super) enum Value {
     Last,
     Variable(String),
     Literal(Json<'static>),
-    Step(Box<Value>, Box<Step>),
+    Step(Box<Value>, Box<PathStep>),
     Arithmetic(Box<Value>, char, Box<Value>),
     Condition(Box<Condition>),
 }
 
-pub(super) enum Step {
+pub(super) enum PathStep {
     Key(String),
     AllKeys,
     AllElements,
@@ -144,7 +144,7 @@ impl Parser<'_> {
     fn operand(&mut self) -> Option<Value> {
         self.count()?;
         if let Some(sign) = ["+", "-"].into_iter().find(|sign| self.accept(sign)) {
-            return Some(Value::Step(plain(self.operand()?)?.into(), Step::Numeric(sign).into()));
+            return Some(Value::Step(plain(self.operand()?)?.into(), PathStep::Numeric(sign).into()));
         }
         if self.accept("exists") {
             return Some(Value::Condition(Condition::Exists(plain(self.parenthesized()?)?).into()));
@@ -159,7 +159,7 @@ impl Parser<'_> {
                 self.filters += 1;
                 let filter = condition(self.parenthesized()?)?;
                 self.filters -= 1;
-                Step::Filter(*filter)
+                PathStep::Filter(*filter)
             } else {
                 return Some(value);
             };
@@ -193,28 +193,28 @@ impl Parser<'_> {
         self.or().filter(|_| self.accept(")"))
     }
 
-    fn member(&mut self) -> Option<Step> {
+    fn member(&mut self) -> Option<PathStep> {
         if self.accept("**") {
             if !self.accept("{") {
-                return Some(Step::Levels(0, LAST_LEVEL));
+                return Some(PathStep::Levels(0, LAST_LEVEL));
             }
             let first = self.level()?;
             let last = if self.accept("to") { self.level()? } else { first };
-            return self.expect("}").map(|()| Step::Levels(first, last));
+            return self.expect("}").map(|()| PathStep::Levels(first, last));
         }
         if self.accept("*") {
-            return Some(Step::AllKeys);
+            return Some(PathStep::AllKeys);
         }
         let name = (!self.rest.starts_with(|c: char| c.is_ascii_digit())).then(|| self.name())??;
         if !self.accept("(") {
-            return Some(Step::Key(name));
+            return Some(PathStep::Key(name));
         }
         let method = match &*name {
-            "type" => Step::Type,
-            "size" => Step::Size,
+            "type" => PathStep::Type,
+            "size" => PathStep::Size,
             "keyvalue" => return self.refuse("keyvalue()"),
             "datetime" => return self.refuse("datetime()"),
-            _ => Step::Numeric(["abs", "floor", "ceiling", "double"].into_iter().find(|known| *known == name)?),
+            _ => PathStep::Numeric(["abs", "floor", "ceiling", "double"].into_iter().find(|known| *known == name)?),
         };
         self.expect(")").map(|()| method)
     }
@@ -223,9 +223,9 @@ impl Parser<'_> {
         if self.accept("last") { Some(LAST_LEVEL) } else { take(&mut self.rest, is_name).parse().ok() }
     }
 
-    fn elements(&mut self) -> Option<Step> {
+    fn elements(&mut self) -> Option<PathStep> {
         if self.accept("*") {
-            return self.expect("]").map(|()| Step::AllElements);
+            return self.expect("]").map(|()| PathStep::AllElements);
         }
         self.subscripts += 1;
         let mut ranges = Vec::new();
@@ -233,7 +233,7 @@ impl Parser<'_> {
             ranges.push((plain(self.sum()?)?, if self.accept("to") { Some(plain(self.sum()?)?) } else { None }));
         }
         self.subscripts -= 1;
-        self.expect("]").map(|()| Step::Elements(ranges))
+        self.expect("]").map(|()| PathStep::Elements(ranges))
     }
 
     /// The flags are those of XQuery.

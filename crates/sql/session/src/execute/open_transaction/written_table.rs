@@ -6,7 +6,7 @@ use daybook_command::DefinitionId;
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, IndexPart};
 use daybook_table::TableDefinition;
-use daybook_table::write::Table;
+use daybook_table::write::WritableTable;
 
 use crate::execute::write::unique_claims::unique_indexes;
 
@@ -15,7 +15,7 @@ use crate::execute::write::unique_claims::unique_indexes;
 pub(crate) struct WrittenTable {
     pub id: DefinitionId,
     /// `None` if the rows were written through another table over its topic.
-    pub table: Option<Arc<Table>>,
+    pub table: Option<Arc<WritableTable>>,
     /// The parts of each unique index, with the names of `table`.
     pub unique: Vec<Vec<IndexPart>>,
     /// Whether rows were removed. Without a key, all columns identify them.

@@ -12,7 +12,7 @@ use daybook_query::{SqlError, to_sql_error};
 use daybook_sql_catalog::{CatalogItem, IndexKind, SqlCatalog};
 use daybook_statement::TableAction;
 use daybook_statement::write::TableName;
-use daybook_table::write::Table;
+use daybook_table::write::WritableTable;
 use daybook_table::{TableDefinition, TypeChange, without_schema_ids};
 use daybook_text::{is_temporary, sqlstate};
 use futures::TryStreamExt;
@@ -141,7 +141,7 @@ async fn rename_column(session: &mut SessionState, item: &CatalogItem, column: &
         let message = format!("column \"{to}\" of relation \"{}\" already exists", table.name);
         return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
     }
-    if let Ok(writable) = Table::new(table, &session.shared.shard) {
+    if let Ok(writable) = WritableTable::new(table, &session.shared.shard) {
         writable.check_renamable(at)?;
     }
     store_table(session, &item.create_table()?.with_column_name(at, to)?, false).await

@@ -2,11 +2,11 @@
 
 use daybook_query::SqlError;
 use daybook_table::TableDefinition;
-use daybook_table::write::Table;
+use daybook_table::write::WritableTable;
 use daybook_text::sqlstate;
 
 /// Fails unless rows can be removed from `table`, which has no key.
-pub(super) fn check_removable(table: &Table) -> Result<(), SqlError> {
+pub(super) fn check_removable(table: &WritableTable) -> Result<(), SqlError> {
     let definition = &table.definition;
     let obstacle = if definition.has_removals() {
         None

@@ -14,7 +14,7 @@ use daybook_command::DefinitionKind;
 use daybook_connector_statements::sink::SinkInput;
 use daybook_query::{SqlError, check_interruption, to_sql_error};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
-use daybook_table::write::Table;
+use daybook_table::write::WritableTable;
 use daybook_table::{Column, Envelope, Relation, RelationTable, TableDefinition};
 use daybook_text::{is_temporary, sqlstate, written_name};
 use daybook_types::{TimestampMs, TopicId};
@@ -48,7 +48,7 @@ pub(super) async fn allow_removals(
     if table.is_keyed() {
         return Ok(());
     }
-    check_removable(&Table::new(table, &session.shared.shard)?)?;
+    check_removable(&WritableTable::new(table, &session.shared.shard)?)?;
 
     if let Some((reader, hint)) = reader_of_rows(&session.privileges, &session.definitions(), table) {
         return Err(append_only(table, &format!("{reader} depends on that")).with_hint(hint));

@@ -13,7 +13,7 @@ use daybook_query::{SqlError, apply_scope, build, parse_expression, to_sql_error
 use daybook_sql_catalog::CatalogItem;
 use daybook_statement::QueryStatement;
 use daybook_statement::write::Value;
-use daybook_table::write::{Table, assign};
+use daybook_table::write::{WritableTable, assign};
 use daybook_table::{Format, TableDefinition};
 use daybook_text::sqlstate;
 use daybook_value::Zone;
@@ -50,7 +50,7 @@ pub(super) async fn with_missing_value(
         )
         .with_hint("omit the DEFAULT, and use coalesce in a view"));
     }
-    Ok(format!("{definition} {}", Table::missing_clause(&table, column, value, &session.shared.shard)?))
+    Ok(format!("{definition} {}", WritableTable::missing_clause(&table, column, value, &session.shared.shard)?))
 }
 
 /// Producers or a schema can have given records the field of the last column of `item`, which is new. If that field is

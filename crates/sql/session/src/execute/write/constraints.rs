@@ -10,7 +10,7 @@ use daybook_query::SqlError;
 use daybook_record::Record;
 use daybook_sql_catalog::{CatalogItem, UNCOMMITTED};
 use daybook_table::TableDefinition;
-use daybook_table::write::{Encoded, RowError, Table};
+use daybook_table::write::{Encoded, RowError, WritableTable};
 use daybook_text::sqlstate;
 use daybook_types::TimestampMs;
 
@@ -70,7 +70,11 @@ fn note_table(transaction: &mut Transaction, item: &CatalogItem, written: Writte
     }
 }
 
-pub(super) async fn check_rows(session: &mut SessionState, table: &Table, rows: &RecordBatch) -> Result<(), RowError> {
+pub(super) async fn check_rows(
+    session: &mut SessionState,
+    table: &WritableTable,
+    rows: &RecordBatch,
+) -> Result<(), RowError> {
     let Some(checks) = session.shared.checks.of(&table.definition)? else { return Ok(()) };
     let Some((row, constraint)) = checks.first_violation(rows).await? else { return Ok(()) };
 
@@ -84,7 +88,7 @@ pub(super) async fn check_rows(session: &mut SessionState, table: &Table, rows: 
 /// In a topic that validates constraints, a second table must not be a way around those of the first.
 pub(super) async fn check_for_other_tables(
     session: &mut SessionState,
-    table: &Table,
+    table: &WritableTable,
     records: &Encoded,
     rows: &[usize],
     timestamp: TimestampMs,
@@ -111,7 +115,7 @@ pub(super) async fn check_for_other_tables(
 /// The next `count` values of the identity column with the index `at`.
 pub(super) async fn identity_values(
     session: &mut SessionState,
-    table: &Table,
+    table: &WritableTable,
     at: usize,
     count: usize,
 ) -> Result<ArrayRef, SqlError> {

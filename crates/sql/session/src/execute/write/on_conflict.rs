@@ -7,7 +7,7 @@ use datafusion::sql::sqlparser::ast::{Expr, Ident, SelectItem, SetExpr};
 use daybook_query::{SqlError, parse_expression, select_from_rows, visit_expressions};
 use daybook_sql_catalog::IndexPart;
 use daybook_statement::write::{ConflictAction, OnConflict};
-use daybook_table::write::{Encoded, Found, KeySet, RowError, Table};
+use daybook_table::write::{Encoded, Found, KeySet, RowError, WritableTable};
 use daybook_text::sqlstate;
 use daybook_view::IndexKey;
 
@@ -24,7 +24,7 @@ pub(crate) enum Arbiter {
 }
 
 impl Arbiter {
-    pub fn of(conflict: &OnConflict, table: &Table, unique: &[UniqueIndex]) -> Result<Self, SqlError> {
+    pub fn of(conflict: &OnConflict, table: &WritableTable, unique: &[UniqueIndex]) -> Result<Self, SqlError> {
         let definition = &table.definition;
         let found = match (&conflict.parts, &conflict.constraint) {
             (None, None) => Some(Self::Any),
@@ -55,7 +55,7 @@ impl Arbiter {
     }
 
     /// The values that a new row shares with the existing one, as expressions over the relation `alias`.
-    pub fn values(self, table: &Table, unique: &[UniqueIndex], alias: &str) -> Result<Vec<Expr>, SqlError> {
+    pub fn values(self, table: &WritableTable, unique: &[UniqueIndex], alias: &str) -> Result<Vec<Expr>, SqlError> {
         let definition = &table.definition;
         let parts = match self {
             Self::Index(at) => unique[at].definition.parts.clone(),

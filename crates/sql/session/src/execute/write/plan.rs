@@ -13,7 +13,7 @@ use daybook_statement::write::{
     ConflictAction, Form, InsertSource, Modification, OnConflict, Overriding, Value, Write, WriteAction,
 };
 use daybook_statement::{Kind, QueryStatement, ShapedQuery};
-use daybook_table::write::Table;
+use daybook_table::write::WritableTable;
 use daybook_table::{Column, Generation};
 use daybook_text::{PUBLIC, Scope as NameScope, sqlstate};
 use daybook_value::NUMERIC;
@@ -31,7 +31,7 @@ const ROW_NUMBER: &str = "pg_row";
 
 #[derive(Debug)]
 pub(crate) struct WritePlan {
-    pub table: Arc<Table>,
+    pub table: Arc<WritableTable>,
     pub(super) tag: RowsTag,
     /// The columns that the source of an insert has, in its order. `None` for the first ones of the table.
     pub(super) columns: Option<Vec<usize>>,
@@ -95,7 +95,7 @@ pub(crate) enum ColumnDefault {
 }
 
 struct Planner<'a> {
-    table: &'a Table,
+    table: &'a WritableTable,
     unique: &'a [UniqueIndex],
     arbiter: Arbiter,
     write: &'a Write,
@@ -104,7 +104,7 @@ struct Planner<'a> {
 
 impl WritePlan {
     pub fn new(
-        table: Arc<Table>,
+        table: Arc<WritableTable>,
         unique: Vec<UniqueIndex>,
         write: &Write,
         is_restricted: bool,
@@ -407,7 +407,11 @@ fn item(value: Expr, at: usize) -> SelectItem {
 }
 
 /// The columns of the table that take the values of a source with `count` columns.
-pub(super) fn inserted_columns(table: &Table, named: Option<&[usize]>, count: usize) -> Result<Vec<usize>, SqlError> {
+pub(super) fn inserted_columns(
+    table: &WritableTable,
+    named: Option<&[usize]>,
+    count: usize,
+) -> Result<Vec<usize>, SqlError> {
     let columns = named.map_or_else(|| (0..count.min(table.definition.columns.len())).collect(), <[usize]>::to_vec);
     match columns.len().cmp(&count) {
         std::cmp::Ordering::Less => Err(SqlError::syntax("INSERT has more expressions than target columns")),

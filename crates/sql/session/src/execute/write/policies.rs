@@ -3,7 +3,7 @@
 use datafusion::arrow::array::RecordBatch;
 use daybook_query::{SqlError, to_sql_error};
 use daybook_sql_catalog::SqlCatalog;
-use daybook_table::write::Table;
+use daybook_table::write::WritableTable;
 use daybook_text::sqlstate;
 use futures::TryStreamExt;
 
@@ -16,7 +16,7 @@ use crate::execute::query::planned_rows;
 use crate::execute::session_state::SessionState;
 
 /// Whether policies restrict the rows that the user reads and writes in `table`.
-pub(super) fn is_restricted_in(privileges: &Privileges, definitions: &SqlCatalog, table: &Table) -> bool {
+pub(super) fn is_restricted_in(privileges: &Privileges, definitions: &SqlCatalog, table: &WritableTable) -> bool {
     definitions.get(&table.definition.name).is_some_and(|found| is_restricted(&privileges.identity, found))
 }
 
@@ -24,7 +24,7 @@ pub(super) fn is_restricted_in(privileges: &Privileges, definitions: &SqlCatalog
 pub(super) fn refuse_restricted_truncate(
     privileges: &Privileges,
     definitions: &SqlCatalog,
-    table: &Table,
+    table: &WritableTable,
 ) -> Result<(), SqlError> {
     if !is_restricted_in(privileges, definitions, table) {
         return Ok(());

@@ -6,7 +6,7 @@ use daybook_auth::{Operation, Privilege, Resource};
 use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_statement::write::TableName;
-use daybook_table::write::Table;
+use daybook_table::write::WritableTable;
 use daybook_text::sqlstate;
 
 use crate::authorize::privileges::Privileges;
@@ -19,8 +19,8 @@ use crate::execute::session_state::SessionState;
 pub(super) fn target_table(
     session: &SessionState,
     (schema, name): &TableName,
-    known: Option<&Arc<Table>>,
-) -> Result<Arc<Table>, SqlError> {
+    known: Option<&Arc<WritableTable>>,
+) -> Result<Arc<WritableTable>, SqlError> {
     let name = session.search_path().resolve(schema.as_deref(), name);
     let Some(found) = session.named_definition(&name).filter(|found| session.privileges.sees(found)) else {
         session.privileges.authorize(Operation::Describe, Resource::view(&name))?;
@@ -41,7 +41,7 @@ pub(super) fn target_table(
             format!("cannot change table \"{name}\", which follows a source"),
         )
         .with_hint("write to the upstream database")),
-        None => Table::new(definition, &session.shared.shard).map(Arc::new),
+        None => WritableTable::new(definition, &session.shared.shard).map(Arc::new),
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use datafusion::arrow::array::RecordBatch;
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind, indexes_of};
-use daybook_table::write::{KeyHash, RowError, Table};
+use daybook_table::write::{KeyHash, RowError, WritableTable};
 use daybook_text::sqlstate;
 use daybook_view::IndexKey;
 
@@ -35,7 +35,7 @@ pub(crate) fn unique_indexes(table: &CatalogItem) -> impl Iterator<Item = (&str,
 }
 
 impl UniqueIndex {
-    pub fn all_of(item: &CatalogItem, table: &Table) -> Result<Vec<Self>, SqlError> {
+    pub fn all_of(item: &CatalogItem, table: &WritableTable) -> Result<Vec<Self>, SqlError> {
         let planned = |(name, definition): (&str, IndexDefinition)| {
             let key = Arc::new(IndexKey::of_table(&table.definition, &definition)?);
             Ok(Self { name: name.to_owned(), definition, key })

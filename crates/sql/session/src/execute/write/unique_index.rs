@@ -9,7 +9,7 @@ use datafusion::arrow::array::RecordBatch;
 use daybook_query::{SqlError, to_sql_error};
 use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind};
 use daybook_table::UniqueConstraint;
-use daybook_table::write::{ExistingValues, Table, UniqueKey};
+use daybook_table::write::{ExistingValues, UniqueKey, WritableTable};
 use daybook_text::sqlstate;
 use daybook_view::IndexKey;
 use futures::TryStreamExt;
@@ -70,7 +70,7 @@ pub(super) async fn validate_unique(
     name: &str,
     index: &IndexDefinition,
 ) -> Result<(), SqlError> {
-    let table = Arc::new(Table::new(item.table()?, &session.shared.shard)?);
+    let table = Arc::new(WritableTable::new(item.table()?, &session.shared.shard)?);
     let schema = table.relation.schema();
     let mut existing = ExistingValues::default();
     let key = Arc::new(IndexKey::of_table(&table.definition, index)?);

@@ -10,7 +10,7 @@ use datafusion::common::ScalarValue;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, TableScan};
 use daybook_table::Relation;
-use daybook_table::write::Table;
+use daybook_table::write::WritableTable;
 use daybook_view::{TableHandle, ViewHandle};
 
 use super::{Compiler, Node, ROWS_MAX, Run, Source};
@@ -44,7 +44,7 @@ struct ReadTable {
     stored: TableHandle,
     topic: String,
     /// Set if SQL can write to it by its key.
-    writable: Option<Arc<Table>>,
+    writable: Option<Arc<WritableTable>>,
 }
 
 impl Compiler<'_> {

@@ -23,12 +23,12 @@ struct Operand {
     column: usize,
     data_type: DataType,
     /// From the column to the expression.
-    steps: Vec<Step>,
+    steps: Vec<Conversion>,
 }
 
 /// How a number follows from the one before it.
 #[derive(Clone, Copy)]
-enum Step {
+enum Conversion {
     Multiplied(i128),
     /// Rounded down.
     Divided(i128),
@@ -217,7 +217,7 @@ fn operand(expr: &Expr, schema: &Schema) -> Option<Operand> {
 }
 
 /// `None` unless the cast keeps every value, or fails for it.
-fn steps_of_cast(from: &DataType, to: &DataType) -> Option<Vec<Step>> {
+fn steps_of_cast(from: &DataType, to: &DataType) -> Option<Vec<Conversion>> {
     let scale = |data_type: &DataType| match data_type {
         DataType::Decimal128(_, scale) => Some(i16::from(*scale)),
         DataType::Int16 | DataType::Int32 | DataType::Int64 => Some(0),
@@ -227,14 +227,14 @@ fn steps_of_cast(from: &DataType, to: &DataType) -> Option<Vec<Step>> {
     match (from, to) {
         (DataType::Float32, DataType::Float64) => Some(Vec::new()),
         _ if has_same_keys(from, to) => Some(Vec::new()),
-        _ => Some(vec![Step::Multiplied(10_i128.checked_pow(u32::try_from(scale(to)? - scale(from)?).ok()?)?)]),
+        _ => Some(vec![Conversion::Multiplied(10_i128.checked_pow(u32::try_from(scale(to)? - scale(from)?).ok()?)?)]),
     }
 }
 
 /// The type of the result of one of our functions, and how it follows from the argument.
-fn steps_of_call(name: &str, argument: &DataType) -> Option<(DataType, Vec<Step>)> {
+fn steps_of_call(name: &str, argument: &DataType) -> Option<(DataType, Vec<Conversion>)> {
+    use Conversion::{Divided, Multiplied, Shifted};
     use DataType::{Date32, Timestamp};
-    use Step::{Divided, Multiplied, Shifted};
     const MICROS: TimeUnit = TimeUnit::Microsecond;
 
     Some(match (name, argument) {
@@ -260,7 +260,7 @@ fn has_same_keys(left: &DataType, right: &DataType) -> bool {
     }
 }
 
-impl Step {
+impl Conversion {
     /// A range that has all numbers whose result is in `range`. The extremes of 64 bits are the infinite times, which
     /// conversions keep.
     fn before(self, range: KeyRange) -> KeyRange {

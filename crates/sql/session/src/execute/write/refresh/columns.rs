@@ -8,7 +8,7 @@ use datafusion::arrow::datatypes::{Field, Schema};
 use daybook_query::SqlError;
 use daybook_sql_catalog::{ResultColumn, ResultTable};
 use daybook_table::Column;
-use daybook_table::write::{Table, assign, convert_exactly, type_name};
+use daybook_table::write::{WritableTable, assign, convert_exactly, type_name};
 use daybook_text::sqlstate;
 use daybook_value::{Comparison, LOCALE_KEY, Zone};
 
@@ -44,7 +44,7 @@ pub(super) fn with_comparisons(stored: &ResultTable, schema: &Schema) -> Option<
 }
 
 /// The rows of a result with the types of `table`.
-pub(super) fn stored_rows(table: &Table, result: &RecordBatch) -> Result<RecordBatch, SqlError> {
+pub(super) fn stored_rows(table: &WritableTable, result: &RecordBatch) -> Result<RecordBatch, SqlError> {
     let columns = &table.definition.columns;
     if result.num_columns() != columns.len() {
         let message = format!("the query of materialized view \"{}\" has other columns now", table.definition.name);
