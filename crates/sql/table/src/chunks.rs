@@ -1,9 +1,33 @@
-//! The chunks of a relation that only grows. Each has the rows of a range of offsets of one partition (decision 187).
+//! Decides which cached chunks can replace the records of an append-only table, or of `events()`, in a read.
+//!
+//! Decoding records costs far more than reading columns. So the column cache keeps decoded rows in Parquet files, which
+//! are called *chunks*. For a relation that only grows, a chunk has the rows of one range of offsets of one partition.
+//! A read is divided into *pieces*, each with or without a chunk:
+//!
+//! ```text
+//! offsets    0 ............ 131072 ........ 140000 .. 140100
+//! pieces     |  full chunk  |  small chunk  |  records, decoded from the log
+//! ```
+//!
+//! The cache itself knows nothing about offsets. This file keeps it correct, because the records of an offset can
+//! change after their chunk was written:
+//!
+//! | Cause | How it is noticed |
+//! |---|---|
+//! | Other columns or formats, another timeline, an erasure | The identity of the whole set of chunks changes, which deletes them. |
+//! | Compaction, a scavenge or a repair has rewritten a segment | `Covered::rewrites` differs from the present list. |
+//! | Retention has removed the first records | The read begins later, and uses only a part of the chunk. |
+//! | The log has lost its end in a power failure | `Covered::last_batch` is missing, or has another leader epoch. |
+//!
+//! `build` writes the chunks in the background. `scan/parts.rs` uses them for queries, and `rows` for views and sinks.
 //!
 //! Invariants:
-//! - Every transaction with records in a chunk had ended when it was written, so its rows do not depend on the cut.
-//! - A chunk is used only while decoding its records again would give the same rows. The identity of the set covers the
-//!   causes that affect a whole topic, and [`Covered`] those that affect some offsets.
+//!
+//! - Every transaction with records in a chunk had ended when it was written, so its rows are the same for every
+//!   reader.
+//! - A chunk is used only while decoding its records again would give the same rows.
+//!
+//! See also `docs/design/column-cache.md`.
 
 mod build;
 mod rows;
@@ -31,7 +55,8 @@ use crate::relation::Relation;
 
 /// The last column of a chunk has the offset of each row.
 const OFFSET_COLUMN: &str = "daybook offset";
-/// The smallest chunk is this part of a full one. Chunks are merged, so they can be small at first.
+/// The smallest chunk has the rows of a full one divided by this number. Chunks are merged later, so they can be small
+/// at first.
 const SMALLEST_PART: usize = 512;
 const SCANNED_RANGES_MAX: usize = 1024;
 
@@ -39,7 +64,7 @@ const SCANNED_RANGES_MAX: usize = 1024;
 #[derive(Clone, Debug)]
 pub struct TopicChunks {
     set: ChunkSet,
-    /// With the offsets.
+    /// The columns of the relation, followed by the column with the offsets.
     schema: SchemaRef,
     relation: Arc<Relation>,
     topic: TopicId,
@@ -67,13 +92,14 @@ pub(crate) struct Covered {
     pub offsets: Range<Offset>,
     pub read: u64,
     pub rejected: u64,
-    /// With the reason.
+    /// The offset of the first rejected record, and the reason.
     pub first_rejected: Option<(Offset, String)>,
     /// Whether records had been removed from these offsets. A view must count those.
     has_missed: bool,
     /// The largest timestamp of the records.
     pub latest: TimestampMs,
-    /// The rewrites that the rows reflect: offsets, generation and bytes.
+    /// The rewritten segments that overlapped `offsets` when the chunk was written, each with its offsets, generation
+    /// and size.
     rewrites: Rewrites,
     /// The last batch of the partition when the chunk was written. If a power failure has lost entries that the rows
     /// depend on, this offset is missing or has another epoch.
@@ -164,7 +190,8 @@ impl TopicChunks {
         }
     }
 
-    /// After a restart, a member can be behind its chunks. It cannot judge them until it has caught up.
+    /// Whether a chunk was written at a later LSN than `cut`. That happens after a restart, and the member cannot judge
+    /// its chunks until it has caught up.
     fn is_ahead_of(&self, cut: &Cut) -> bool {
         self.set.chunks().iter().any(|chunk| chunk.lsn() > cut.lsn)
     }

@@ -1,20 +1,53 @@
-//! The last records of each key of a table, and how its rows change with them (decision 175).
+//! Keeps the last record of each key of a table, and computes how new records change the rows.
 //!
-//! A stored table keeps this on disk. A query that replays the log, and a write that reads the records which its table has
-//! not applied yet, keep it in memory. A row is only a function of its records, so another definition or an erasure can
-//! decode it again when the log no longer has them.
+//! # The problem
 //!
-//! The records are not stored as they were written, because the row has most of their content (decision 246). Only what
-//! the row cannot reproduce is stored with the key, and the records are restored for the few callers that need them.
+//! In a table with a key, a new record replaces the row of its key. Views and indexes need that as a change: the old
+//! row with the weight -1, and the new row with the weight +1. So the table must know the present row of each key.
 //!
-//! Files:
+//! The row alone is not enough. A record can have fields that no column reads. `UPDATE` must keep them, `ADD COLUMN`
+//! can begin to read them, and an erasure must search them. By then, retention can have removed the record from the
+//! log. So the table also keeps the record, but only those parts of it that the row cannot reproduce.
+//!
+//! [`LastRecords`] has three users. A stored table (`crates/sql/view/src/table.rs`) keeps it on disk. A query that
+//! replays the topic keeps it in memory. So does a SQL write, for the records that the stored table has not applied
+//! yet.
+//!
+//! # Terms
+//!
+//! - The *key* under which records are stored here is their identity (`table/identity.rs`). Usually that is the encoded
+//!   primary key.
+//! - A *version* is the last change of a key in one partition: a record or a deletion. If a key is in several
+//!   partitions, the version with the highest LSN determines the row.
+//! - The *result* is the set of rows that queries read. The owner of a stored table keeps it, not this module.
+//! - To *pack* a record means to replace the values in it by references to the columns of its row. To *restore* or
+//!   *unpack* it is the reverse.
+//! - A *part* is a run of changes that is applied at once. A truncation can remove millions of keys, so it takes many
+//!   parts.
+//!
+//! # How a record is applied
+//!
+//! The table has the row `(7, 'Ann', 1.50)`, and the record `{"id":7,"name":"Ann","balance":2.00}` arrives.
+//!
+//! 1. [`LastRecords::decode`] decodes the batch of records into rows, and into one change for each record.
+//! 2. [`LastRecords::apply_part`] passes the changes to `LastRows`, which decides whether each is the newest of its
+//!    key. `effects` collects the keys whose records were replaced, with their old rows.
+//! 3. `replacements` returns `(7, 'Ann', 1.50)` with -1 and `(7, 'Ann', 2.00)` with +1. It packs the new record against
+//!    the new row, which leaves one byte of its value.
+//! 4. The owner applies this change to the result. At its next checkpoint, it calls [`LastRecords::commit_into`], and
+//!    stores the records and the result in one atomic batch.
+//!
+//! # Files
+//!
 //! - `effects`, `replacements`, `rows`: applying new records, and decoding them into the changes of rows.
 //! - `key_records`, `packing`, `templates`, `notation`, `shared_rows`, `key_list`: the stored form.
 //! - `reading`: the rows and the restored records of many keys.
 //! - `omitted`, `rejected`, `marked`, `duplicates`, `hashed_deletions`: what is known about invalid and deleted keys.
 //! - `erasure`, `former_keys`: removing erased keys, and finding their rows in the history.
+//! - `migration`: checking that a change of the columns leaves all rows as they are.
 //!
-//! Invariant: the sum of all returned changes is the rows of the records that are stored now.
+//! Invariant: the sum of all returned changes is the rows of the records that are stored now. See also
+//! `docs/design/tables.md`.
 
 mod duplicates;
 mod effects;
@@ -65,7 +98,7 @@ use crate::scan_report::RecordCounts;
 use crate::table::{LocatedValues, NOT_PRIMARY};
 use crate::unfit_rows::UnfitRows;
 
-/// The keys of one part of a truncation, and of one batch of rows.
+/// The most keys in one part of a truncation, and in one batch of rows.
 const PART_KEYS_MAX: usize = 8192;
 const PART_BYTES_MAX: usize = 8 * 1024 * 1024;
 
@@ -77,24 +110,27 @@ type Copied = (Vec<ZBatch>, Vec<Rejected>);
 
 /// Keeps the last records of each key of a table, and computes how new records change its rows.
 pub struct LastRecords {
-    /// It has applied at least the records that are visible at this cut. Its owner advances it.
+    /// At least the records that are visible at this cut have been applied. The owner of this value advances the cut.
     pub position: Cut,
-    /// The deletions that it has forgotten are all visible at this LSN. Its owner advances it.
+    /// All deletions that [`Self::forget`] has removed are visible at this LSN. So a transaction with an earlier
+    /// snapshot cannot conclude that a key without records had no row. The owner of this value advances the LSN.
     pub forgotten_at: Lsn,
     relation: Arc<Relation>,
     topic: TopicId,
     decoder: Decoder,
-    /// For records that were accepted before, and so are not late.
+    /// Decodes stored records again. Unlike `decoder`, it ignores the watermark, because these records were accepted
+    /// before.
     stored_decoder: Decoder,
     rows: LastRows,
     packing: Packing,
     primary_key: Option<PrimaryKeyFormat>,
     omitted: Omitted,
-    /// Only for a stored table with a primary key.
+    /// The record keys of deleted rows, for erasures. `None` unless the table is on disk and has a primary key.
     former_keys: Option<FormerKeys>,
     strays: StrayRows,
     keys_of_rows: Option<KeysOfRows>,
-    /// The changes since [`Self::take_outranked`] that have lost against another partition.
+    /// The changes since [`Self::take_outranked`] that did not replace their row, because the key has a newer version
+    /// in another partition.
     outranked: Vec<KeyedChange>,
 }
 
@@ -104,7 +140,7 @@ pub struct RecordBatchChanges {
     records: Vec<Record>,
     decoded: Decoded,
     located: Option<Box<LocatedValues>>,
-    /// Their field `row` is an index into `records`.
+    /// The changes that are not applied yet. The field `row` of each is an index into `records`.
     changes: VecDeque<KeyedChange>,
     /// The keys that the truncation at the front of `changes` has not reached.
     clearing: Option<Keys>,
@@ -131,7 +167,8 @@ pub struct FoundKeys {
     pub forgotten_at: Lsn,
     /// A record whose key is not the one that SQL gives to its row.
     pub misplaced: Option<(PartitionIndex, Offset)>,
-    /// Their records are restored, so they depend on no definition.
+    /// The versions of each requested key. The records are unpacked, so they can be read with any definition of the
+    /// table.
     keys: Vec<KeyVersions>,
 }
 
@@ -357,7 +394,8 @@ impl LastRecords {
         Ok(Some((changes, rejected)))
     }
 
-    /// Takes the counts of `old` that its records do not determine. After an erasure, their reasons must not remain.
+    /// Takes over from `old` the counts that cannot be computed from stored records, when a table is written again.
+    /// After an erasure, the reasons for rejected records are discarded, because they can quote erased data.
     pub fn copy_counts(&mut self, old: &Self, is_erased: bool) {
         self.omitted.copy_from(&old.omitted, is_erased);
     }
@@ -387,7 +425,7 @@ impl LastRecords {
         std::mem::take(&mut self.omitted.rejected.has_changed).then(|| self.unfit_rows())
     }
 
-    /// The number of rows that a record in another partition has replaced or deleted because of its timestamp.
+    /// The number of rows that a record in another partition has replaced or deleted. Queries report it in a notice.
     pub fn superseded(&self) -> u64 {
         self.omitted.superseded.max(0).unsigned_abs()
     }
@@ -446,7 +484,8 @@ impl LastRecords {
         PartitionId { topic: self.topic, index }
     }
 
-    /// An invalid record is stored like a valid one. Its key is reported until a later record replaces it.
+    /// Turns decoded records into the changes that [`Self::apply_part`] applies. An invalid record is stored like a
+    /// valid one, and its key is reported until a later record replaces it.
     fn changes_of(
         &mut self,
         partition: PartitionIndex,

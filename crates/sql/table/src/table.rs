@@ -1,6 +1,30 @@
-//! Decodes the records of a table's topic into rows.
+//! Decodes the records of a table's topic into Arrow rows, and into the changes of keys.
 //!
-//! An invalid record never leaves the previous values of its key in the table. `invalid_records` decides what becomes of it.
+//! Every reader of a table uses this decoder: scans, stored tables, views and SQL writes. So all of them get the same
+//! rows from the same records.
+//!
+//! # Terms
+//!
+//! - A *slot* says where one wanted field is in the text of a record. One pass over the value fills all slots, without
+//!   building a tree. Avro and Protobuf fill the same slots as JSON.
+//! - The *envelope* is the rule by which a record changes the table: it adds a row (`APPEND`), replaces the row of its
+//!   key (`UPSERT`), is a change event (`DEBEZIUM`), or adds or removes one of several equal rows (`CHANGES`).
+//! - A row is *built* when each column builder has got a value for it. A builder cannot take a value back, so a row
+//!   that turns out to be invalid or late is only marked in `Output::keep`, and is filtered out at the end.
+//!
+//! # Steps
+//!
+//! Take the record with the key `7` and the value `{"id":7,"name":"Ann"}`, in a table with the envelope `UPSERT`.
+//!
+//! 1. `take` scans the value, and fills the slots of `id` and `name`. Change events take the path of `change_events`.
+//! 2. `build` converts each slot to the type of its column, and appends it to the builder of that column.
+//! 3. `accept` decides whether the row stays. If it does, `take` notes a change: the key `7` now has this row.
+//! 4. After the last record of the batch, `finish` makes the Arrow arrays.
+//! 5. `identity` replaces the bytes of each key by the encoded primary key, so that `7` and `{"id":7}` change the same
+//!    row.
+//!
+//! An invalid record never leaves the previous values of its key in the table. `invalid_records` decides what becomes
+//! of it.
 
 mod canonical_key;
 mod change_events;
@@ -69,7 +93,8 @@ pub(crate) struct TableDecoder {
     key: WantedPaths,
     key_slots: Vec<Slot>,
     key_text: String,
-    /// While this is set, it receives the parts of the decoded values.
+    /// While this is set, the decoder notes in it where each column is in each value. A stored table needs that to pack
+    /// the records.
     pub located: Option<Box<LocatedValues>>,
     pub lateness: Option<Lateness>,
     /// Whether an invalid record of a key gives a row with placeholders.
@@ -96,9 +121,10 @@ pub(crate) struct ColumnBuilder {
 #[derive(Debug)]
 enum Source {
     Value(usize),
-    /// See `TableDefinition::stores_json_as_text`.
+    /// The slot of a column whose JSON values are written as strings. See `TableDefinition::stores_json_as_text`.
     JsonText(usize),
-    /// See `TableDefinition::has_own_json`.
+    /// The slot of a `jsonb` column in which `null` is a value, and a missing field is NULL. See
+    /// `TableDefinition::has_own_json`.
     Jsonb(usize),
     WholeValue,
     Key(usize),
@@ -121,10 +147,11 @@ enum Enveloped {
 /// The columns that identify a row whose record has no key.
 #[derive(Debug)]
 struct Keys {
-    /// Set if they are the primary key. Otherwise they are all columns of the value, and rows can be equal.
+    /// Set if the table has a primary key. Otherwise all columns of the value identify a row, and rows can be equal.
     primary: Option<PrimaryKeyFormat>,
     indexes: Vec<usize>,
-    /// For those columns. A row keeps these bytes when the table gets a further or a wider column.
+    /// Encodes the columns in `indexes` as a key, if there is no primary key. These bytes stay the same when the table
+    /// gets a further or a wider column.
     whole_row: RowFormat,
 }
 

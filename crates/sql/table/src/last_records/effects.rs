@@ -1,7 +1,21 @@
-//! Collects the keys whose records one part of a batch replaces, and decides which of their earlier records remain.
+//! Collects the keys whose last records are replaced while changes are applied, and decides which earlier records must
+//! stay.
 //!
-//! An update of Debezium omits a large value that has not changed. The record that last had this value therefore stays
-//! with its key. This also applies to a field that no column reads, because such a column can be added later.
+//! `LastRows` (in `sql/dataflow`) decides whether a change is the newest one of its key. It treats what is stored for a
+//! key as opaque bytes, and calls [`Effects`] to build these bytes and to report each replacement. The result is one
+//! [`Replacement`] for each changed key, from which `replacements.rs` computes the changes of rows.
+//!
+//! Usually a new record replaces all that was stored for its key. But a Debezium update omits a large value that has
+//! not changed:
+//!
+//! ```text
+//! offset 3   insert   id = 7, title = 'a', body = '(long text)'
+//! offset 8   update   id = 7, title = 'b', body omitted           stored: offsets 8 and 3
+//! offset 9   update   id = 7, title = 'c', body omitted           stored: offsets 9 and 3
+//! ```
+//!
+//! So an earlier record stays for as long as it has the last value of some field. That also applies to a field that no
+//! column reads, because such a column can be added later.
 
 use std::collections::HashSet;
 
@@ -16,14 +30,14 @@ use super::key_records::{KeyRecords, StoredRecord};
 use super::packing::Packing;
 use crate::table::TableDecoder;
 
-/// Above this number, the records of a key remain only for declared columns. Each needs a field of its own, so only a
-/// producer that invents names can reach it.
+/// Once a key has this many records, further ones stay only if they have the value of a declared column. Each record
+/// that stays needs a field of its own, so only a producer that invents names can reach the limit.
 const RECORDS_OF_KEY_MAX: usize = 256;
 
 /// How a part has changed the records that determine the row of one key.
 pub(super) struct Replacement {
     pub key: Bytes,
-    /// As they were stored at the beginning of the part.
+    /// The records that the key had before the first of the collected changes.
     pub before: Option<KeyRecords>,
     /// The row that those records had.
     pub old_row: Option<Bytes>,
@@ -31,7 +45,7 @@ pub(super) struct Replacement {
 }
 
 pub(super) struct Effects<'e> {
-    /// The field `row` of a change is an index into these.
+    /// The new records. The field `row` of a change is an index into this slice.
     records: &'e [Record],
     topic: TopicId,
     packing: &'e Packing,
@@ -48,7 +62,7 @@ pub(super) struct Effects<'e> {
 /// The values that the later records of a key lack, whether or not a column reads them.
 enum Lacking {
     Nothing,
-    /// The records of a source list them, by their ids in the topic.
+    /// The record of a source lists the columns that it omits, by their ids in the topic.
     Columns(Vec<ColumnId>),
     AllFieldsExcept(HashSet<String>),
 }
@@ -72,8 +86,9 @@ impl<'e> Effects<'e> {
         self.replacements.len()
     }
 
-    /// Call it after a change of `key` that has lost against another partition. Partitions are read one after another, so
-    /// that change can have a value which the current record omits.
+    /// Computes the row of `key` again if its current record omits values. Call it after a change of `key` that was
+    /// older than the record in another partition. Partitions are read one after another, so that change can have an
+    /// omitted value.
     pub fn inherit_again(&mut self, key: &[u8], rows: &LastRows) -> Result<(), DataflowError> {
         let Some(current) = rows.versions(key)?.pop().and_then(|version| version.row) else { return Ok(()) };
         if KeyRecords::decode(current.clone())?.records[0].omitted.is_empty() {
@@ -82,7 +97,7 @@ impl<'e> Effects<'e> {
         self.replace(key, Some(current.clone()), Some(&current))
     }
 
-    /// Each key occurs once.
+    /// Returns the replacements. Each key occurs once.
     pub fn finish(self) -> Result<Vec<Replacement>, DataflowError> {
         self.error.map_or(Ok(self.replacements), Err)
     }

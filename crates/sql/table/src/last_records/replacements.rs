@@ -1,10 +1,23 @@
-//! Turns the replaced records of keys into changes of rows, and stores the new records by value.
+//! Computes the changes of rows after the last records of some keys were replaced, and stores the new records in their
+//! packed form.
 //!
-//! 1. The old row of each key leaves. It is the stored one, so no old record is decoded.
-//! 2. The new records are decoded, unless their batch has done that. Earlier records among them are restored first.
-//! 3. They are packed against their new row. That row stays with them only if it cannot be shared with the result.
+//! `effects.rs` has collected a `Replacement` for each such key: its records before and after, and its old row. At this
+//! point, the new records are stored whole. For all these keys together, `changed_rows` does the following:
 //!
-//! Invariant: between two parts, only the records that determine the row of their key refer to a shared row.
+//! 1. It returns each old row with the weight -1. That row is the stored one, so no old record is decoded.
+//! 2. It gets the new rows, and returns them with the weight +1. A record of the current batch is decoded already. But
+//!    if it omits a large value, an earlier record supplies that value, and must be unpacked and decoded first.
+//! 3. It updates the lists of invalid records, and of *misplaced* ones, whose key is not the one that SQL would write.
+//! 4. It *packs* the new records: each value that the new row has too is replaced by a reference to its column.
+//! 5. It decides where the row is stored. Usually the row is *shared*: it is only in the *result*, which has the rows
+//!    that queries read, under their primary keys. Otherwise the records get their own copy of the row.
+//!
+//! A row cannot be shared if its key would not find it in the result. For example, a producer writes the row `id = 1`
+//! under the record key `2`. Such a row is called *stray*. It gets a copy, and so does the row of the record key `1`,
+//! because the result now has two rows with that primary key.
+//!
+//! Invariant: between two calls, only the records that determine the row of their key refer to a shared row. The
+//! records of the same key in other partitions have a copy.
 
 use std::sync::Arc;
 
@@ -27,13 +40,15 @@ use crate::relation::Relation;
 struct NewRecords {
     key: Bytes,
     records: KeyRecords,
-    /// About the records that they replace.
+    /// Whether the replaced records had a shared row. `was_listed` says whether the key was in the list of keys with
+    /// unread values.
     was_shared: bool,
     was_listed: bool,
 }
 
 impl LastRecords {
-    /// Returns the rows that have gone and come. `batch` has decoded some of the new records already.
+    /// Returns the removed rows with the weight -1, and then the added rows with +1. `batch` has decoded some of the
+    /// new records already.
     pub(super) fn changed_rows(
         &mut self,
         replacements: Vec<Replacement>,
@@ -90,7 +105,7 @@ impl LastRecords {
         Ok(RecordBatch::try_new(Arc::clone(self.relation.schema()), self.packing.present.decode(rows)?)?)
     }
 
-    /// Forgets what was noted about the replaced records.
+    /// Removes the replaced records from the lists of rejected and misplaced records, and from the count of stray rows.
     fn retire(&mut self, Replacement { key, before, after, .. }: &Replacement) -> Result<(), RelationError> {
         let Some(before) = before else { return Ok(()) };
         self.omitted.rejected.remove(before.position())?;
@@ -192,7 +207,8 @@ impl LastRecords {
         Ok(owns_topic && self.primary_keys_of(row)?.is_some_and(|keys| keys.row(0).data() == identity))
     }
 
-    /// If so, SQL can change a row whose key has any spelling, because the consumers of such a topic decode keys too.
+    /// Whether the table has a `KEY FORMAT`. SQL can then change a row whose key has any spelling, because the
+    /// consumers of such a topic decode keys too.
     fn has_key_format(&self) -> bool {
         matches!(&*self.relation, Relation::Table { definition, .. } if definition.key_format.is_some())
     }
@@ -211,7 +227,8 @@ impl LastRecords {
         if self.packing.counts.has_shared { self.stop_sharing(primary_key) } else { Ok(()) }
     }
 
-    /// Returns false if the result can have a second row under `key`, or if there is no result.
+    /// Tries to store `row` only in the result. Returns false if the result can have a second row under `key`, or if
+    /// there is no result.
     fn try_to_share(&mut self, key: &Bytes, row: &[u8], was_shared: bool) -> Result<bool, DataflowError> {
         let Some(shared) = &mut self.packing.shared else { return Ok(false) };
         if self.packing.counts.stray > 0 && !shared.is_uncontested(key, was_shared)? {

@@ -1,8 +1,38 @@
-//! Commits the writes of a transaction, unless another one has written one of their keys or unique values, or
-//! removed one of their rows, since the snapshot. A row that either has locked counts as written.
+//! Commits a SQL transaction, unless it conflicts with something that was written after its snapshot.
 //!
-//! The records up to the end of this member's log are compared here. Apply decides about those that follow. It does not know
-//! the keys of producers, so a transaction that cannot find a pause between their records stages its own (decision 183).
+//! # The problem
+//!
+//! A transaction reads one snapshot, takes no locks, and keeps its records in [`Writes`] until it commits. Meanwhile,
+//! sessions on any member and Kafka producers can write the same rows. To lose no update, the commit must fail with
+//! SQLSTATE 40001 if a record after the snapshot has one of its keys. The same holds for the keys that it has locked,
+//! its unique values, and the rows that it removes from a table without a key.
+//!
+//! Only *apply*, which executes the entries of the log in order, can decide that finally. But apply must not decode
+//! records. It only remembers hashes of the keys that the latest SQL transactions have written, and knows nothing about
+//! the keys of producers. So the check is divided between this file and apply.
+//!
+//! # Steps
+//!
+//! 1. Read the records from the snapshot up to the end of this member's log, and compare them exactly. The position
+//!    that this has reached is called `checked`.
+//! 2. Propose one command, `CommitWrites`. It has the records, the changed definitions, `checked`, and a 32-bit hash of
+//!    each key.
+//! 3. Apply accepts the command if it knows the keys of all records after `checked`, and none has one of these hashes.
+//!    Otherwise it answers `Unchecked`. That is not yet a conflict, so we continue with step 1 from `checked`.
+//! 4. If producers never pause, step 3 always finds new records with unknown keys. After three attempts, we therefore
+//!    *stage* the records: we append them in a Kafka transaction, where they have offsets but are invisible. Step 1
+//!    then has a fixed end. A producer's record after that end is no conflict, because it has a higher offset and
+//!    simply replaces our row. The command now only ends that Kafka transaction.
+//!
+//! A transaction that is too large for one entry is staged from the beginning.
+//!
+//! # Example
+//!
+//! A transaction updates key 7, and its snapshot ends at offset 100. Step 1 reads offsets 100 to 103, and finds other
+//! keys. Before the command is applied, a producer appends offset 104, so apply answers `Unchecked`. If that record has
+//! key 7, the second check fails the transaction. Otherwise the second attempt commits.
+//!
+//! The side of apply is in `crates/state/state/src/apply/sql_commit.rs`. See also `docs/design/tables.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,15 +59,17 @@ use crate::write::{KeyHash, Writes, in_background};
 
 /// A larger transaction is written in several entries.
 pub(crate) const TRANSACTION_ENTRY_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Compressing more than this would delay the other sessions of the thread.
+/// More bytes of records than this are compressed on a background thread, so that the other sessions of this thread do
+/// not wait.
 const INLINE_BYTES_MAX: usize = 64 * 1024;
 /// Bounds what repeated attempts add to the log.
 const ATTEMPTS_MAX: u32 = 32;
 /// Staging needs more entries, and leaves aborted records after a conflict, so it begins only after this many attempts.
 const DIRECT_ATTEMPTS_MAX: u32 = 3;
-/// With more keys, the first attempt requires that there is no concurrent write at all. That keeps the entry small.
+/// If a transaction has more keys than this, its first attempt sends no hashes, which keeps the entry small. Apply then
+/// refuses it after any concurrent write, and the second attempt sends them.
 const FIRST_HASHES_MAX: usize = 1024;
-/// The same for all attempts and topics together.
+/// The most hashes that a later attempt sends, for all topics together.
 const HASHES_MAX: usize = 2_000_000;
 
 /// All that a commit needs besides the records.
@@ -52,7 +84,7 @@ pub struct Commit {
     pub deleted: Vec<TopicId>,
     /// The names of the topics of the new tables that were not dropped again.
     pub created: BTreeSet<String>,
-    /// How long it may try while other writers interfere.
+    /// How long the commit repeats its attempts while other writers interfere.
     pub wait: Duration,
     pub reservation: Option<Reservation>,
     /// Ready when the client no longer waits for the result. The commit then does not wait for a reservation.
@@ -174,7 +206,8 @@ impl Commit {
         writes.contested().filter(|writes| !writes.needs_all_records()).map(|writes| writes.topic.id).collect()
     }
 
-    /// Also removes the writes that a later statement has made irrelevant.
+    /// Builds the command, without its records and its conditions. It also removes from `writes` what a later statement
+    /// has made irrelevant, such as the rows of a table that was then truncated or dropped.
     fn without_records(&mut self, writes: &mut Writes) -> CommitWrites {
         let mut names = BTreeSet::new();
         writes.topics.reverse();

@@ -1,7 +1,19 @@
-//! Finds the last records of keys at the snapshot of a transaction (decision 176).
+//! Finds the last records of some keys as of the snapshot of a transaction.
 //!
-//! They come from the stored table, and from the records that it has not applied yet. A write therefore waits for its
-//! table only if that is far behind.
+//! `INSERT` must know whether a key exists, and `UPDATE` needs the record that it changes. The stored table has these
+//! records. But it follows the log on its own thread, so it can be before or after the snapshot. Waiting for it would
+//! delay each write that follows another one. [`StoredKeys::at`] therefore distinguishes three cases:
+//!
+//! 1. **The table is a little behind.** We load its records of these keys into a `LastRecords` in memory, and apply the
+//!    remaining records up to the snapshot there. For example, if the table is at offset 98 and the snapshot ends at
+//!    100, we decode two records.
+//! 2. **The table is far behind.** The lookup fails with [`TABLE_IS_BEHIND`]. The caller waits for the table, and
+//!    repeats it.
+//! 3. **The table is ahead.** If it has a record of one of the keys that the snapshot does not include, the commit
+//!    would have a conflict anyway, so we report that at once. Otherwise its records are those of the snapshot.
+//!
+//! The lookup also fails while the table has a *misplaced* record, whose key is not the one that SQL gives to its row.
+//! A write could neither find nor replace such a row.
 
 use std::sync::Arc;
 
@@ -86,7 +98,7 @@ fn with_unapplied(
     let is_stored = stored.is_some();
     if let Some(stored) = stored {
         let offsets: i64 = unapplied.iter().map(|(_, from, to)| to.end.0 - from.end.0).sum();
-        // One of the records can correct a misplaced one.
+        // If a record is misplaced, an unapplied one can correct it. Only the stored table can decide that.
         if offsets > UNAPPLIED_OFFSETS_MAX || stored.misplaced.is_some() {
             return Err(behind());
         }
@@ -103,8 +115,9 @@ fn with_unapplied(
     last.find(keys).map_err(unreadable)
 }
 
-/// A version does not name its producer. If a transaction that was open at the snapshot has ended since, any later offset
-/// can belong to it.
+/// Whether `version` is certain to be visible at `snapshot`. A version does not name its producer. So if a Kafka
+/// transaction that was open at the snapshot has ended since, any record from its first offset on can belong to it, and
+/// counts as invisible.
 fn is_visible(version: &KeyVersion, topic: TopicId, snapshot: &Cut, shard: &ShardClient) -> bool {
     let partition = PartitionId { topic, index: version.partition };
     let Some(cut) = snapshot.partition(partition).filter(|cut| version.offset < cut.end) else { return false };
@@ -121,7 +134,8 @@ fn behind() -> SqlError {
     SqlError::new(TABLE_IS_BEHIND, "the table has not applied the records of its topic yet")
 }
 
-/// A row under another key could be neither found nor replaced.
+/// The error for a misplaced record. Its row is under another key than SQL would use, so SQL could neither find nor
+/// replace it.
 fn misplaced(table: &TableDefinition, partition: PartitionIndex, offset: Offset) -> SqlError {
     let message = format!(
         "the key of the record at offset {offset} in partition {partition} of topic \"{}\" is not the primary key of its row",

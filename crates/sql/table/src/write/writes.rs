@@ -1,4 +1,21 @@
-//! What one transaction has written. Nothing reaches the log before its commit, so a rollback only drops this value.
+//! The records that one open SQL transaction has written.
+//!
+//! Nothing reaches the log before `COMMIT`. If it did, an idle session could block consumers, and a savepoint could not
+//! take records back. So each statement appends its records to a [`Writes`], and a rollback only drops that value.
+//!
+//! The batches of all topics are in one `Buffer`, which only grows, and uses a temporary file when it is large. For
+//! each topic, a `TopicWrites` has the ranges of its batches in the buffer, and a map from the hash of each key to its
+//! last record. This serves four purposes:
+//!
+//! 1. **Finding a row.** [`Writes::find`] looks among the transaction's own records first, and then in the stored table
+//!    at the snapshot. So a second `INSERT` of one key sees the first.
+//! 2. **Scanning.** [`Writes::uncommitted`] gives a query the records that it must add to the committed rows.
+//! 3. **Savepoints.** A [`Savepoint`] is the length of the buffer and of each list. A rollback shortens the lists, and
+//!    builds the map of keys again.
+//! 4. **Committing.** `commit.rs` compares the keys with the records of other writers, and proposes the batches.
+//!
+//! Creating a table, or truncating one without a key, begins a new `TopicWrites`, and the earlier one stays for a
+//! rollback. After `INSERT …; SAVEPOINT s; TRUNCATE …`, the topic therefore has two, of which only the last counts.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,7 +41,7 @@ use crate::write::unique::UniqueValues;
 use crate::write::{Destination, Encoded, KeyHash, KeySet, Reads, StoredKeys, WritableTable};
 use crate::{RelationError, UNCOMMITTED_OFFSET, Uncommitted};
 
-/// A lookup by key reads a whole batch.
+/// The size of a buffered batch. It is small because a lookup by key reads a whole batch.
 pub(crate) const BATCH_BYTES: usize = 64 * 1024;
 /// More than the header of a batch and the lengths of one record.
 const OVERHEAD_BYTES: usize = 96;
@@ -32,22 +49,26 @@ const OVERHEAD_BYTES: usize = 96;
 const HEADER_BYTES: usize = 10;
 /// The maximum size of a row. It keeps an entry of the log small enough for other members, whatever the topic allows.
 pub const ROW_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The temporary file shares its disk with the log.
+/// The most bytes that one transaction can write. Its temporary file shares the disk with the log, and must not fill
+/// it.
 const TRANSACTION_BYTES_MAX: usize = 16 << 30;
 
 #[derive(Debug)]
 pub struct Writes {
     pub(crate) buffer: Arc<Mutex<Buffer>>,
-    /// Of several with the same name, the last one counts. The others remain for a rollback to a savepoint.
+    /// What was written to each topic. If a name occurs several times, the last entry counts, and the others remain for
+    /// a rollback to a savepoint.
     pub(crate) topics: Vec<TopicWrites>,
     /// What the records were computed from.
     pub reads: Reads,
     /// For a rollback: the claims that other rows have replaced, each with the index of its topic, its value and its key.
     pub(crate) replaced_claims: Vec<(usize, KeyHash, Bytes)>,
-    /// In the order of their statements. The commit turns them into `locked`.
+    /// The rows that `FOR UPDATE` and `FOR SHARE` have read, in the order of the statements. The commit groups them by
+    /// topic into `locked`.
     pub(crate) locks: Vec<Lock>,
     pub(crate) locked: Vec<LockedKeys>,
-    /// Of several for the same watermark, the last one is the earliest.
+    /// The earliest event time that was inserted into each table with a watermark. If a watermark has several entries,
+    /// the last one counts.
     pub(crate) event_times: Vec<EarliestTime>,
 }
 
@@ -58,8 +79,9 @@ pub(crate) struct TopicWrites {
     pub batches: Vec<(PartitionIndex, Range<usize>)>,
     /// The last record of each key: the number of its batch, and its number in that batch.
     pub keys: KeyMap<(u32, u32)>,
-    /// The keys that are not written like new ones. A key keeps its destination, even if a compaction removes the
-    /// records that it follows, so that the records of the transaction stay in order.
+    /// The keys whose records go to other partitions, or get a later timestamp, than those of a new key
+    /// (`destination.rs`). A key keeps its destination for the whole transaction, even if a compaction removes the
+    /// records that it follows, so that its records stay in order.
     destinations: KeyMap<Destination>,
     /// Whether a concurrent write to one of the keys is a conflict. After a truncation, any write is one.
     pub is_contested: bool,
@@ -70,7 +92,8 @@ pub(crate) struct TopicWrites {
     pub removed: RemovedRows,
 }
 
-/// What precedes the records of the transaction.
+/// What the topic has before the records of the transaction: its existing records, or nothing because the transaction
+/// has truncated or created it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Start {
     Existing,
@@ -96,7 +119,7 @@ pub type FindStored<'a> = &'a dyn Fn(TopicId, &[Bytes]) -> Result<StoredKeys, Sq
 pub struct Found {
     /// For each key, whether it has a row.
     pub exists: Vec<bool>,
-    /// In the order of the keys.
+    /// The rows of the keys that have one, in the order of the keys.
     pub rows: RecordBatch,
     /// Whether a key without a row can have had one at the snapshot. Writing such a key is a conflict at the commit.
     pub may_lack_rows: bool,

@@ -1,5 +1,18 @@
-//! Derives a condition from the filters of a scan, in the forms that the stages of planning give them. Whatever it does
-//! not recognize counts as true.
+//! Derives from the filters of a scan a [`Condition`]: the ranges in which the values of single columns must be. The
+//! scan compares these ranges with the minimum and maximum of each cached chunk of rows, and skips the chunks that
+//! cannot match.
+//!
+//! `id = 7` gives the range from 7 to 7. But after planning, a column is often inside casts and calls. For a
+//! `timestamptz` column, `at::date = '2026-03-02'` has become `date(at) = 20514`. So the derivation has three steps:
+//!
+//! 1. Find the `Operand`: the column, and the conversions that lead from it to the compared expression. Here, the time
+//!    is shifted by the offset of a zone, and then divided by the length of a day.
+//! 2. Turn the comparison into a range of the expression, here from day 20514 to day 20514.
+//! 3. Undo the conversions from the last to the first. The division gives all microseconds of that day. The offset is
+//!    not known here, so the shift adds one day on each side.
+//!
+//! The range can be too wide, because the plan still applies the filters. It must never be too narrow. So whatever this
+//! file does not recognize counts as true for all rows.
 
 use std::sync::Arc;
 
@@ -22,17 +35,17 @@ const TRUE: Condition = Condition::All(Vec::new());
 struct Operand {
     column: usize,
     data_type: DataType,
-    /// From the column to the expression.
+    /// The conversions that lead from the column to the expression, in that order.
     steps: Vec<Conversion>,
 }
 
-/// How a number follows from the one before it.
+/// What a cast or a function does to the number that represents a value.
 #[derive(Clone, Copy)]
 enum Conversion {
     Multiplied(i128),
-    /// Rounded down.
+    /// Divided by this number, and rounded down.
     Divided(i128),
-    /// By the offset of a time zone, which is less than a day.
+    /// Shifted by the offset of a time zone, which is less than a day.
     Shifted,
 }
 
@@ -67,7 +80,8 @@ fn of_filter(filter: &Expr, schema: &Schema) -> Condition {
             ("array_has", [array, value]) => constant(array)
                 .and_then(|array| comparison(value, Operator::Eq, &array.as_list_opt::<i32>()?.value(0), schema)),
             ("daybook_like", [value, pattern]) => prefix(value, pattern, schema),
-            // It hides a list with a parameter or NULL from the optimizer.
+            // This call returns its argument. The planner uses it to hide a list with a parameter or NULL from the
+            // optimizer.
             ("daybook_optional", [hidden]) => Some(of_filter(hidden, schema)),
             _ => None,
         },
@@ -128,7 +142,7 @@ fn ranges_of(members: &mut [Condition], column: usize) -> Option<&mut Ranges> {
     })
 }
 
-/// `value` compared with any of `constants`.
+/// The condition for `value op constant`, where any one of `constants` may match. `None` if it is not recognized.
 fn comparison(value: &Expr, op: Operator, constants: &ArrayRef, schema: &Schema) -> Option<Condition> {
     let operand = operand(value, schema).filter(|operand| has_same_keys(&operand.data_type, constants.data_type()))?;
     let mut keys = Vec::new();
@@ -176,7 +190,7 @@ fn constant(expr: &Expr) -> Option<ArrayRef> {
     }
 }
 
-/// `None` if it fails.
+/// Computes `expr` for each of `rows`. Returns `None` if that fails.
 pub(crate) fn evaluate(expr: &Expr, rows: &RecordBatch) -> Option<ArrayRef> {
     let schema = DFSchema::try_from(rows.schema()).ok()?;
     let expr = create_physical_expr(expr, &schema, &ExecutionProps::new(), &PhysicalPlanningContext::default()).ok()?;
@@ -216,7 +230,7 @@ fn operand(expr: &Expr, schema: &Schema) -> Option<Operand> {
     Some(Operand { column: inner.column, data_type, steps: [inner.steps, steps].concat() })
 }
 
-/// `None` unless the cast keeps every value, or fails for it.
+/// The conversions of a cast. `None` if the cast can round a value. A cast that fails for some values is accepted.
 fn steps_of_cast(from: &DataType, to: &DataType) -> Option<Vec<Conversion>> {
     let scale = |data_type: &DataType| match data_type {
         DataType::Decimal128(_, scale) => Some(i16::from(*scale)),
@@ -261,8 +275,8 @@ fn has_same_keys(left: &DataType, right: &DataType) -> bool {
 }
 
 impl Conversion {
-    /// A range that has all numbers whose result is in `range`. The extremes of 64 bits are the infinite times, which
-    /// conversions keep.
+    /// Undoes the conversion: returns a range with all numbers that it converts to a number in `range`. The extremes of
+    /// 64 bits are the infinite times, which conversions keep.
     fn before(self, range: KeyRange) -> KeyRange {
         const FIRST: i128 = i64::MIN as i128;
         const LAST: i128 = i64::MAX as i128;
