@@ -1,7 +1,13 @@
-//! The column cache: immutable Parquet files that hold copies of rows, and the scan that reads them (decision 186).
+//! The column cache: copies of rows in immutable Parquet files, and the scan that reads them.
 //!
-//! A [`ChunkSet`] has the chunks of one relation. The cache does not know what a chunk covers. The owner of the set
-//! describes that with a value of its own type, supplies the work that writes chunks, and divides a scan into [`Part`]s.
+//! Decoding records or stored rows costs about fifty times as much as reading columns. So the SQL process keeps copies
+//! of the rows of tables and views, within a budget on disk. One such file is called a *chunk*. The *source* of a chunk
+//! is where its rows came from: the log, or the store of a table or view. See also `docs/design/column-cache.md`.
+//!
+//! A [`ChunkSet`] has the chunks of one relation. The cache does not know which rows a chunk covers. The *owner* of the
+//! set describes that with a value of its own type, supplies the work that writes chunks, and divides a scan into
+//! [`Part`]s. The two owners are `chunks.rs` of this crate for append-only tables, and `chunks.rs` of `sql/view` for
+//! stored tables and materialized views.
 //!
 //! Invariants: no byte of a file is used before its checksum is verified. A chunk can disappear at any time, and a scan
 //! then reads the same rows from their source. After [`ColumnCache::erase`], no file has rows from before an erasure.

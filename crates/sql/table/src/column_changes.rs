@@ -1,4 +1,9 @@
-//! Decides from two versions of a table whether its stored rows stay valid (decision 247).
+//! Decides from two definitions of a table whether its stored rows stay valid after a migration.
+//!
+//! A stored row has its values by the ids of their columns (`row_format.rs`). So `ADD COLUMN`, `RENAME`, a change from
+//! `int` to `bigint`, and most cases of `DROP COLUMN` need not change its bytes. For such a migration,
+//! [`ColumnChanges::between`] lists the changes, and the stored table only replaces its description. For any other,
+//! such as a new primary key or a change from `int` to `text`, it returns `None`, and all rows are written again.
 
 use daybook_format::{JsonPath, Step};
 use daybook_types::ColumnId;
@@ -62,7 +67,8 @@ fn has_same_clauses(old: &TableDefinition, new: &TableDefinition) -> bool {
     by_ids(old).decodes_like(&by_ids(new))
 }
 
-/// In a key, all integers have the same width. Decimals have two widths.
+/// Whether a wider type leaves the bytes of a primary key as they are. In a key, all integers have the same width, but
+/// decimals have two widths.
 fn has_same_key_bytes(earlier: &Column, column: &Column) -> bool {
     let width = column.data_type.primitive_width();
     column.data_type.is_integer() || width.is_some() && width == earlier.data_type.primitive_width()
@@ -72,8 +78,8 @@ fn has_older_value(table: &TableDefinition, at: usize) -> bool {
     table.value_of_older_rows(at).is_some_and(|value| table.columns[at].nullable || value.is_valid(0))
 }
 
-/// Without a primary key, a dropped column can make two rows equal. In a topic of producers, a later column can read its
-/// field again.
+/// Whether the values of a dropped `column` can be discarded without writing the table again. Without a primary key,
+/// dropping it can make two rows equal. In a topic of producers, a later column can read its field again.
 fn can_forget(column: &Column, table: &TableDefinition) -> bool {
     let is_ours = table.own_topic.is_some() || matches!(column.origin, ColumnOrigin::Captured(_));
     is_ours && !table.primary_key.is_empty() && has_own_field(column, table)
@@ -93,7 +99,8 @@ fn has_own_field(column: &Column, table: &TableDefinition) -> bool {
     }
 }
 
-/// In lower case, because a column also reads a field whose name differs only in case.
+/// The name of the field with which `path` begins. It is in lower case, because a column also reads a field whose name
+/// differs only in case.
 fn first_field(path: &JsonPath) -> Option<String> {
     if let [Step::Field(name), ..] = &path.steps[..] { Some(name.to_lowercase()) } else { None }
 }

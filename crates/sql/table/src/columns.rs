@@ -1,4 +1,12 @@
-//! Column builders that append one value at a time.
+//! Converts the values that a decoder finds in records to the types of their columns, and collects them in Arrow
+//! arrays.
+//!
+//! A [`Cell`] is one value as the record has it, such as a JSON number, a string or the bytes of a header. A
+//! [`Builder`] belongs to one column, and knows which notations its type accepts. For example, a `timestamp` accepts
+//! `"2026-01-31T12:00:00Z"` and a number of milliseconds, and an `int` accepts `7` and `"7"`.
+//!
+//! If a value does not fit, the builder appends NULL and returns the reason. So all columns keep the same length, and
+//! the decoder (`table.rs`) decides what becomes of the row.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -162,7 +170,7 @@ pub(crate) struct Lists {
 }
 
 impl Builder {
-    /// `None`: no column can have this type.
+    /// Creates the builder for a column. Returns `None` if no column can have this type.
     pub fn new(data_type: &DataType, pg_type: Option<&str>, unit: Unit) -> Option<Self> {
         // Each table keeps several builders for each column, and most are never used. So they reserve no memory.
         Some(match (data_type, pg_type) {

@@ -1,7 +1,13 @@
-//! Debezium change events: the old row, the new row and the operation, with or without a Kafka Connect schema wrapper.
+//! Finds the parts of a Debezium change event, for the decoder of a table with `ENVELOPE DEBEZIUM`.
 //!
-//! With a schema, types are known that JSON can't show (Connect's decimals, microseconds). Without one, numbers are read as in other
-//! tables: a time in the unit of its column, and a decimal by its digits.
+//! An event looks like `{"op":"u","before":{…},"after":{…}}`. Kafka Connect can wrap it as
+//! `{"schema":{…},"payload":{…}}`. [`Debezium::new`] registers the paths of all columns in both forms, so that one scan
+//! of the JSON fills a *slot* (the position of a value in the text) for each. The other methods interpret these slots.
+//! `table/change_events.rs` makes the rows.
+//!
+//! The schema of Kafka Connect gives types that JSON cannot show, such as a decimal in base64 or a time in
+//! microseconds. Without a schema, numbers are read as in other tables: a time in the unit of its column, and a decimal
+//! by its digits.
 
 use daybook_format::json::{self, Kind, Slot, WantedPaths};
 use daybook_format::{JsonPath, Placeholder, Step};
@@ -16,7 +22,7 @@ const AFTER: usize = 2;
 const SCHEMA: usize = 3;
 /// Filled if the new row has a field with which a longer path begins.
 const PARENT: usize = 4;
-/// The wrapper of Kafka Connect.
+/// The slot of the field `payload`, in which Kafka Connect wraps the event.
 const PAYLOAD: usize = 5;
 const OTHERS: usize = 6;
 

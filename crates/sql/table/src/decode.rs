@@ -1,4 +1,11 @@
-//! Decodes records into rows.
+//! [`Decoder`], through which queries, views and sinks turn records into rows, and the types of its result.
+//!
+//! A batch of records gives a [`Decoded`]. It has the rows in Arrow's format, and a [`Rejected`] for each record that
+//! does not match the definition. For a table with a key, it also has a [`Change`] for each record, which says which
+//! key gets which row or is deleted. The decoder does not know the earlier rows of a key; `last_records` applies the
+//! changes.
+//!
+//! The work is done in `table.rs` for tables, and in `events.rs` for the events of event topics.
 
 use std::collections::BTreeMap;
 
@@ -197,7 +204,8 @@ impl Decoder {
 pub(crate) type Remembered = BTreeMap<PartitionId, i64>;
 
 impl Decoded {
-    /// Where its rows have placeholders. That includes the omitted values of NOT NULL columns.
+    /// Lists the cells of the rows that have a placeholder instead of a real value. That includes the omitted values of
+    /// NOT NULL columns.
     pub fn placeholders(&self, primary_key: &[usize]) -> Placeholders {
         let mut columns = BTreeMap::<usize, Vec<usize>>::new();
         for rejected in self.rejected.iter().filter(|rejected| !rejected.unfit_columns.is_empty()) {

@@ -1,4 +1,11 @@
-//! The parsed form of `CREATE TABLE … FROM TOPIC`.
+//! [`TableDefinition`], the parsed form of `CREATE TABLE`.
+//!
+//! A table is a way to read a topic. Its definition names the topic and the format of the records, says from which part
+//! of a record each [`Column`] is read, and has the [`Envelope`]: the rule by which a record changes the rows. A table
+//! that SQL creates without `FROM TOPIC` has the same form, and owns its topic.
+//!
+//! The log stores only the text of the statement. `parse.rs` builds this value from it, and decoders, writers and the
+//! planner read it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +34,7 @@ pub struct TableDefinition {
     /// The fields of the columns that were dropped. Old records still have them, so no new column reads one by default.
     pub dropped_fields: Vec<String>,
     pub format: Format,
-    /// Without it, a column reads a key as text or bytes, or as JSON if it has a path.
+    /// The clause `KEY FORMAT`. Without it, a column reads a key as text or bytes, or as JSON if the column has a path.
     pub key_format: Option<Box<Format>>,
     pub envelope: Envelope,
     /// What Debezium writes instead of an unchanged large value, if that is not its default.
@@ -50,9 +57,10 @@ pub struct TableDefinition {
 /// A column of a table: its type, its constraints, and the part of a record that it is read from.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Column {
-    /// No other column of the table ever has it.
+    /// Identifies the column through renames. No other column of the table ever has this id.
     pub id: ColumnId,
-    /// The dropped columns whose dependents it has taken over. Only a captured table has any.
+    /// The dropped columns that this column has replaced, so that their views and policies now read it. Only a table
+    /// that a source captures has any.
     pub predecessors: Vec<ColumnId>,
     pub name: String,
     pub data_type: DataType,
@@ -60,7 +68,7 @@ pub struct Column {
     pub pg_type: Option<&'static str>,
     pub comparison: Option<Comparison>,
     pub is_varchar: bool,
-    /// The order that its clause `COLLATE` declares.
+    /// The sort order that the clause `COLLATE` declares.
     pub locale: Option<Locale>,
     pub nullable: bool,
     pub origin: ColumnOrigin,
@@ -140,7 +148,8 @@ pub enum Envelope {
     Upsert,
     /// Each record is a Debezium change event for the row of its key.
     Debezium,
-    /// Each record adds a row, unless it has the header [`crate::REMOVAL_HEADER`] and removes one equal row (decision 190).
+    /// Each record adds a row, unless it has the header [`crate::REMOVAL_HEADER`] and removes one equal row. A table
+    /// without a key gets this envelope with its first `UPDATE` or `DELETE`.
     Changes,
 }
 

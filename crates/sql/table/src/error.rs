@@ -1,4 +1,5 @@
-//! The error of reading a relation.
+//! Why a table over a topic, or the events of a topic, cannot be read at all. A single record that does not match its
+//! table causes no such error: it is reported as `Rejected`, and decoding continues.
 
 use daybook_dataflow::DataflowError;
 use daybook_handle::{QueryError, VisibleError};

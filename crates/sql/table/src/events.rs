@@ -1,4 +1,9 @@
-//! Decodes the records of event topics as events, with their stream versions and global positions.
+//! Decodes the records of event topics into the rows of the SQL function `events()`, with the columns `stream`,
+//! `version`, `type`, `data` and so on.
+//!
+//! A record does not contain its *version* (its number within its stream) or its *position* (its number among all
+//! events). The decoder looks both up in the stream index of the shard. For a query of a single stream, [`of_stream`]
+//! goes the other way: it finds the records through that index.
 //!
 //! A decoder returns the events of deleted and truncated streams too, unless it is given [`HiddenEvents`].
 

@@ -1,4 +1,5 @@
-//! Converts scanned JSON to the text of `jsonb`.
+//! Converts a JSON value that a decoder has found in a record to the text that a `jsonb` column stores. That text is
+//! normalized as in PostgreSQL, so `{"b":1,"a":2}` becomes `{"a": 2, "b": 1}`.
 
 use daybook_format::json::{Kind, Slot, unescaped};
 use daybook_value::Json;

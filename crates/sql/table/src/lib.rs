@@ -1,5 +1,7 @@
 //! Tables over topics: reads log records as typed rows, caches these rows by column, and writes rows as records.
 //!
+//! The design is described in `docs/design/tables.md`, `docs/design/column-cache.md` and `docs/design/migrations.md`.
+//!
 //! A [`Relation`] defines rows, a [`Decoder`] builds them from records, and [`RelationTable`] scans a relation as of a
 //! cut for batch queries. Incremental and batch reads give the same rows, because both use the same decoder in log
 //! order.

@@ -1,4 +1,8 @@
-//! Reads `CREATE TABLE`.
+//! Parses `CREATE TABLE` into a [`TableDefinition`]. The log stores a table as this text, so the parser reads both the
+//! statements of users and those that the server has generated. Clauses such as `FROM COLUMN`, `MISSING` and
+//! `DROPPED FIELD` are usually generated, by a source or by `ALTER TABLE`.
+//!
+//! The parser also notes the byte range of each part, so that `alter_table` can edit the text.
 //!
 //! ```sql
 //! CREATE [TEMPORARY | UNLOGGED] TABLE [IF NOT EXISTS] name (

@@ -1,7 +1,10 @@
-//! Compares two unordered sets of rows by checksums over ranges of key hashes (decision 193).
+//! Compares two large, unordered sets of rows in little memory. `VERIFY SOURCE` uses it to compare the rows of a SQL
+//! table with those that its topic should give.
 //!
-//! The first pass keeps one checksum for each range. Only if some differ, a second pass keeps one for each key in those
-//! ranges. The memory therefore does not depend on the number of rows.
+//! 1. The first pass assigns each row to one of 16,384 ranges by the hash of its key. For each range and each side, it
+//!    counts the rows and adds up their hashes. If all ranges agree, the sets are taken to be equal.
+//! 2. Otherwise the caller reads both sets again. This pass keeps a checksum for each key in the ranges that differ,
+//!    and so finds the missing, extra and different rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hasher};

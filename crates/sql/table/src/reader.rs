@@ -1,11 +1,15 @@
-//! Finds the schema with which a key or value was written.
+//! Finds the schema with which the key or the value of a record must be decoded.
 //!
-//! The result depends only on the log, and not on when the record is read (decision 91): a schema counts if it was
-//! registered in the table's subject before the record was written or the table was created, or no later than the table's
-//! own schema. `REFRESH SCHEMA` chooses a later one, and so repairs the records that came before their schemas.
+//! A table either has one fixed format, or uses the schema registry. In the second case, each record begins with the id
+//! of its schema, and [`Reader`] loads and caches that schema.
 //!
-//! The author of the table may read that subject. A schema of any other subject is never used, because
-//! it would reveal its fields (decision 139).
+//! All members must get the same rows, whenever they read a record. So a schema counts only if it was registered in the
+//! table's subject before the record was written, before the table was created, or no later than the table's own
+//! schema. Any other record is invalid. `REFRESH SCHEMA` gives the table a later schema, and so repairs the records
+//! that came before their schemas.
+//!
+//! A schema of another subject is never used. The author of the table needs the right to read only its own subject, and
+//! the rows would reveal the fields of the other schema.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -46,7 +50,7 @@ struct WriterCodec {
     codec: Result<Codec, Mismatch>,
     /// The LSN of the registration, if the table is older.
     registered: Option<Lsn>,
-    /// The first record of each partition that is newer than that.
+    /// For each partition, the first offset that was written after the registration.
     first: BTreeMap<PartitionId, Offset>,
 }
 

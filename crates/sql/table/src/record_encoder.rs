@@ -1,6 +1,12 @@
-//! Converts the JSON of rows into the format of their topic, and registers schemas for them (decision 92).
+//! Encodes rows in the format of the topic to which they are written. SQL writes, sources, changelogs and sinks first
+//! print a row as JSON. A [`RecordEncoder`] leaves that as it is, or converts it to Avro, Protobuf or JSON with a
+//! schema id.
 //!
-//! Only the topic's default subject is changed, because the right to write a topic includes no others.
+//! Creating an encoder chooses the schema. A schema that a user has registered is used as it is. Otherwise one is
+//! derived from the columns, and is registered if the latest version does not fit them.
+//!
+//! Schemas are registered only in the topic's default subjects, such as `orders-value`, because the right to write a
+//! topic includes no others.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -185,7 +191,8 @@ impl Target<'_> {
         Ok(RecordEncoder { codec: codec.map(Arc::new), hides_fields })
     }
 
-    /// A schema that a user has registered is never replaced.
+    /// Chooses the schema of the values in the registry, and registers a derived one if necessary. A schema that a user
+    /// has registered is never replaced.
     async fn registered(
         &self,
         format: &RegistryFormat,

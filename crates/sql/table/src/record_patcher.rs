@@ -1,4 +1,9 @@
-//! Changes some fields of a stored value for `UPDATE` (decision 140).
+//! Builds the value of the record that `UPDATE` writes, by changing only the assigned fields in the row's last record.
+//!
+//! A table often declares only some fields of its records. If it has the columns `id` and `total`, and the record is
+//! `{"id":7,"total":5,"note":"x"}`, then `SET total = 6` must give `{"id":7,"total":6,"note":"x"}`. Encoding the row
+//! again would lose `note` for the other consumers of the topic. Avro and Protobuf are patched with the record's own
+//! schema. If that cannot hold the new value, the record is converted to the topic's latest schema.
 //!
 //! Every field that is not assigned keeps its name and its value, whether the table declares it or not. If that is not
 //! possible, the change is refused. Only the dropped columns of a table with its own topic are not kept.
@@ -26,15 +31,16 @@ use crate::table::TableDecoder;
 #[derive(Debug)]
 pub struct RecordPatcher<'a> {
     reader: Reader,
-    /// See `TableDefinition::has_own_json`.
+    /// Whether the table owns a topic of plain JSON, in which NULL of a `jsonb` column is a missing field.
     has_own_json: bool,
     /// The fields of dropped columns, if the latest schema omits them for that reason.
     dropped_fields: &'a [String],
-    /// Those that an update removes. The stored row can have lost their values, so the restored record can have wrong ones.
+    /// The fields of dropped columns that an update removes. The stored row can have lost their values, so the record
+    /// that was restored from it can have wrong ones.
     forgotten_fields: Vec<JsonPath>,
     columns: &'a [Column],
     schemas: WriterSchemas<'a>,
-    /// For a value whose own schema cannot have the change.
+    /// Encodes a value with the topic's latest schema, if its own schema cannot hold the change.
     encoder: &'a RecordEncoder,
 }
 

@@ -1,4 +1,8 @@
-//! `records('topic')`: one row for each record of any topic. No key, value or header is invalid.
+//! The SQL function `records('topic')`, which shows any topic without a declared table: one row for each record, with
+//! its partition, offset, timestamp, key, value and headers.
+//!
+//! It is built as an ordinary append-only table. No record is invalid for it, because bytes that are not text are
+//! printed in hexadecimal.
 
 use std::borrow::Cow;
 use std::fmt::Write;

@@ -1,4 +1,8 @@
-//! Relations: the objects that can be read as rows.
+//! [`Relation`]: something whose rows are decoded from the records of topics. That is either a table, or the result of
+//! the SQL function `events()`. Views are not relations in this sense.
+//!
+//! A relation says which columns it has and which topics it reads, and creates the decoder for their records. Scans,
+//! views and sinks work with this type, and so need not distinguish tables from events.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,9 @@
-//! Refuses a column that would always be NULL, because the table reads its field under another name (decision 91).
+//! Refuses a new column that would always be NULL, because the table's schema knows its field under another name.
+//!
+//! A table that uses the schema registry converts each record to one schema, that of its definition. Suppose that a
+//! field is called `mail` in that schema, and `email` in another version of the subject. The conversion gives the field
+//! the name `mail` in all records, so a column `email` would never find a value. The error tells the user which name to
+//! use.
 
 use daybook_format::json::eq_ignore_case;
 use daybook_format::{Codec, Format, JsonPath, Shape, Step};

@@ -1,4 +1,4 @@
-//! The bytes of a row of a stored table, in memory and on disk (decision 247).
+//! The bytes of a row of a stored table, in memory and on disk.
 //!
 //! A migration must not rewrite the rows, and indexes, chunks and changes find a row by its bytes. So the bytes depend
 //! on as little of the definition as possible:
@@ -42,12 +42,12 @@ pub struct RowFormat {
 
 #[derive(Clone, Debug)]
 struct PlacedColumn {
-    /// Its id, counted from 0.
+    /// The id of the column minus 1.
     place: u64,
     /// Its index in the table.
     index: usize,
     field: Field,
-    /// The value that a row omits, with its header.
+    /// The encoded value that is not written to a row, because older rows have it too.
     omitted: Box<[u8]>,
 }
 

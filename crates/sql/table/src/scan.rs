@@ -1,4 +1,14 @@
-//! Scans of a relation as of a cut, for queries that are run once.
+//! Lets a query read a table or `events()` directly from the records of its topics. [`RelationTable`] is DataFusion's
+//! table provider for that. It reads as of a *cut*, which has the end of each partition at one LSN. There are three
+//! kinds of scans:
+//!
+//! - An append-only relation is divided into parts, which are read in parallel from the column cache or the log
+//!   (`parts`).
+//! - The events of a single stream are read through the stream index.
+//! - A table with a key is *replayed*: all its records are applied in memory, and the last row of each key is returned.
+//!   Most queries of such a table do not come here, because they read its stored rows (`sql/view`).
+//!
+//! The scans of a table also include the records that the reader's own transaction has written.
 
 mod conditions;
 mod parts;
@@ -226,7 +236,8 @@ impl RelationTable {
         scan.plan()
     }
 
-    /// After an erasure, a changelog has its rows only at offsets that an earlier cut does not include.
+    /// Fails if an erasure after the cut has removed the history of one of `topics`. Such a changelog has its rows only
+    /// at later offsets, so the scan would silently miss them.
     fn check_history(&self, topics: &[TopicId]) -> Result<(), DataFusionError> {
         let erasures = self.shard.erasures();
         let lsn = self.cut.lsn;

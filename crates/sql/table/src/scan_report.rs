@@ -1,4 +1,8 @@
-//! Counts the records that the scans of a relation omit from one statement.
+//! Counts the records that one statement has read from a table, and those that it has omitted as invalid. The session
+//! shows these counts in a notice, so that a user learns why rows are missing.
+//!
+//! A statement can scan one table several times, as in a self-join, and each scan has several parts. So each part
+//! reports its own counts. For each partition, the total uses only one scan, so that no record counts twice.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

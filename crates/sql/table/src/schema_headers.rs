@@ -1,4 +1,4 @@
-//! Reads the schema of a record from its headers (decision 256).
+//! Supports records that name their schema in a header instead of in their first bytes.
 //!
 //! Most serializers begin a value with the id of its schema. Confluent's can instead put that into the header
 //! `__value_schema_id`: either a 0 and the id, or a 1 and the schema's GUID. For Protobuf, the indexes of the message follow.

@@ -1,4 +1,10 @@
-//! The subjects of a table's topic, and the schemas that a new table takes from them (decision 91).
+//! Connects a table with the schema registry. A *subject* is the list of schema versions for the keys or the values of
+//! a topic, such as `orders-value`.
+//!
+//! The rows of a table must not change when a new schema is registered, or when a config of the topic changes. So
+//! before `CREATE TABLE` is stored, [`with_schema_ids`] writes the subject and the id of its latest schema into the
+//! statement. Records of all other versions are converted to that schema. `REFRESH SCHEMA` removes the id with
+//! [`without_schema_ids`], so that the latest one is chosen again.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +27,7 @@ pub(crate) enum Part {
 }
 
 impl Part {
-    /// The defaults if the topic does not exist.
+    /// The schema settings of `topic` for this part. Returns the defaults if the topic does not exist.
     pub fn settings(self, shard: &ShardClient, topic: &str) -> SchemaSettings {
         match (shard.catalog().topic(topic), self) {
             (Some(topic), Self::Key) => topic.settings.key_schema.clone(),
@@ -46,7 +52,8 @@ impl TableDefinition {
         registered.map(|part| self.subject_of(part)).collect()
     }
 
-    /// Depends only on the definition, so that a later config of the topic cannot change the rows.
+    /// The subject of the keys or the values. It depends only on the definition, so that a later config of the topic
+    /// cannot change the rows.
     pub(crate) fn subject_of(&self, part: Part) -> String {
         self.declared_subject(part)
             .unwrap_or_else(|| SchemaSettings::of(part.name(), &BTreeMap::new()).subject_of(&self.topic))
@@ -164,7 +171,8 @@ pub fn without_schema_ids(stored: &CreateTable) -> Result<CreateTable, SqlError>
     Ok(create)
 }
 
-/// The right to read a topic includes only its own subjects.
+/// Fails unless the schema `id` is a version of `subject`. The right to read a topic includes only the schemas of its
+/// own subjects.
 fn check_version(shard: &ShardClient, subject: &str, id: SchemaId) -> Result<(), SqlError> {
     if shard.first_registration(id, subject.to_owned()).is_some() {
         return Ok(());

@@ -1,7 +1,8 @@
-//! Times that a record has as plain numbers (decision 141).
+//! Reads dates and times that a record has as plain numbers, such as `1767225600000`.
 //!
-//! A number does not show its unit. Unless the column declares one, it is read as milliseconds, or as days for a date.
-//! If the result suggests another unit, the value is invalid.
+//! A number does not show its unit. A column can declare it, as in `at timestamptz UNIT SECONDS`. Otherwise the number
+//! is read as milliseconds, or as days for a date. If the result suggests another unit, the value is invalid, and the
+//! error names the likely unit. For example, the seconds of a time in 2026 would give a time in January 1970.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Which changes of a column's type are possible without new records (decision 244).
+//! Decides which changes of a column's type are possible without writing new records.
 //!
 //! After `ALTER COLUMN … TYPE`, the table reads its old records with the new type. That can differ from a cast of the old
 //! values. For example, a producer has written `1.004`, which a `numeric(5,2)` reads as 1.00. A cast to `numeric(6,3)`

@@ -1,4 +1,7 @@
-//! The records that an open SQL transaction has written, which only its own scans see.
+//! How a scan gets the records that its own open SQL transaction has written.
+//!
+//! These records are not in the log before `COMMIT`, but the later queries of the transaction must see them.
+//! `write/writes.rs` implements [`Uncommitted`], and a scan decodes these records after the committed ones.
 
 use std::fmt::Debug;
 

@@ -1,8 +1,13 @@
-//! Describes the rows of a table that have a placeholder in a column, because a value does not fit it (decision 255).
+//! Decides whether a reader of a table would get a wrong value, because a record has a value that does not fit its
+//! column.
 //!
-//! They are described like the rows that a failing row of a view affects: by their other values. If the balance of account 1
-//! does not fit, the column `balance` has the unfit rows `id = 1 AND name = 'Ann'`. A query fails if it reads that column,
-//! unless its conditions reject these values.
+//! In a table with a key, such a record still gives a row, since omitting it would look like a deletion. The row has a
+//! placeholder in that column, usually NULL, and is called *unfit*. No reader may take the placeholder for a real
+//! value.
+//!
+//! Unfit rows are described by their other values. If the balance of account 1 does not fit, the column `balance` has
+//! the unfit rows `id = 1 AND name = 'Ann'`. A query fails if it reads that column, unless its conditions reject these
+//! values.
 //!
 //! Descriptions are stored, and a migration can move a column or change its type. So a stored description does not have the
 //! index of a column, but a *tag* that is made of its id and its type. A value with an unknown tag is forgotten, which only

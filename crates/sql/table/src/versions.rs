@@ -1,11 +1,18 @@
-//! The changes of a keyed table as an append-only relation, for `FOR SYSTEM_TIME AS OF`.
+//! Presents each change of a table with a key as one row of an append-only relation. A join with
+//! `FOR SYSTEM_TIME AS OF` reads this relation, to find for example the price that a product had at the time of an
+//! order.
 //!
-//! Its columns are those of the table; for each of them whether the change has a value for it; and then the record's key, the
-//! time of the version, the partition, the offset, and whether the row exists after the change. Last, for each column of the
-//! table, they say whether the change has only a placeholder, because its value does not fit.
+//! A row of the relation is one *version*, and has these columns:
 //!
-//! No version begins before the watermark of the table. A late record is omitted, as in the table itself. A change without an
-//! event time, such as a deletion, begins at the timestamp of its record or at the watermark, whichever is later.
+//! 1. The columns of the table.
+//! 2. For each of them, whether the change has a value for it. An update can omit an unchanged value.
+//! 3. The record's key, the time at which the version begins, the partition, the offset, and whether the row exists
+//!    after the change.
+//! 4. For each column of the table, whether it has only a placeholder, because its value does not fit.
+//!
+//! No version begins before the watermark of the table. A late record is omitted, as in the table itself. A change
+//! without an event time, such as a deletion, begins at the timestamp of its record or at the watermark, whichever is
+//! later.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Event time: which rows are late (decision 80).
+//! Decides which rows of a table with a `WATERMARK` clause are late, and tells the planner which rows are final.
+//!
+//! The *watermark* is the time up to which the table assumes that all records have arrived. Views close their time
+//! windows when it passes, so the table must omit the rows that arrive after that. The log stores how the watermark has
+//! advanced.
 //!
 //! A row is late if its time is before the watermark that was in force when its record became visible. That depends only on
 //! the log, and not on the order in which records are read. A row whose time is null is never late.
@@ -13,7 +17,7 @@ use crate::definition::{Column, Envelope, TableDefinition};
 use crate::events::{SEQUENCE_COLUMNS, STREAM_COLUMN};
 use crate::relation::Relation;
 
-/// Judges the rows of one table.
+/// Decides for the decoder of one table which rows are late.
 #[derive(Debug)]
 pub(crate) struct Lateness {
     pub column: usize,

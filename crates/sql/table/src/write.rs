@@ -1,7 +1,9 @@
-//! Turns the rows that SQL statements write into records, and commits them (decisions 85 and 86).
+//! Turns the rows that SQL statements write into records, and commits them. A table has no other input than its topic,
+//! so `INSERT`, `UPDATE` and `DELETE` append records, as a Kafka producer does.
 //!
-//! A [`WritableTable`] converts values and encodes rows. [`Writes`] keeps the records of one transaction outside the log, finds
-//! rows among the [`StoredKeys`], and commits. This module plans no queries and checks no rights.
+//! A [`WritableTable`] converts values and encodes rows. [`Writes`] keeps the records of one transaction outside the
+//! log, and finds existing rows among the [`StoredKeys`]. [`Commit`] checks for conflicts and proposes the records. The
+//! session plans the queries and checks the rights.
 //!
 //! Where to look:
 //!

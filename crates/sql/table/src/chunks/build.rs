@@ -1,7 +1,12 @@
-//! Writes, merges and removes the chunks of one relation over one topic.
+//! Writes the cached chunks of an append-only table or of an event topic, on the background thread of the column cache.
 //!
-//! A round works towards one cut. The newest records get a small chunk only if they have not filled one in that round, so a
-//! fast producer's records are written once, and those of a slow one are merged later.
+//! A *chunk* is a Parquet file with the decoded rows of one range of offsets of one partition. The work is done in
+//! *rounds*. A round notes where the partitions end now, and removes the outdated chunks. Each call of
+//! [`ChunkBuilder::step`] then writes one chunk for the first offsets that have none, or merges two small neighboring
+//! chunks.
+//!
+//! The newest records rarely fill a chunk. If the partition has just filled one in this round, its producer is fast, so
+//! they wait for the next round and are written only once. Otherwise they get a small chunk now, which is merged later.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -244,7 +249,8 @@ impl Target<'_> {
     }
 }
 
-/// The sizes of small chunks must halve from one to the next. They are therefore few, and a row is rarely written again.
+/// Whether two neighboring chunks should become one. They stay apart if the first has more than twice the records of
+/// the second. The small chunks of a partition are therefore few, and a row is rarely written again.
 fn may_merge(first: &Covered, second: &Covered, chunk_rows: usize) -> bool {
     first.offsets.end == second.offsets.start
         && !first.is_full

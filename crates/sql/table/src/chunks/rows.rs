@@ -1,6 +1,12 @@
-//! Reads chunks in the order of their offsets, for the first build of a view or a sink.
+//! Lets a new view or sink read the existing rows of an append-only table from the column cache, instead of decoding
+//! all its records.
 //!
-//! These readers report each rejected record and each missed offset, so they use only the chunks that have neither.
+//! A *chunk* is a cached file with the rows of one range of offsets. [`TopicChunks::ranges`] tells the reader which
+//! ranges have one, and a [`ChunkReader`] returns its rows in the order of their offsets. The reader takes all other
+//! offsets from the log, and also the rest of a chunk that cannot be read.
+//!
+//! Views and sinks must report each invalid record, and each offset that was removed before they read it. A chunk does
+//! not list these, so only the chunks that have neither are used.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Bloom filters in blocks that each have a checksum. A search reads one block from the file, so filters need no memory.
+//! The Bloom filters of the column cache. For `WHERE id = 'x'`, the filter of that column tells a scan that a cached
+//! file certainly lacks the value, so the scan can skip the file.
+//!
+//! A filter consists of blocks of 64 bytes, and all bits of one value are in one block. Each block has its own
+//! checksum. A search therefore reads and verifies only 64 bytes of the file, and the filters need not stay in memory.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 

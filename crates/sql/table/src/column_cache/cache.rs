@@ -1,7 +1,10 @@
-//! All sets, their budget, and their removal after an erasure or a drop.
+//! [`ColumnCache`], the entry point of the column cache. It keeps one *set* of *chunks* (Parquet files with copies of
+//! rows) for each relation, and limits the disk and memory that all of them use. It also deletes a set when its
+//! relation is dropped, or when an erasure affects its rows.
 //!
-//! A chunk is evicted only for a set that was scanned much more recently. So if the relations that queries need do not all
-//! fit, some stay partly uncached, and no chunk is written again and again.
+//! If the cache is full, a new chunk can evict only those of a relation that was last scanned ten minutes before its
+//! own. With plain LRU, a scan of more rows than fit would evict each chunk before its next use. With this rule, some
+//! rows stay uncached instead, and no chunk is written again and again.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -223,7 +226,8 @@ impl CacheInner {
         if self.evict(is_older, fits) { Ok(()) } else { Err(CacheError::Full) }
     }
 
-    /// The periodic work. Records need the disk more than chunks do, so chunks are deleted when it fills.
+    /// The periodic work: deletes the sets of dropped relations, and evicts chunks if the disk is nearly full. Records
+    /// need the disk more than chunks do.
     pub fn check(&self) {
         self.remove_dropped();
         self.evict(|_| true, || self.disk_room().is_none_or(|room| room.free_bytes >= room.reserved_bytes / 2));

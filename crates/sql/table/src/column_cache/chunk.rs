@@ -1,5 +1,11 @@
-//! Reads a chunk. All pages of the wanted rows are loaded and verified before the first row is returned, so a scan can
-//! still take the rows from their source if the file is damaged.
+//! Reads a *chunk*: one immutable Parquet file of the column cache, with copies of some rows of a relation.
+//!
+//! The file can be damaged or deleted at any time. So all pages of the wanted rows are loaded and verified before the
+//! first row is returned. After a failure, the chunk is removed, and the scan can still take the same rows from the log
+//! or the stored table without returning any twice.
+//!
+//! A chunk survives a migration that adds or widens columns. It then has a [`ColumnSource`] for each present column,
+//! and converts the columns of its file while it is read.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -59,7 +65,7 @@ pub enum ColumnSource {
 
 struct EarlierFile {
     stored: SchemaRef,
-    /// For each present column.
+    /// For each present column, where it gets its values.
     sources: Vec<ColumnSource>,
 }
 
@@ -68,7 +74,7 @@ pub(crate) struct Wanted<'a> {
     pub columns: &'a [usize],
     /// The schema of the result.
     pub schema: SchemaRef,
-    /// `None` means all.
+    /// One bit for each row of the chunk, set if the row is wanted. `None` means all rows.
     pub rows: Option<BooleanBuffer>,
     pub batch_rows: usize,
 }

@@ -1,4 +1,9 @@
-//! What the filters of a query require of single columns. It selects chunks, and rows within them.
+//! A simplified form of the filters of a query, with which a scan skips cached rows.
+//!
+//! For example, `id BETWEEN 5 AND 9 AND lower(name) = 'ann'` becomes the [`Condition`] "`id` is in the range from 5 to
+//! 9". A *chunk* (one file of the column cache) knows the minimum and maximum of each column, and can have Bloom
+//! filters. [`Condition::may_match`] uses these to exclude whole chunks, and `rows` excludes rows within a chunk.
+//! `filters` derives conditions from the plan, and `hints` from a running sort or join.
 //!
 //! Invariant: a condition is true for every row for which the filters are true. It can be true for other rows too, because
 //! the plan still applies the filters. Testing it cannot fail, so it may run before a row policy.
@@ -22,7 +27,7 @@ type KeyRange = (Key<'static>, Key<'static>);
 
 #[derive(Debug)]
 pub(crate) enum Condition {
-    /// Without members it is always true.
+    /// All members hold. Without members, this is always true.
     All(Vec<Condition>),
     Any(Vec<Condition>),
     Within(Ranges),

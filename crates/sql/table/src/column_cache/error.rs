@@ -1,4 +1,5 @@
-//! Why a chunk cannot be written or read. A query does not fail for these reasons.
+//! Why a file of the column cache cannot be written or read. The cache has only copies of rows, so a query does not
+//! fail for these reasons: it reads the log or the stored table instead.
 
 use datafusion::arrow::error::ArrowError;
 use datafusion::common::DataFusionError;

@@ -1,4 +1,8 @@
-//! The directory of the cache. It knows every file, also those of replaced chunks that a query still reads.
+//! Creates, finds and deletes the files in the directory of the column cache, and adds up their sizes for its budget.
+//! Each file is one *chunk* of cached rows, and is named by its id.
+//!
+//! A replaced chunk keeps its file while a query still reads it. [`Files`] knows these files too, so that an erasure
+//! can delete every copy of a row.
 //!
 //! Files need not be durable: after a power failure, their checksums show whether they are complete.
 
@@ -18,7 +22,7 @@ use crate::column_cache::summary::{Membership, Summary};
 use crate::column_cache::{CacheError, NewChunk, SetIdentity};
 
 const EXTENSION: &str = "chunk";
-/// The memory for parsed Parquet metadata. That of a chunk needs 2 to 7 KB for each column.
+/// The memory for parsed Parquet metadata. One chunk needs 2 to 7 KB for each column.
 const FOOTER_BYTES_MAX: u64 = 32 << 20;
 /// A file occupies whole blocks.
 const BLOCK_BYTES: u64 = 4096;
@@ -205,7 +209,8 @@ impl Known {
     }
 }
 
-/// Sends each piece to the disk at once. Otherwise the kernel would later send many chunks together, and stall the log.
+/// Writes a file, and fsyncs it after each piece. Otherwise the kernel would later write many chunks together, and the
+/// fsyncs of the log would wait behind them.
 fn write_in_pieces(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::create(path)?;
     for piece in bytes.chunks(PIECE_BYTES) {

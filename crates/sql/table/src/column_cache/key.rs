@@ -1,5 +1,9 @@
-//! Values in the order in which a plan compares them. Ranges, Bloom filters and conditions use only this form, because
-//! Parquet's own statistics order some of our types differently.
+//! [`Key`], the one form in which the column cache compares values: a number, or bytes.
+//!
+//! To skip a cached file, a scan compares the constants of a query with the minimum, the maximum and the Bloom filter
+//! of a column. That is correct only if these have the same order and equality as SQL. Parquet's own statistics do not:
+//! for example, 1.0 and 1.00 are equal as `numeric`, and so are 0 and -0 as floats. So both sides are converted to
+//! keys. A key here has nothing to do with a primary key.
 
 use std::borrow::Cow;
 
@@ -15,7 +19,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// A limit of a range keeps at most this many bytes of a text.
 const LIMIT_BYTES_MAX: usize = 64;
 
-/// All values of a column have the same variant.
+/// A value in a form that sorts as SQL does. A column has either numbers or bytes. `Lowest` and `Highest` are the open
+/// ends of ranges.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key<'a> {
     Lowest,
@@ -108,7 +113,7 @@ pub(crate) fn for_each_key<'a>(values: &'a dyn Array, mut visit: impl FnMut(Opti
     true
 }
 
-/// -0 equals 0.
+/// Converts a float to an integer with the same order. -0 gets the key of 0.
 fn of_float(value: f64) -> Key<'static> {
     if value.is_nan() { Key::NaN } else { Key::Number(flipped((value + 0.0).to_bits() as i64).into()) }
 }

@@ -1,4 +1,5 @@
-//! The options of the cache.
+//! The settings of the column cache, which keeps copies of rows in Parquet files (*chunks*) to make scans faster. The
+//! SQL process fills them from the configuration of the node when it starts.
 
 /// The settings with which a [`crate::column_cache::ColumnCache`] is opened.
 #[derive(Clone, Debug)]
@@ -12,8 +13,8 @@ pub struct CacheOptions {
     /// For tests: [`crate::column_cache::ChunkSet::request`] does the work before it returns, scans verify some of the chunks that they
     /// skip, and chunks are not compressed, so that a search for bytes finds their values.
     pub is_immediate: bool,
-    /// Chunks that were written with another text are deleted at the start. It must change if the log can have lost
-    /// entries, or if records can be decoded differently.
+    /// Identifies the circumstances in which chunks are valid. Chunks that were written with another origin are deleted
+    /// at the start. So it must change if the log can have lost entries, or if records can be decoded differently.
     pub origin: String,
 }
 

@@ -1,6 +1,9 @@
-//! Slows the writing of chunks while the processors are busy.
+//! Makes the background thread of the column cache pause while the processors are busy, so that writing cached files
+//! does not slow producers and queries. The thread measures the idle time of the machine during each piece of work, and
+//! then calls [`Pacing::pause`].
 //!
-//! A low priority is not enough: it applies only within the SQL process, and the node also works to read the records.
+//! A low thread priority is not enough. It applies only within the SQL process, and the node process also works to read
+//! the records for the cache.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,6 @@
-//! Loads and verifies the pages of a chunk that a read needs.
+//! Loads and verifies the bytes that one read needs from a *chunk*, which is a Parquet file of the column cache.
+//! Parquet divides each column into *pages* of consecutive rows. Its reader gets only the verified bytes in memory and
+//! never the file, so it cannot decode damaged data.
 //!
 //! A column and each of its pages have a checksum. A read of most rows takes the column in one piece. A read of a few rows
 //! takes only their pages, so its cost does not depend on the size of the chunk.
@@ -41,7 +43,7 @@ pub(crate) struct Footer {
 #[derive(Codec)]
 pub(crate) struct Page {
     bytes: Extent,
-    /// The rows that need it.
+    /// The rows that cannot be decoded without this page. For a dictionary, these are all rows.
     rows: Range<usize>,
 }
 
@@ -57,7 +59,7 @@ impl Footer {
         Ok(Self { metadata, pages: pages.map_err(|_| CacheError::Damaged)?.into() })
     }
 
-    /// An estimate.
+    /// The estimated size in memory.
     pub fn memory_bytes(&self) -> usize {
         2 * self.metadata.metadata().memory_size() + size_of_val(&*self.pages)
     }

@@ -1,7 +1,15 @@
-//! The operator that scans chunks, and the rows beside them.
+//! The DataFusion operator that scans a relation with the help of the column cache. `EXPLAIN` shows it as
+//! `ChunkScanExec`.
 //!
-//! Chunks are skipped during planning, so that the statistics describe the remaining ones, and the threads get equal shares.
-//! While the query runs, the hints of its sorts and joins skip further chunks and rows.
+//! The caller divides the rows into [`Part`]s. A part can have a *chunk*, which is a cached Parquet file with its rows.
+//! It can always read the same rows from their *source*, which is the log or the store of a table or view. The scan
+//! uses the source if a part has no chunk, or if its chunk is damaged or gone.
+//!
+//! 1. [`ChunkScan::plan`] skips the chunks that the filters exclude. This happens during planning, so that the
+//!    statistics describe the remaining chunks, and the threads get equal shares.
+//! 2. While the query runs, its sorts and joins send *hints* about the values that they still need. These skip further
+//!    chunks.
+//! 3. Of each remaining chunk, only the wanted columns of the rows that can match are read.
 
 use std::any::Any;
 use std::fmt;
@@ -106,7 +114,7 @@ struct ChunkScanExec {
     partitions: Vec<Vec<Arc<dyn Part>>>,
     properties: Arc<PlanProperties>,
     statistics: OnceLock<Arc<Statistics>>,
-    /// `None` if they are not shown.
+    /// The counters for `EXPLAIN ANALYZE`. `None` if the user may not see them.
     metrics: Option<ExecutionPlanMetricsSet>,
 }
 
@@ -268,7 +276,8 @@ fn verify_skipped(skipped: &[Arc<dyn Part>], filters: &[Expr], schema: &SchemaRe
     Ok(())
 }
 
-/// Later operators spread batches over threads. The rows of a small relation keep their order only in one batch.
+/// Combines the batches of a small scan into one. Later operators spread batches over threads, so the rows of a small
+/// relation keep their order only in one batch.
 fn combined(rows: Rows, schema: SchemaRef) -> Rows {
     let next = |(mut rows, schema): (Fuse<Rows>, SchemaRef)| async move {
         let mut batches = Vec::new();
@@ -286,7 +295,7 @@ fn combined(rows: Rows, schema: SchemaRef) -> Rows {
     stream::try_unfold((rows.fuse(), schema), next).boxed()
 }
 
-/// `None` means all rows.
+/// The rows that are in both selections. `None` means all rows.
 fn in_both(left: Option<BooleanBuffer>, right: Option<BooleanBuffer>) -> Option<BooleanBuffer> {
     left.into_iter().chain(right).reduce(|left, right| &left & &right)
 }

@@ -1,4 +1,10 @@
-//! The chunks of one relation.
+//! [`ChunkSet`], the cached chunks of one relation. A *chunk* is an immutable Parquet file with copies of some rows.
+//!
+//! The code that knows the relation is the *owner* of the set. It lists the chunks for a scan, requests background work
+//! that writes missing ones, and replaces outdated ones. The cache can remove any chunk at any time.
+//!
+//! A [`SetIdentity`] names everything on which all rows of the set depend, such as the definition of the columns and
+//! the last erasure. If the owner asks for the set with another identity, all its chunks are deleted.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,7 +26,8 @@ use crate::column_cache::{CacheError, CacheOptions, Chunk, ChunkWriter, NewChunk
 /// How long requests are ignored after the rows could not be read, and after other failures.
 const SOURCE_PAUSE: Duration = Duration::from_secs(5);
 const FAILURE_PAUSE: Duration = Duration::from_secs(60);
-/// A set that is not scanned cannot evict others, so another attempt would most likely fail too.
+/// How long requests are ignored after the cache was full. A set that is not scanned cannot evict others, so another
+/// attempt would most likely fail too. A scan shortens the pause.
 pub(crate) const UNSCANNED_FULL_PAUSE: Duration = Duration::from_secs(3600);
 
 /// What the rows of a set belong to. The set is deleted when that is dropped.
@@ -240,7 +247,7 @@ impl ChunkSet {
                 metrics::counter!("daybook_column_cache_refused_chunks_total").increment(1);
                 UNSCANNED_FULL_PAUSE
             }
-            // The text can quote a row.
+            // The text of the error is not logged, because it can quote a row.
             CacheError::Source(_) => {
                 tracing::debug!(?relation, "cannot read the rows for a chunk of the column cache");
                 SOURCE_PAUSE

@@ -1,4 +1,9 @@
-//! The estimates that the planner gets from the summaries of chunks.
+//! Estimates for the planner how many rows a scan returns, and the range, the NULLs and the distinct values of each
+//! column. The planner needs these to choose the order of joins.
+//!
+//! Each *chunk* (a file of the column cache) has a summary of its columns in memory, so no file is read. The numbers
+//! are scaled up to include the rows without a chunk. If less than half of the rows are cached, only their number is
+//! given.
 
 use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit};
 use datafusion::common::stats::Precision;
@@ -45,7 +50,8 @@ pub(crate) fn estimate(schema: &SchemaRef, columns: &[usize], chunks: &[Chunk], 
     statistics.with_total_byte_size(Precision::Inexact(total_bytes))
 }
 
-/// The more values there are, the smaller are their smallest hashes. `None` if the type has no keys.
+/// Estimates the distinct values of a column in several chunks. The more values there are, the smaller are their
+/// smallest hashes (the method "k minimum values"). `None` if the summaries have no hashes for this type.
 fn distinct(summaries: &[&ColumnSummary]) -> Option<usize> {
     let mut smallest: Vec<u32> = Vec::new();
     for summary in summaries {
@@ -74,7 +80,8 @@ fn are_disjoint(summaries: &[&ColumnSummary]) -> bool {
     ranges.is_sorted_by(|earlier, later| earlier.1 < later.0 || earlier.1 == later.0 && earlier != later)
 }
 
-/// Only finite numbers, because the planner computes with the limits.
+/// Converts a minimum or maximum back to a value of its column. Only finite numbers are returned, because the planner
+/// computes with them.
 fn value_of(key: &Key<'_>, data_type: &DataType) -> Option<ScalarValue> {
     let Key::Number(number) = *key else { return None };
     let wide = i64::try_from(number).ok().filter(|wide| ![i64::MIN, i64::MAX].contains(wide));

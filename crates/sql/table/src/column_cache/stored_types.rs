@@ -1,5 +1,9 @@
-//! The types that columns have in a file. They have no names and no metadata, so a rename keeps the chunks. An interval is
-//! stored as its 16 bytes, because Parquet's own type for it has only milliseconds.
+//! Converts between the Arrow types of a relation and the types that its columns have in the Parquet files of the
+//! column cache.
+//!
+//! In a file, the columns are called `c0`, `c1` and so on, and have no metadata. So the files stay valid when a column
+//! is renamed. An interval is stored as its 16 bytes, because Parquet's own type for it has only milliseconds. A
+//! relation with a type that cannot be stored exactly is not cached.
 
 use std::sync::Arc;
 
@@ -8,7 +12,7 @@ use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Fields, IntervalUn
 use datafusion::arrow::error::ArrowError;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// `None` if a column cannot be stored.
+/// The schema of the files for a relation with this schema. `None` if a column cannot be stored.
 pub(crate) fn stored_schema(schema: &Schema) -> Option<SchemaRef> {
     Some(Arc::new(Schema::new(stored_fields(schema.fields())?)))
 }
@@ -26,7 +30,8 @@ pub(crate) fn with_type(values: &ArrayRef, data_type: &DataType) -> Result<Array
     data_with_type(values.to_data(), data_type).map(make_array)
 }
 
-/// Parquet stores only as many bytes as the precision needs, so it would change a decimal with more digits.
+/// Fails if a decimal has more digits than its type declares. Parquet stores only as many bytes as the precision needs,
+/// so it would change that value.
 pub(crate) fn check_precision(data: &ArrayData) -> Result<(), ArrowError> {
     match data.data_type() {
         DataType::Decimal128(digits, _) => Decimal128Array::from(data.clone()).validate_decimal_precision(*digits),

@@ -1,5 +1,8 @@
-//! What is known about a chunk without reading its columns. It ends the file (`docs/formats/column-cache.md`), and stays
-//! in memory.
+//! The summary of a *chunk*, which is one Parquet file of the column cache. For each column, it has the minimum and
+//! maximum, the numbers of NULLs and of distinct values, and the position and checksum of its bytes.
+//!
+//! The writer computes the summary and appends it to the file (`docs/formats/column-cache.md`). It also stays in
+//! memory, so that a scan can skip chunks, and the planner can estimate rows, without reading any file.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -33,7 +36,8 @@ pub(crate) struct Membership {
 
 #[derive(Debug, Codec)]
 pub(crate) struct Summary {
-    /// The owner's description.
+    /// Which rows the chunk has, such as a range of offsets. The code that wrote the chunk has encoded this, and the
+    /// cache does not read it.
     pub covers: Bytes,
     pub lsn: Lsn,
     pub rows: usize,
@@ -46,7 +50,7 @@ pub(crate) struct Summary {
     pub columns: Vec<ColumnSummary>,
 }
 
-/// Bytes of the file.
+/// A range of bytes in the file, with its checksum.
 #[derive(Clone, Copy, Debug, Default, Codec)]
 pub(crate) struct Extent {
     pub start: u64,
@@ -73,7 +77,7 @@ pub(crate) struct ColumnSummary {
 }
 
 impl Summary {
-    /// The end of the file.
+    /// Returns the bytes that end the file: the summary, its length and its checksum.
     pub fn encode(&self, membership: &Membership) -> Vec<u8> {
         let encoded = daybook_types::codec::encode(FORMAT_VERSION, |out| {
             out.put(membership);
@@ -98,7 +102,7 @@ impl Summary {
         Ok((membership, Self { covers: Bytes::copy_from_slice(&summary.covers), ..summary }))
     }
 
-    /// An estimate.
+    /// The estimated size in memory.
     pub fn memory_bytes(&self) -> u64 {
         let of_column = |column: &ColumnSummary| size_of::<ColumnSummary>() + 192 + size_of_val(&column.blocks[..]);
         (512 + 2 * self.covers.len() + self.columns.iter().map(of_column).sum::<usize>()) as u64
@@ -114,7 +118,8 @@ impl Extent {
         self.start + self.length as u64
     }
 
-    /// If the bytes are not in the page cache, this can pause for writers.
+    /// Reads the bytes and verifies their checksum. If they are not in the page cache, this can pause so that writers
+    /// get the disk.
     pub fn read(&self, file: &File, path: &Path) -> Result<Bytes, CacheError> {
         let mut bytes = vec![0; self.length];
         daybook_world::scan_file(file, path, &mut bytes, self.start)?;

@@ -1,4 +1,9 @@
-//! The one thread that writes the chunks of all sets. It sleeps while the cache has no files and no requests.
+//! The one background thread that writes the files (*chunks*) of the column cache.
+//!
+//! Each relation can have one job, which is a closure from `ChunkSet::request`. A call of the closure writes about one
+//! chunk, and returns a [`WorkStatus`] that says when to call it again. So all relations take turns. Every two seconds,
+//! the thread also deletes the chunks of dropped relations, and checks the free space of the disk. It sleeps while the
+//! cache has no files and no jobs.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,9 +20,9 @@ use crate::column_cache::{CacheError, CachedRelation, ChunkSet};
 
 /// How often the free space of the disk and the existence of relations are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// About a tenth of the share that the other threads of the process get.
+/// Lowers the priority of the thread, to about a tenth of the share that the other threads of the process get.
 const NICE_INCREMENT: i32 = 10;
-/// Decoding a nested value is recursive.
+/// The stack of the thread. It is large because decoding a nested value is recursive.
 const STACK_BYTES: usize = 64 << 20;
 
 type Work = Box<dyn FnMut(&ChunkSet) -> Result<WorkStatus, CacheError> + Send>;

@@ -1,6 +1,9 @@
-//! Encodes a chunk: one row group of Parquet, its Bloom filters and its summary.
+//! Encodes rows as a *chunk*, which is one file of the column cache. The file has one row group of Parquet, the
+//! checksums of its pages, Bloom filters for columns that look like identifiers, and a summary with the minimum and
+//! maximum of each column.
 //!
-//! The rows are collected first, because the encoding of a column depends on its number of distinct values.
+//! [`ChunkWriter`] collects all rows in memory first, because the encoding of a column depends on its number of
+//! distinct values. The result is a [`NewChunk`] in memory, which `ChunkSet::replace` writes to disk.
 
 use std::sync::Arc;
 
@@ -249,7 +252,8 @@ fn encoding_without_dictionary(data_type: &DataType) -> Encoding {
     }
 }
 
-/// Identifiers are texts, bytes or whole numbers. The range is enough for numbers that fill most of it.
+/// Whether a column can hold identifiers that a query searches for: texts, bytes or whole numbers. If the numbers fill
+/// most of their range, the minimum and maximum are as good as a filter.
 fn needs_bloom_filter(data_type: &DataType, column: &ColumnSummary) -> bool {
     match &column.range {
         Some((Key::Number(min), Key::Number(max))) => {

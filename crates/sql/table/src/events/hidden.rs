@@ -1,7 +1,11 @@
-//! Omits the events that a deletion or a limit of their stream has hidden (decision 266).
+//! Omits from the rows of `events()` the events that are *hidden*: their stream was deleted, or a limit such as
+//! `$maxCount` or `$maxAge` excludes them. Their records stay in the topic until a scavenge removes them.
 //!
-//! The chunks of the column cache have all events, because a deletion would otherwise make them outdated. Each reader
-//! filters their rows, like the rows that it decodes.
+//! A reader has a `HidingCut` for each topic, which fixes the moment as of which deletions and limits count. For each
+//! batch of rows, it asks the shard which events of these streams were visible then.
+//!
+//! The column cache has all events, because each deletion would otherwise make its files outdated. So cached rows are
+//! filtered here too.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -108,7 +112,8 @@ impl HiddenEvents {
         Ok(found)
     }
 
-    /// The list is read after the cut was taken, and it only grows. So it has all streams that were limited at the cut.
+    /// The streams of `topic` that have a deletion or a limit. The list is read after the cut was taken, and it only
+    /// grows. So it has all streams that were limited at the cut.
     fn limited_streams(&self, topic: TopicId) -> Result<LimitedStreams, RelationError> {
         let mut known = self.limited.lock();
         if let Some(limited) = known.get(&topic) {

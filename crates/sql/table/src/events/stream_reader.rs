@@ -1,4 +1,8 @@
-//! Reads a range of the versions of one stream through the index, in blocks.
+//! Reads the events of one event stream, such as `order-17`, without scanning its topic. SQL uses it for queries and
+//! views that need single streams.
+//!
+//! The stream index of the shard maps each version of the stream to a partition and an offset. [`StreamReader`] looks
+//! up a block of versions there, and then fetches exactly those records.
 
 use std::ops::Range;
 

@@ -1,4 +1,9 @@
-//! The columns that the schemas of a table's keys and values describe.
+//! Derives the columns of `CREATE TABLE name FROM TOPIC topic` from the Avro, Protobuf or JSON schemas of the topic, if
+//! the statement lists none.
+//!
+//! Each field of the value becomes a column. A field that only the key has becomes a column `FROM KEY`. In a table
+//! whose records replace each other, the fields of the key become the primary key. The result is SQL text, which
+//! `infer.rs` puts into the statement.
 
 use daybook_format::{Codec, Format, JsonPath, NamedShape, Shape};
 use daybook_handle::ShardClient;

@@ -1,10 +1,11 @@
-//! Finds the primary keys that several live records have (decision 254).
+//! Finds the primary keys that several records with different keys have at the same time.
 //!
 //! Suppose that a producer uses mail addresses as keys, and the table declares `id` as its primary key. Nothing prevents two
 //! addresses from having the same `id`, and neither record replaces the other. The table cannot know which one is right, so
 //! that primary key fails its readers until only one record has it.
 //!
-//! Only a *stray* row can cause this, which is one whose primary key is not its identity. So only those are counted.
+//! Only a *stray* row can cause this: one whose primary key is not what the key of its record says. So only those are
+//! counted, by the hash of their primary key. `replacements.rs` reports each row that comes or goes.
 
 use std::collections::BTreeMap;
 

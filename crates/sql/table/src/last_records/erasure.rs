@@ -1,4 +1,12 @@
-//! Removes the records of erased keys in place (decision 259), and notes the keys that a later erasure must find.
+//! Applies an erasure of whole keys to the last records of a stored table, without writing the table again.
+//!
+//! An erasure removes the data of a person, and names the affected records by their keys. The stored table
+//! (`crates/sql/view/src/table/erasure.rs`) uses this file to find the keys under which it keeps those records, and to
+//! remove them with [`LastRecords::erase`].
+//!
+//! The history of the table can also have rows of that person whose records are gone, because the row was deleted
+//! before the erasure. So whenever a row leaves the table, its record key is noted as a *former key*
+//! (`former_keys.rs`), by which a later erasure finds it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The record keys of rows that only the history of a table still has (decision 259).
+//! The record keys of rows that were deleted or replaced, and that only the history of a table still has.
 //!
 //! A person is often deleted first and erased later. The history then has the rows of that person, but not their records.
 //! An erasure has only hashes of record keys, and a row does not show how a producer has spelled its key. So whenever a

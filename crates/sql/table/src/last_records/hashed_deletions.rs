@@ -1,9 +1,13 @@
-//! Remembers deletions across an erasure, without their keys (decision 175).
+//! Lets a stored table remember its deleted keys across an erasure, without keeping the keys themselves.
 //!
-//! A deleted key can be erased data itself, and its record may be gone, so the rules of the erasure cannot decide that. Each
-//! deletion is therefore stored under a hash of its key. The next change of the key first takes these deletions back.
+//! A table remembers that a key was deleted, because an older record of that key can still arrive, for example from
+//! another partition. That record must not bring the row back. But a deleted key can itself be erased data, such as a
+//! mail address. Its record may be gone, so the rules of the erasure cannot decide whether it is.
 //!
-//! Invariant: the deletions under a hash apply only while the key itself has no versions.
+//! After an erasure, each deletion is therefore stored under a hash of its key. Before the next change of any key, the
+//! table looks up its hash, and restores the deletions that it finds.
+//!
+//! Invariant: the deletions under a hash apply only while the key itself has no records and no deletions.
 
 use daybook_dataflow::{DataflowError, RowVersion};
 use daybook_handle::ShardClient;
@@ -86,7 +90,8 @@ impl LastRecords {
         Ok(if applies { deletions } else { Vec::new() })
     }
 
-    /// The topic is the salt, as for the selectors of an erasure.
+    /// The key under which the deletions of `key` are stored after an erasure. The id of the topic is the salt, as for
+    /// the hashes in an erasure's rules.
     fn hashed(&self, key: &[u8]) -> Vec<u8> {
         let mut hasher = Sha256::new();
         hasher.update(self.topic.as_bytes());

@@ -1,4 +1,8 @@
-//! A stored set of keys that can be listed without reading the other keys of the table.
+//! A set of keys that is stored beside a table, and can be listed without reading the other keys of that table.
+//!
+//! A table uses it for the keys whose records have values that no column reads. After `ADD COLUMN`, only the rows of
+//! these keys can change, so only they are decoded again (`migration.rs`). Changes stay in memory until `commit_into`
+//! adds them to the next checkpoint.
 
 use std::borrow::Cow;
 use std::collections::HashMap;

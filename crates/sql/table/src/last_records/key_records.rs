@@ -1,4 +1,11 @@
-//! The records that make the row of one key in one partition, and their stored form (`docs/formats/views.md`).
+//! What a table stores for one key in one partition, and the bytes of that (`docs/formats/views.md`).
+//!
+//! [`KeyRecords`] usually has one record: the last one of the key. If that is an update which omits an unchanged large
+//! value, the earlier record with this value follows it.
+//!
+//! The value of a record is usually *packed*: the fields that the row has too are replaced by references to its columns
+//! (`templates.rs`). Restoring the record then needs that row. [`RowPlace`] says where it is: among the rows that
+//! queries read, which are called the *result*, or in a copy here.
 
 use bytes::Bytes;
 use daybook_dataflow::{DataflowError, varint};
@@ -35,7 +42,7 @@ pub(super) struct KeyRecords {
 #[derive(Clone, Debug)]
 pub(super) struct StoredRecord {
     pub record: Record,
-    /// Orders it among the records of other partitions.
+    /// The LSN at which the record was appended. It orders the record among those of other partitions.
     pub lsn: u64,
     /// Whether the value of `record` is a packed value. Its key and its headers are always the real ones.
     pub is_packed: bool,
@@ -176,7 +183,8 @@ impl StoredRecord {
     }
 }
 
-/// The text of a uuid cannot be compressed. Its 16 bytes can, because the decoded key beside them has them too.
+/// Writes the key of a record. A uuid in it is written as its 16 bytes. The store can compress those, because the
+/// decoded key beside them has them too, but it cannot compress the text.
 fn put_key(out: &mut Vec<u8>, key: Option<&Bytes>) {
     let Some((before, uuid, after)) = key.and_then(|key| split_at_uuid(key)) else {
         out.push(0);

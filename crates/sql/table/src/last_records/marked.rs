@@ -1,4 +1,8 @@
-//! A stored set of records, each with a value. Its size and its first record are always in memory.
+//! A map from the positions of records (partition and offset) to small values, stored beside a table.
+//!
+//! A table has two: one for its invalid records, and one for the records whose key is not the one that SQL would write.
+//! Notices and errors need only the number of such records and the first of them, so these two are always in memory.
+//! Changes stay in memory until `commit_into` adds them to the next checkpoint.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +22,8 @@ pub(super) struct MarkedRecords {
     changed_bytes: usize,
     count: u64,
     first: Option<(RecordPosition, Bytes)>,
-    /// No record is before it. A search from the beginning would pass all removed records again.
+    /// No entry is before this position. A search for the first entry begins here, so that it does not pass all removed
+    /// entries again.
     search_from: RecordPosition,
 }
 
@@ -30,7 +35,7 @@ impl MarkedRecords {
         marked.find_first().map(|()| marked)
     }
 
-    /// False also if the entry cannot be read.
+    /// Whether `position` has an entry. Returns false if the store cannot be read.
     pub fn contains(&self, position: RecordPosition) -> bool {
         let is_stored = |table: &Table| table.get(&key_of(position)).is_ok_and(|entry| entry.is_some());
         self.changed.get(&position).map_or_else(|| self.table.as_ref().is_some_and(is_stored), Option::is_some)
@@ -40,7 +45,7 @@ impl MarkedRecords {
         self.count
     }
 
-    /// It is valid after [`Self::find_first`].
+    /// The entry with the lowest position. After a change, call [`Self::find_first`] first.
     pub fn first(&self) -> Option<&(RecordPosition, Bytes)> {
         self.first.as_ref()
     }

@@ -1,7 +1,10 @@
-//! Checks that a migration changes none of the stored rows (decision 247).
+//! Checks that a migration changes none of the rows of a stored table, so that the table need not be written again.
 //!
-//! A record can make another row only if it has a field that no column has read, or a value that did not fit. The table
-//! lists the keys of such records. If a source or SQL writes it, there are usually none.
+//! After `ADD COLUMN coupon text`, an old row is assumed to have NULL there. That is wrong if a producer has already
+//! written the field `coupon`. In general, a record can give another row only if it has a field that no column has
+//! read, or a value that did not fit. The table lists the keys of such records. [`LastRecords::keeps_rows`] decodes
+//! only these with the new columns, and compares the result with the stored rows. If a source or SQL writes the table,
+//! there are usually none.
 
 use daybook_dataflow::DataflowError;
 

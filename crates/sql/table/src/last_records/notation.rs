@@ -1,7 +1,9 @@
-//! The ways in which a JSON record can spell the value of a column.
+//! The ways in which a JSON record can spell the value of a column. For example, a timestamp can be
+//! `"2026-01-31T12:00:00+00:00"`, `"2026-01-31T12:00:00Z"` or a number of milliseconds.
 //!
-//! A packed record has only the number of a notation in place of such a value. The output of a notation is therefore a
-//! part of the stored format, and must never change.
+//! A stored table must be able to restore a record byte for byte, but does not store a value twice. So `templates.rs`
+//! prints the value of the row in each notation. If one gives exactly the bytes of the record, only the number of that
+//! notation is stored. The output of a notation is therefore a part of the stored format, and must never change.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

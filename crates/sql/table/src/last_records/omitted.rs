@@ -1,7 +1,8 @@
-//! What the rows of a table lack, for the notices of queries.
+//! Counts the records of a table with a key that did not give a valid row. A query of the table shows these counts in a
+//! notice, with the first such record and its reason. They are stored with each checkpoint of the table.
 //!
-//! A row whose last record was rejected counts until a valid record, a deletion or a truncation corrects it. A rejected
-//! record without a key counts for as long as the log has it.
+//! An invalid record with a key counts until a valid record, a deletion or a truncation replaces it. An invalid record
+//! without a key can never be replaced, so it counts for as long as the log has it.
 
 use std::collections::BTreeMap;
 
@@ -26,9 +27,9 @@ const FORMAT_VERSION: u8 = 1;
 const ERASED_REASON: &str = "the reason is no longer available after an erasure";
 
 pub(super) struct Omitted {
-    /// All records that were applied.
+    /// The number of all records that were applied.
     pub read: u64,
-    /// The rows that lose against another partition.
+    /// The number of rows that a record of the same key in another partition has replaced or deleted.
     pub superseded: i64,
     /// The last records of keys whose rows are missing or unfit.
     pub rejected: RejectedRecords,
@@ -45,7 +46,7 @@ pub(super) struct Omitted {
 struct WithoutKey {
     count: u64,
     first: Offset,
-    /// That of the first.
+    /// Why the record at `first` was rejected.
     reason: String,
     last: Offset,
     /// Whether the log has removed some before they were read.
@@ -63,7 +64,7 @@ struct StoredCounts {
 }
 
 impl Omitted {
-    /// Also returns whether nothing was committed yet.
+    /// Loads the counts from `tables`. The flag in the result is true if the table has no checkpoint yet.
     pub fn open(definition: &TableDefinition, tables: Option<&Tables>) -> Result<(Self, bool), RelationError> {
         let open = |name| tables.map(|tables| tables.table(name)).transpose().map_err(DataflowError::State);
         let table = open(COUNTS)?;
@@ -107,7 +108,8 @@ impl Omitted {
         }
     }
 
-    /// The reasons for records without a key can quote them, and it is not known which of these an erasure has removed.
+    /// Discards the reasons for the records without a key. A reason can quote its record, and it is not known which of
+    /// these records an erasure has removed.
     pub fn erase_reasons(&mut self) {
         for known in self.without_key.values_mut().filter(|known| !known.has_lost) {
             ERASED_REASON.clone_into(&mut known.reason);

@@ -1,4 +1,13 @@
-//! Packs the records of a key against their row, and restores them (decision 246).
+//! Packs the records of a key against their row, and restores them.
+//!
+//! A stored table keeps both the row of a key and its last record. For the row `(7, 'Ann')` and the record
+//! `{"id":7,"name":"Ann"}`, that would store each value twice. To *pack* the record means to replace each value that
+//! the row has too by a reference to its column (`templates.rs`). To *unpack* it means to print these values from the
+//! row again. `UPDATE`, erasures and migrations need that.
+//!
+//! [`Packing`] has what both directions need: the templates, the formats that decode a row, and access to the *shared*
+//! rows. Those are stored only in the *result*, which is the set of rows that queries read. A record can have been
+//! packed before a column was dropped, so the earlier statements of the table are kept for the types of such columns.
 
 use bytes::Bytes;
 use datafusion::arrow::array::ArrayRef;
@@ -28,7 +37,7 @@ const FORMAT_VERSION: u8 = 1;
 pub(super) struct Packing {
     pub templates: Templates,
     pub present: ColumnGroup,
-    /// A template still refers to a column after it was dropped, and the row can still have its value.
+    /// The dropped columns. A template still refers to such a column, and the row can still have its value.
     dropped: Vec<ColumnGroup>,
     /// `None` if there is no result to share rows with.
     pub shared: Option<SharedRows>,
@@ -71,7 +80,8 @@ impl Packing {
         })
     }
 
-    /// See [`super::LastRecords::sharing_rows`].
+    /// Begins to find rows through `rows` instead of keeping copies, and loads the types of dropped columns. See
+    /// [`super::LastRecords::sharing_rows`].
     pub fn share(&mut self, statement: &str, rows: CommittedRows) -> Result<(), RelationError> {
         self.shared = Some(SharedRows::new(rows));
 

@@ -1,4 +1,8 @@
-//! Reads the stored rows of many keys, or their restored records.
+//! Reads what a table keeps for many keys, a limited number of keys at a time.
+//!
+//! A query that has replayed a topic gets the rows with [`LastRecords::into_rows`]. An erasure that must search the
+//! stored records gets them with [`LastRecords::next_records`]. Stored records are *packed*, which means that they lack
+//! the values that their row has, so that method restores them first.
 
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
@@ -92,7 +96,7 @@ impl LastRecords {
         Ok((!part.is_empty()).then_some(part))
     }
 
-    /// The records are still packed, and have their rows inline.
+    /// Reads the last change of `key` in each partition. The records are still packed, and each has a copy of its row.
     pub(super) fn read_key(&self, key: Box<[u8]>) -> Result<KeyVersions, DataflowError> {
         let mut versions = Vec::with_capacity(1);
         for mut version in self.rows.versions(&key)? {

@@ -1,7 +1,12 @@
-//! The invalid records that are now the last of their keys, and the unfit rows that they make (decision 255).
+//! Lists the invalid records that are now the last ones of their keys, and summarizes the rows that they affect.
 //!
-//! Each record is stored with the description of its row. Its removal therefore takes from the counts exactly what its
-//! insertion has added, even if the columns have changed in between.
+//! If a value does not fit its column, the row stays in the table with a placeholder there, and is called *unfit*. A
+//! query that would read the placeholder must fail. So each entry has the reason, the unfit columns, and the other
+//! values of the row. The summary adds these up for each column, and `unfit_rows.rs` compares it with what a query
+//! reads. An entry is removed when a later record replaces its key.
+//!
+//! An entry keeps the description of its row. Its removal therefore takes from the summary exactly what its insertion
+//! has added, even if the columns have changed in between.
 //!
 //! Invariant: the summary is the sum of the stored entries.
 
@@ -19,7 +24,7 @@ use super::rows::Outcome;
 use crate::definition::TableDefinition;
 use crate::unfit_rows::{ColumnTags, UnfitRows, WHOLE_ROW};
 
-/// It does not have the length of a position.
+/// The key of the summary. It cannot collide with an entry, because a position has another length.
 const SUMMARY: &[u8] = b"summary";
 const FORMAT_VERSION: u8 = 1;
 /// See [`as_duplicate`].
@@ -57,7 +62,7 @@ struct Entry {
     reason: String,
     has_row: bool,
     unfit_columns: Vec<ColumnId>,
-    /// By the tags of their columns, with the placeholders.
+    /// The values of the row, including its placeholders. Each column is identified by its tag (`unfit_rows.rs`).
     values: AffectedRows,
 }
 

@@ -1,4 +1,11 @@
-//! Decodes the stored records of keys into their rows.
+//! Computes the rows of some keys from their last records.
+//!
+//! Usually the row is simply the decoded last record. But a Debezium update omits a large value that has not changed.
+//! The row then *inherits* that column from the newest earlier record that has it, which can be in another partition.
+//! If no stored record has the value, or if it was invalid there, the column is *unfit*: it has a placeholder, and the
+//! [`Outcome`] of the key says why.
+//!
+//! `replacements.rs` calls this for new records, and `migration.rs` for stored ones.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -24,7 +31,7 @@ pub(super) struct KeyRows {
     pub outcomes: Vec<Outcome>,
 }
 
-/// What the records of a key amount to.
+/// Whether the records of a key give a row, and whether that row is valid.
 pub(super) struct Outcome {
     pub has_row: bool,
     /// Why the row is missing or unfit.
@@ -43,8 +50,9 @@ struct DecodedParts<'d> {
 }
 
 impl LastRecords {
-    /// The records must be restored. `known` has decoded some of them already. The others can be older than some columns,
-    /// so this notes again which columns they omit.
+    /// Computes the row of each of `keys`, whose records must be unpacked. `known` has the records that are decoded
+    /// already. The others are decoded here. They can be older than some columns, so this notes again which columns
+    /// they omit.
     pub(super) fn rows_of(
         &mut self,
         keys: Vec<(&[u8], &mut KeyRecords)>,

@@ -1,4 +1,6 @@
-//! Finds the row of a key among the rows that queries read, so that it is stored only there.
+//! Finds the row of a key among the rows that queries read, so that a stored table needs no second copy of it. These
+//! rows are called the *result*, and a row that is stored only there is *shared*. The table needs the row of a key to
+//! retract it after an update, and to restore its record.
 //!
 //! The owner of a stored table applies the changes of the rows to its result, and commits that together with the last
 //! records. So the row of a key is either in the committed result, or it has changed since, and is still in memory here.

@@ -1,4 +1,5 @@
-//! Removes from the value of a record what its row already has, and puts it back.
+//! Removes from the value of a record what its row already has, and puts it back. A stored table keeps both the row and
+//! the last record of each key, and this avoids storing each value twice.
 //!
 //! Take the value `{"id":7,"price":"1.50","note":"x"}` in a table with the columns `id` and `price`. Its *template* is:
 //!

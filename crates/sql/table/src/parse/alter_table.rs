@@ -1,4 +1,9 @@
-//! The statement of a table after `ALTER TABLE` has changed a column or a constraint (decision 173).
+//! Computes the `CREATE TABLE` statement that a table has after `ALTER TABLE`.
+//!
+//! The log stores a table as the text of its statement. Each method here edits a few byte ranges of that text and
+//! parses it again, so the rest keeps its layout and comments. The records are never rewritten. For example, renaming
+//! `mail` gives `email text PATH '$.mail'`, and dropping `note` leaves `DROPPED FIELD 'note'`. The session checks
+//! rights, dependents and existing rows.
 //!
 //! A stored statement names all its constraints, so that no later change gives them other names.
 

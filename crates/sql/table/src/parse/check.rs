@@ -1,4 +1,6 @@
-//! Semantic checks of a table definition.
+//! Checks a parsed `CREATE TABLE` statement for clauses that do not fit together, such as a `PRIMARY KEY` in an
+//! append-only table, or a watermark on a column that is not a timestamp. `parse.rs` calls it as its last step. The
+//! checks need only the statement, and neither the topic nor the catalog.
 
 use std::collections::BTreeSet;
 
@@ -72,7 +74,8 @@ fn check_ids(definition: &TableDefinition) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// The record that removes a row must make the same row as the one that has added it.
+/// Checks a table with `ENVELOPE CHANGES`. The record that removes a row must decode to the same row as the one that
+/// has added it, so no column may depend on an offset, a timestamp or a key.
 fn check_removable(definition: &TableDefinition) -> Result<(), SqlError> {
     let obstacle = match definition.columns.iter().find(|column| column.value_paths().is_empty()) {
         Some(column) => format!("column \"{}\", which is not a part of the record's value", column.name),
@@ -118,7 +121,7 @@ fn check_origin(column: &Column) -> Result<(), SqlError> {
     }
 }
 
-/// One column is the whole value.
+/// Checks a table with `FORMAT TEXT` or `BYTES`, and lets its one value column read the whole value.
 fn check_whole(definition: &mut TableDefinition) -> Result<(), SqlError> {
     if definition.envelope == Envelope::Debezium {
         return Err(SqlError::syntax("ENVELOPE DEBEZIUM needs values with fields: FORMAT JSON, AVRO or PROTOBUF"));

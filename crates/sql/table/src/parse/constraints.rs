@@ -1,4 +1,9 @@
-//! Reads the constraints of a table, and names those that are written without a name.
+//! Parses the `CHECK` and `UNIQUE` constraints in `CREATE TABLE`, and refuses foreign keys, which Daybook does not
+//! enforce.
+//!
+//! The expression of a `CHECK` is kept as text, and is planned when rows are written. A `CHECK` without a name gets the
+//! one that PostgreSQL would choose, such as `orders_total_check`, so that `DROP CONSTRAINT` in existing migrations
+//! finds it.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +13,7 @@ use super::Body;
 use super::create_table::{CheckLayout, UniqueConstraint};
 use crate::definition::Check;
 
-/// Each is evaluated for every written row.
+/// The most `CHECK` constraints of a table. Each is evaluated for every written row.
 const CHECKS_MAX: usize = 256;
 const UNIQUE_MAX: usize = 32;
 

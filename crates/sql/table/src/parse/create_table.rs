@@ -42,7 +42,7 @@ pub(super) struct Parts {
     /// The index of the envelope in `clauses`.
     pub envelope: Option<usize>,
     pub layout: Layout,
-    /// Its text is among the clauses.
+    /// The clause `ON COMMIT`. Its text is in `clauses`.
     pub on_commit: Option<OnCommit>,
 }
 
@@ -57,9 +57,9 @@ pub enum OnCommit {
 /// Where the list of columns has its parts, in bytes of the whole statement.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Layout {
-    /// What the commas separate.
+    /// Each column or constraint between two commas.
     pub items: Vec<Range<usize>>,
-    /// In the order of the definition.
+    /// One for each column, in the order of the definition.
     pub columns: Vec<ColumnLayout>,
     pub checks: Vec<CheckLayout>,
     /// Each name of a column in its definition, the primary key or the watermark.
@@ -68,7 +68,7 @@ pub(super) struct Layout {
     pub unique: Vec<(UniqueConstraint, Range<usize>, Option<usize>)>,
 }
 
-/// A `UNIQUE` constraint. A stored statement has none, because each becomes an index of the table (decision 181).
+/// A `UNIQUE` constraint. A stored statement has none, because each becomes an index of the table.
 #[derive(Clone, Debug)]
 pub struct UniqueConstraint {
     pub name: Option<String>,
@@ -299,7 +299,8 @@ impl Parts {
     }
 }
 
-/// A position would refer to a text that the client did not send.
+/// Removes the position from an error in a generated statement, because it would refer to a text that the client did
+/// not send.
 fn without_position(error: SqlError) -> SqlError {
     SqlError { position: None, ..error }
 }

@@ -1,4 +1,6 @@
-//! The actions of `ALTER TABLE` that give an existing table the columns and checks of another statement.
+//! Compares an existing table with the `CREATE TABLE` statement that a user wants it to have, and returns the actions
+//! of `ALTER TABLE` that lead there. `daybook apply` needs this, because the files of a project declare only the wanted
+//! state. For example, if the file has one more column, the action is `ADD COLUMN note text`.
 //!
 //! Columns and checks are matched by their names. So a renamed column is one that was dropped, and another that was added.
 

@@ -1,4 +1,6 @@
-//! The `FORMAT` and `KEY FORMAT` clauses.
+//! Parses and prints the clauses `FORMAT` and `KEY FORMAT` of `CREATE TABLE`, which say how the values and the keys of
+//! the topic's records are encoded. A schema either comes from the registry, or is written in the statement. With
+//! `PREFIX n`, each record must begin with the schema id `n`.
 //!
 //! ```sql
 //! JSON | TEXT | BYTES

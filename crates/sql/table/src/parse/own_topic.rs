@@ -1,4 +1,9 @@
-//! The clauses for tables that SQL writes to: the options of the topic, and defaults.
+//! Parses two parts of `CREATE TABLE`: the clause `WITH (…)`, and the expression after `DEFAULT`.
+//!
+//! A table without `FROM TOPIC` *owns* its topic, which is created and deleted with it. Its `WITH` can set the name,
+//! the partitions and the configs of that topic, as in `WITH (partitions = 4, retention.ms = 86400000)`. By default,
+//! the topic is named after the table. The options `retain` and `members` concern the stored rows instead, so any table
+//! can have them.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +14,11 @@ use crate::definition::OwnTopic;
 
 /// The options that concern the stored rows of the table, and not its topic.
 const ROW_OPTIONS: [&str; 2] = ["retain", "members"];
-/// The commit of a transaction names each partition of its topics.
+/// The most partitions of a table's own topic. The commit of a transaction names each partition of its topics, and must
+/// stay small.
 const PARTITIONS_MAX: i32 = 1000;
-/// Leaves room for a number within the limit of Kafka.
+/// The longest topic name that is derived from a table's name. It leaves room within Kafka's limit for a number that
+/// makes the name unique.
 const DERIVED_NAME_BYTES_MAX: usize = 240;
 const AFTER_DEFAULT: [&str; 12] = [
     "NOT",

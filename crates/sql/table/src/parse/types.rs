@@ -1,4 +1,9 @@
-//! PostgreSQL's names of types.
+//! Maps the type of a column in `CREATE TABLE` to its Arrow type, and parses the clauses that refine a type.
+//!
+//! Arrow lacks some of PostgreSQL's types. `uuid`, `json` and `jsonb` are therefore text with a marker, the `pg_type`.
+//! A length, as in `varchar(10)`, is kept apart as the *modifier*. `COLLATE` gives text an order, and `UNIT` says what
+//! a number means in a time column. `COMPARED AS` marks text that stands for a type of a captured database, such as an
+//! enum.
 
 use std::sync::Arc;
 

@@ -1,6 +1,8 @@
-//! Writes a new value in the notation of the one that it replaces.
+//! Lets `UPDATE` write a new value in the notation of the value that it replaces.
 //!
-//! A column accepts several notations, such as a number or a string for a time. Other consumers often accept only one.
+//! A column accepts several notations, but the other consumers of the topic often accept only the one that its producer
+//! uses. So if the record has a time as a number of milliseconds, or a number as the string `"5"`, the new value is
+//! written in that way too.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,8 @@
-//! The bytes under which a stored table keeps the row of a primary key. They sort like the key.
+//! Encodes primary keys as the bytes under which a stored table keeps its rows.
+//!
+//! The bytes are in Arrow's row format, which sorts like the values, so a range of keys is a range of bytes. Before
+//! that, the values are normalized. Equal values such as 1.0 and 1.00 get equal bytes. All integers get 64 bits, so
+//! that a change from `int` to `bigint` moves no row. A `uuid` becomes 16 bytes instead of its text.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The bytes of the values in a stored row (`docs/formats/views.md`).
+//! Converts between Arrow arrays and the bytes of single values in the rows of a stored table
+//! (`docs/formats/views.md`). `row_format.rs` combines these values into rows.
 //!
 //! Each value begins with a header, which is twice the length of its contents, or 1 for NULL. A reader can therefore
 //! pass the value of a dropped column without knowing its type.

@@ -1,4 +1,7 @@
-//! Finds the partitions, offsets and record times that the conditions of a scan allow.
+//! Finds the partitions, offsets and record times that the conditions of a query allow, so that the scan of an
+//! append-only table reads only those records. This works for the columns that are declared `FROM PARTITION`,
+//! `FROM OFFSET` or `FROM TIMESTAMP`, and for the time of an event. For example, `partition = 2 AND offset >= 100`
+//! gives one `Alternative`, and each `OR` adds another.
 //!
 //! The result includes every record whose row can satisfy them. The plan still evaluates the conditions, so any form that
 //! is not recognized here only costs time.
@@ -33,7 +36,8 @@ pub(super) struct WantedRecords(Vec<Alternative>);
 struct Alternative {
     partitions: [i64; 2],
     offsets: [i64; 2],
-    /// The index of the log has only the largest timestamps, so it cannot serve an upper limit.
+    /// The earliest timestamp. There is no upper limit: timestamps need not ascend, and the index of the log has only
+    /// the largest ones.
     since_ms: i64,
 }
 
@@ -113,7 +117,8 @@ impl Finder<'_> {
             }
             Expr::ScalarFunction(call) => match (call.name(), &call.args[..]) {
                 ("array_has", [array, value]) => self.comparison(value, Operator::Eq, array),
-                // It hides a list with a parameter or NULL from the optimizer.
+                // This call returns its argument. The planner uses it to hide a list with a parameter or NULL from the
+                // optimizer.
                 ("daybook_optional", [hidden]) => Some(inner(hidden)),
                 _ => None,
             },

@@ -1,6 +1,11 @@
-//! Divides the scan of a relation without keys into parts: chunks, records that have no chunk, and uncommitted records.
+//! Divides the scan of an append-only table or of `events()` into parts that threads can read independently.
 //!
-//! The parts are in the order of partitions and offsets. A part has the same rows and counts with and without its chunk.
+//! A part is a range of offsets of one partition. If the column cache has a *chunk* (a Parquet file with decoded rows)
+//! for that range, the part reads it. Otherwise it decodes the records of the log. A last part has the uncommitted
+//! records of the reader's own transaction. `column_cache/scan.rs` executes the parts.
+//!
+//! The parts are in the order of partitions and offsets. A part returns the same rows, and reports the same number of
+//! invalid records, with and without its chunk.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,6 +1,10 @@
-//! One spelling for all JSON texts of a key: `{ "b": 1.0, "a": "\u0078", "c": null }` becomes `{"a":"x","b":1}`.
+//! Normalizes and compares the keys of records that are JSON.
 //!
-//! Null fields are omitted, because a new version of a schema often adds an optional field.
+//! Producers can spell one key in many ways, and all must change the same row. If a key does not contain the table's
+//! primary key, `identity.rs` therefore uses its [`canonical`] form: `{ "b": 1.0, "a": "\u0078", "c": null }` becomes
+//! `{"a":"x","b":1}`. Null fields are omitted, because a new version of a schema often adds an optional field.
+//!
+//! An erasure uses [`compare_values`] to decide whether the key of a record is one that the user has named.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -1,4 +1,12 @@
-//! Turns Debezium's change events into the changes of rows.
+//! The part of the table decoder that handles `ENVELOPE DEBEZIUM`, in which each record is a change event such as
+//! `{"op":"u","before":{…},"after":{…}}`.
+//!
+//! An insert or update gives its key the row in `after`. A delete event or a tombstone removes the row, and a
+//! truncation removes all rows. An update can omit a large value that has not changed; such columns are listed as
+//! `kept`, and keep their earlier values.
+//!
+//! A row is identified by the key of the record, or else by its primary key. If there is neither, the whole row is its
+//! identity, and equal rows are called *copies*. An update then removes one copy of `before`, and adds `after`.
 
 use bytes::Bytes;
 use daybook_record::Record;

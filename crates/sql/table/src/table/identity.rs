@@ -1,4 +1,4 @@
-//! Decides which row a record changes (decision 254).
+//! Decides which row a record changes, in a table with a key.
 //!
 //! One key can have many spellings: `7`, `{"id":7}`, `{ "id": 7 }`, or Avro with any version of its schema. All of them
 //! must change the same row. A tombstone has no value, so only the key can say which row that is, even if the table reads

@@ -1,4 +1,4 @@
-//! What becomes of a record that does not fit its table (decision 255).
+//! Decides what the decoder does with a record that does not fit its table.
 //!
 //! An append-only table omits it. In a table with keys, that would delete the row of its key, or leave an outdated one. So
 //! `{"id": 1, "name": "Ann", "balance": 5000000000}` gives the row `(1, 'Ann', NULL)` if `balance` is an `int`. The NULL is a

@@ -1,6 +1,9 @@
-//! The records with which `UPDATE` and `DELETE` remove a row from a table without a key (decision 190).
+//! Decodes the records with which `UPDATE` and `DELETE` remove a row from a table without a key.
 //!
-//! Such a record has the whole row as its value. Equal rows cannot be distinguished, so it removes any one of them.
+//! A tombstone needs a key, so such a table uses a record with the header `daybook-remove` and the whole old row as its
+//! value. Equal rows cannot be distinguished, so it removes any one of them. An update is such a removal followed by an
+//! insert. Only a table with `ENVELOPE CHANGES` accepts these records. Any other reports them as invalid, and never
+//! takes them for new rows.
 
 use daybook_record::Record;
 use daybook_types::PartitionId;
@@ -9,7 +12,7 @@ use super::{Enveloped, KeyFrom, Output, TableDecoder};
 use crate::columns::Mismatch;
 use crate::decode::Rejected;
 
-/// Marks a record that removes a row. Its value is ignored.
+/// The header of a record that removes a row. The value of the header is ignored.
 pub const REMOVAL_HEADER: &str = "daybook-remove";
 /// The reason for such a record in a table with another envelope.
 const UNEXPECTED: &str = "the record removes a row, which only a table with ENVELOPE CHANGES can do";

@@ -1,11 +1,12 @@
-//! Finds the records that the condition of `ERASE` selects (decision 272).
+//! Finds the records of a table that the condition of an `ERASE` statement selects.
 //!
 //! Suppose that Ada has changed her address, and the condition names the old one. All versions of her row must go, although
 //! only one matches. So the search first collects the *identities* of the matching rows, and then selects every record that
 //! changes a row with such an identity. A record can precede the one that matches, so the caller repeats the search until
 //! it finds no further identity.
 //!
-//! Invariant: a placeholder never matches. An erasure cannot be undone, and the real value can be that of another person.
+//! Invariant: a placeholder, which a row has in place of a value that does not fit its column, never matches. An
+//! erasure cannot be undone, and the real value can be that of another person.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,11 @@
-//! Reads the records of all schema versions as rows with the present columns (decision 236).
+//! Lets the decoder of a captured table read records that were written before a migration.
+//!
+//! A record has the names that its columns had at that time, and a header with its *schema version*. For each version,
+//! the topic lists the id and the name of each column. Suppose that column 2 was `mail` in version 1, and is `email` in
+//! version 2. Before each record, the decoder switches to the paths of its version, so it reads `after.mail` from the
+//! old records and `after.email` from the new ones.
+//!
+//! If a version lacks a column, its rows get the [`MissingValue`] of that column, or NULL.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

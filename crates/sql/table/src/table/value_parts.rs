@@ -1,7 +1,9 @@
-//! Finds the bytes from which the columns of a record are read, so that a table need not store them twice.
+//! Finds the byte ranges in the JSON of a record from which its columns are read. In `{"id":7,"note":"x"}`, the column
+//! `id` is the byte `7`. A stored table keeps both the row and the record, and uses these ranges to remove from the
+//! record what the row has too (`last_records/templates.rs`).
 //!
-//! That needs a scan of the JSON, which decoding has just done for a new record. So a decoder can keep its results in
-//! [`LocatedValues`], and only restored records are scanned again.
+//! Finding the ranges needs a scan of the JSON, which decoding has just done for a new record. So a decoder can keep
+//! its results in [`LocatedValues`], and only records that were stored earlier are scanned again.
 
 use std::ops::Range;
 

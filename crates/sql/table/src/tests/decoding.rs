@@ -1,4 +1,4 @@
-//! Decodes records into rows.
+//! Tests of how the decoder turns records into rows, and which records it rejects.
 
 use bytes::Bytes;
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};

@@ -1,4 +1,4 @@
-//! Keyed envelopes.
+//! Tests of the tables in which a record changes the row of its key: the envelopes `UPSERT` and `DEBEZIUM`.
 
 use bytes::Bytes;
 use daybook_handle::Erasures;

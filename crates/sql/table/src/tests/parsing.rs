@@ -1,4 +1,4 @@
-//! `CREATE TABLE … FROM TOPIC`.
+//! Tests of the parser for `CREATE TABLE … FROM TOPIC`.
 
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 

@@ -1,4 +1,4 @@
-//! Scans as of a cut.
+//! Tests of queries that read a table from its records as of a cut, which has the end of each partition at one LSN.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
-//! PostgreSQL's assignment casts. A value of another type than its column is converted through its text, so constants,
-//! parameters, query results and COPY pass the same checks.
+//! Converts the values that `INSERT` and `UPDATE` write to the types of their columns, by the rules of PostgreSQL's
+//! assignment casts. For example, 1.5 may be written to an `int` column and is rounded, but a boolean may not.
+//!
+//! A value of another type is printed as text, and `input.rs` parses that text as the column's type. So constants,
+//! parameters, query results and `COPY` pass the same checks.
 
 use std::sync::Arc;
 
@@ -98,7 +101,8 @@ pub fn type_name(field: &Field) -> String {
     }
 }
 
-/// For the casts whose result has another text than their argument.
+/// The text of the cast's result, if it differs from the `text` of its argument. For example, 1.5 becomes `2` for an
+/// integer.
 fn converted(cells: &Cells, row: usize, text: &str, to: &DataType) -> Option<String> {
     let (float, digits) = match cells {
         Cells::Bool(values) => return Some(values.value(row).to_string()),

@@ -1,5 +1,7 @@
-//! The batches of a transaction before its commit. A large transaction uses a file without a name, which the system
-//! removes also after a crash.
+//! Stores the record batches of an open SQL transaction, or of a temporary table. The first megabytes are in memory.
+//! The rest is in a file without a name, which the operating system removes also after a crash.
+//!
+//! A batch is identified by its range of bytes in the buffer.
 
 use std::fs::File;
 use std::io;
@@ -17,10 +19,11 @@ use crate::write::commit::TRANSACTION_ENTRY_BYTES_MAX;
 use crate::write::error::unreadable;
 use crate::write::writes::BATCH_BYTES;
 
-/// A session can have many temporary tables, and keeps them for long.
+/// The memory for one temporary table. It is small because a session can have many such tables, and keeps them for
+/// long.
 const TEMPORARY_MEMORY_BYTES_MAX: usize = 1024 * 1024;
 
-/// Only grows, so a range stays valid for a cursor after a rollback to a savepoint.
+/// A sequence of batches that only grows. So a range stays valid for a cursor after a rollback to a savepoint.
 #[derive(Debug)]
 pub(crate) struct Buffer {
     directory: PathBuf,
@@ -30,7 +33,7 @@ pub(crate) struct Buffer {
     file: Option<File>,
     end: usize,
     memory_bytes_max: usize,
-    /// Includes `end` while the buffer exists.
+    /// For a temporary table, a counter to which the buffer adds its size while it exists.
     total_bytes: Option<Arc<AtomicUsize>>,
 }
 

@@ -1,7 +1,9 @@
-//! Chooses the partitions and the timestamp of a record that replaces stored ones (decision 253).
+//! Chooses the partitions and the timestamp of a record with which SQL updates or deletes an existing key.
 //!
-//! Kafka consumers and compaction know only the order within a partition. A record therefore follows the records of its
-//! key in each partition that has a value for it.
+//! A new key goes to the partition of its hash. But a producer can have written the key to other partitions, and Kafka
+//! consumers and compaction know only the order within a partition. If the old record is in partition 0 and the new one
+//! went to partition 1, a consumer could read the old one last, and compaction would never remove it. So the new record
+//! is written to each partition that has a value for its key.
 
 use daybook_record::partition_of_key;
 use daybook_types::{PartitionIndex, TimestampMs};

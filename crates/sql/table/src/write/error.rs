@@ -1,4 +1,6 @@
-//! Why a row or a transaction cannot be written.
+//! The errors of SQL writes. A [`RowError`] also has the row and the column that caused it, so that `COPY` can name the
+//! line of its input. A [`CommitError`] says why a whole transaction was not committed. The functions below build the
+//! errors that several files share.
 
 use std::fmt::Display;
 

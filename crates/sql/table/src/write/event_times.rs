@@ -1,4 +1,5 @@
-//! Refuses a new row that its table would omit, because the row's time is before the watermark (decision 80).
+//! Refuses an inserted row that is late: its time is before the watermark of its table. The table would omit such a
+//! row, so the `INSERT` would otherwise succeed without any effect.
 //!
 //! The statement checks its rows, so that the error can name a line of a `COPY`. The watermark can advance until the commit,
 //! so apply checks the earliest time again.

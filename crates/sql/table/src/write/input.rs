@@ -1,4 +1,8 @@
-//! Reads a column from texts in PostgreSQL's input formats.
+//! Parses texts in PostgreSQL's input formats, such as `'12.5'`, `'2026-01-31'` or `'{1,2}'`, into an Arrow array with
+//! the type of a column. It also applies the declared length of a `varchar` or `char`, and the precision of a time.
+//!
+//! The values that SQL writes to a table pass through here (`assignment_casts.rs`), unless they have the column's type
+//! and need no check. An invalid value gives PostgreSQL's SQLSTATE, together with the number of its row.
 
 use std::num::{IntErrorKind, ParseIntError};
 use std::str::FromStr;
@@ -27,7 +31,7 @@ use daybook_value::{
 use crate::write::assignment_casts::type_name;
 use crate::write::error::{RowError, internal};
 
-/// Of an invalid value in a message.
+/// The most bytes of an invalid value that a message shows.
 const SHOWN_BYTES_MAX: usize = 100;
 
 /// The SQLSTATE of an invalid value.
@@ -41,7 +45,7 @@ const ZERO_BYTE: Fault = sqlstate::CHARACTER_NOT_IN_REPERTOIRE;
 pub(crate) struct Input<'a> {
     pub texts: &'a StringArray,
     pub field: &'a Field,
-    /// See `Column::modifier`.
+    /// The length of a `varchar` or `char`, or the decimal places of a time.
     pub modifier: Option<u32>,
     pub zone: Zone,
 }

@@ -1,7 +1,12 @@
-//! Writes the keys of a table that has a `KEY FORMAT`, and compares them with those of producers (decision 254).
+//! Encodes the record keys that SQL writes to a table with a `KEY FORMAT`, and finds conflicts with keys that producers
+//! spell differently.
 //!
-//! Apply finds conflicts between SQL transactions by the bytes of their keys. So SQL always writes the keys of one table
-//! with one schema: that of its definition, or else the first version of its subject.
+//! Conflicts between two SQL transactions are found by the bytes of their keys. So SQL always writes the keys of one
+//! table with one schema: that of its definition, or else the first version of its subject.
+//!
+//! A producer can use another spelling for the same row, such as `{"id":7}` for `7`, or a later schema. So before a
+//! commit, [`WrittenIdentities`] decodes the keys of concurrent records, and compares the *identities* that they stand
+//! for (`table/identity.rs`).
 
 use std::sync::Arc;
 
@@ -25,7 +30,7 @@ use crate::{Column, ColumnOrigin, KeyDecoder, PrimaryKeyFormat, Relation, TableD
 pub(super) struct KeyEncoder {
     /// `None` for plain JSON.
     codec: Option<Codec>,
-    /// Otherwise the key is the value of its only column.
+    /// Whether the key is an object with one field for each column. Otherwise it is the value of its only column.
     pub is_object: bool,
 }
 

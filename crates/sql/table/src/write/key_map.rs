@@ -1,4 +1,8 @@
-//! The hashes of keys, and a map for millions of them.
+//! [`KeyHash`] and [`KeyMap`], with which a SQL transaction remembers the keys that it has written.
+//!
+//! A transaction can write millions of rows. It must find its own rows again, and compare its keys with those of other
+//! writers at the commit. So it keeps a hash of 128 bits instead of each key, in a map that is built to need little
+//! memory.
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
@@ -11,11 +15,13 @@ pub struct KeyHash([u64; 2]);
 
 pub type KeySet = hashbrown::HashSet<KeyHash>;
 
-/// Its parts grow separately, so it never needs memory for a copy of all entries.
+/// A map from the hashes of keys to small values. It has several parts that grow separately, so it never needs memory
+/// for a copy of all entries.
 #[derive(Debug)]
 pub(crate) struct KeyMap<V>([Part<V>; PARTS]);
 
-/// Half of a hash table can be empty, so it has only the indexes of the entries.
+/// One part of a map. Half of a hash table can be empty, so the table has only small indexes, and the entries are in a
+/// list.
 #[derive(Debug)]
 struct Part<V> {
     indexes: HashTable<u32>,

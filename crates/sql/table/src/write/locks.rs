@@ -1,7 +1,8 @@
-//! The rows that a transaction has read with `FOR UPDATE` or `FOR SHARE` (decision 268).
+//! Remembers the rows that a transaction has read with `FOR UPDATE` or `FOR SHARE`.
 //!
-//! The commit compares their keys with later records, as it does for written keys. It also passes them to apply, which
-//! compares them with the locks of other transactions. A lock writes no record.
+//! Such a lock makes no other transaction wait, and writes no record. Instead, the later of two conflicting commits
+//! fails with SQLSTATE 40001. The commit compares the locked keys with the records after its snapshot, as it does for
+//! written keys. It also sends their hashes to the log, where apply compares them with the locks of other transactions.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use daybook_types::TopicId;
 use crate::write::writes::{Start, TopicWrites, check_writable, topic_of};
 use crate::write::{KeyHash, WritableTable, Writes};
 
-/// The entry of the commit has four bytes for each row.
+/// The most rows that one transaction can lock. The entry of its commit has four bytes for each.
 const LOCKED_ROWS_MAX: usize = 1_000_000;
 
 /// Some rows that one statement has locked.

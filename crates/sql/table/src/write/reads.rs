@@ -1,4 +1,13 @@
-//! From which topics a transaction has computed its records, so that an erasure can follow them (decisions 144 and 145).
+//! Records from which topics a transaction has computed the rows that it writes, so that an erasure can follow the
+//! data.
+//!
+//! After `INSERT INTO archive SELECT * FROM users`, the topic of `archive` has personal data from `users`. This has two
+//! consequences:
+//!
+//! - The commit notes in the log that `archive` is *derived* from `users`. A later erasure in `users` then knows of the
+//!   copy.
+//! - If an erasure changes `users` between the read and the commit, the commit must fail. Otherwise it would write the
+//!   erased data again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +21,9 @@ use daybook_types::{Lsn, TopicId};
 /// What the writes of one transaction have read. A rollback to a savepoint keeps all of it.
 #[derive(Debug, Default)]
 pub struct Reads {
-    /// Each with an entry that was applied before its first read.
+    /// The topics that were read, each with an LSN that was applied before its first read.
     topics: BTreeMap<TopicId, (Arc<Topic>, Lsn)>,
-    /// By the name of the written topic.
+    /// For the name of each written topic, the topics from which its new rows come.
     copies: BTreeMap<String, DerivedFrom>,
 }
 

@@ -1,7 +1,12 @@
-//! The rows that a transaction removes from a table without a key (decision 190).
+//! Tracks the rows that a transaction removes from a table without a key.
 //!
-//! Such a row is identified by all its values. Invariant: of two concurrent transactions that remove equal rows, at most one
-//! commits. So each committed removal finds a row.
+//! In such a table, `DELETE` writes a record with the whole old row, which removes one equal row. `UPDATE` writes such
+//! a record and the new row. A row is therefore identified by the hash of all its values. [`OwnChanges`] uses these
+//! hashes to hide the removed rows from the transaction's later queries. [`RemovedRows`] uses them to find conflicts at
+//! the commit.
+//!
+//! Invariant: of two concurrent transactions that remove equal rows, at most one commits. So each committed removal
+//! finds a row.
 
 use std::collections::HashMap;
 use std::sync::Arc;

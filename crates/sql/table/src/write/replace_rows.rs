@@ -1,4 +1,5 @@
-//! Replaces all rows of a table by writing only the difference (decision 298).
+//! Replaces all rows of a table by writing only the difference. A materialized view with the option `refresh` is stored
+//! as such a table, and each refresh passes the new result of its query through here.
 //!
 //! The result of a query has no key, and can have equal rows. The key of each record is therefore the hash of its value,
 //! and a number that distinguishes equal values. Suppose that a topic has the rows `a, a, b`, and the new ones are `a, c`.

@@ -1,4 +1,4 @@
-//! Lets a long statement commit beside short ones (decision 269).
+//! Lets a long statement commit while short transactions keep changing the same table.
 //!
 //! `UPDATE users SET email = mail` takes seconds. If the application changes one user meanwhile, the statement has a conflict,
 //! and each further attempt has another. So it reserves the topic before it tries again. Apply then refuses the commits of

@@ -1,8 +1,12 @@
-//! Writes the records of a transaction ahead of its commit, in a Kafka transaction. That is needed if they are large, or
-//! if producers write to their topics without a pause.
+//! Appends the records of a SQL transaction to their topics before its commit, inside a Kafka transaction. This is
+//! called *staging*. The records get their offsets, but stay invisible until the commit ends that Kafka transaction.
 //!
-//! The topic of a new table has a temporary name until the commit, because a dropped table can still have its name.
-//! After its prefix, that name has the time at which the transaction expires, and the id of the topic.
+//! `commit.rs` stages records in two cases. They can be too large for one entry of the log. Or producers write to their
+//! topics without a pause, so that the check for conflicts needs a fixed last offset.
+//!
+//! If the transaction creates a table, its topic must exist for the staged records. It has a temporary name until the
+//! commit, because a dropped table can still have the real one. After its prefix, that name has the time at which the
+//! transaction expires, and the id of the topic, so that a topic which a crash has left can be removed later.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -22,13 +26,14 @@ use tokio::sync::mpsc;
 use crate::write::error::{CommitError, internal};
 use crate::write::{Writes, in_background};
 
-/// Other writers wait for at most one such entry.
+/// The size of one entry with staged records. Other writers wait for at most one such entry.
 const PART_BYTES: usize = 1024 * 1024;
 /// After a crash, consumers of committed records wait for this time, plus the time for the size.
 const TIMEOUT_MS_MIN: usize = 60_000;
 const BYTES_PER_MS_MIN: usize = 2000;
 
-/// Dropping it removes whatever was not committed, also if the statement is cancelled.
+/// The Kafka transaction of one commit. Dropping this value removes whatever was not committed, also if the statement
+/// is cancelled.
 pub(crate) struct Staging {
     shard: ShardClient,
     runtime: tokio::runtime::Handle,

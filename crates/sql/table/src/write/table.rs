@@ -1,8 +1,16 @@
-//! Encodes the rows of a table as records (decision 86).
+//! [`WritableTable`] turns the rows of `INSERT`, `UPDATE` and `DELETE` into the keys and values of records. Creating
+//! one fails for a table that SQL cannot write, such as one with the change events of another database.
 //!
-//! A value is a JSON object. A key is the text of its only column, or a JSON object, unless the table has a
-//! `KEY FORMAT`. Equal keys have equal bytes, and
-//! those bytes must never change between releases. An update changes the stored value instead (decision 140).
+//! For `accounts (id int PRIMARY KEY, name text)`, the row `(7, 'Ann')` gets the key `7` and the value
+//! `{"id":7,"name":"Ann"}`. A key with several columns is a JSON object. If the table has another `FORMAT` or a
+//! `KEY FORMAT`, this JSON is converted to it. A deletion is a record without a value. An update changes only the
+//! assigned fields of the row's last record (`record_patcher.rs`).
+//!
+//! Where a format could change a value, the new record is decoded again, and the write fails unless that gives the same
+//! row.
+//!
+//! Invariant: equal keys have equal bytes, and these bytes never change between releases. Compaction and the check for
+//! conflicts compare them.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -31,7 +39,7 @@ use crate::{
 };
 
 const RESERVED_BYTES_MAX: usize = 1024 * 1024;
-/// Of each value in the detail of an error, as in PostgreSQL.
+/// The most bytes of each value that the detail of an error shows, as in PostgreSQL.
 const SHOWN_BYTES_MAX: usize = 64;
 
 /// A table whose rows can be turned into records.
@@ -522,7 +530,7 @@ fn as_numbers(cells: Cells, unit: TimeUnit) -> Cells {
     }
 }
 
-/// 1.0 and 1.00 are the same key, and so are 0 and -0.
+/// Gives equal values of a key one form. 1.0 and 1.00 are the same key, and so are 0 and -0.
 fn canonical(cells: Cells) -> Cells {
     match cells {
         Cells::AnyNumeric(values) => {

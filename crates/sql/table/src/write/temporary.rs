@@ -1,7 +1,13 @@
-//! The rows of a session's temporary tables (decision 174). Each table is a [`Writes`] that never reaches the log.
+//! Stores the rows of a session's temporary tables.
 //!
-//! A table is found by the name of its topic, which exists only here. Invariant: a table that the open transaction has
-//! changed is not rewritten, because a rollback refers to its bytes.
+//! A temporary table is written like any other, so its rows are records in a [`Writes`], the buffer of a transaction.
+//! But that buffer is never committed to the log: it lives as long as the table. A table is found by the name of its
+//! topic, which exists only here.
+//!
+//! Updates and deletions only append records. So when the buffer has doubled, the table is *rewritten* with only the
+//! records that still determine rows.
+//!
+//! Invariant: a table that the open transaction has changed is not rewritten, because a rollback refers to its bytes.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -29,7 +35,8 @@ const ENTRY_BYTES: usize = 48;
 /// All tables of one session.
 #[derive(Debug, Default)]
 pub struct TemporaryRows {
-    /// Of several with the same topic, the last one counts. The others remain for a rollback.
+    /// The contents of the tables. `TRUNCATE` adds a new version with the same topic. The last one counts, and the
+    /// others remain for a rollback.
     versions: Vec<Version>,
     /// How many of `versions` existed when the transaction began.
     committed: usize,

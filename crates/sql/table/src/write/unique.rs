@@ -1,8 +1,14 @@
-//! What a transaction knows about the values of unique indexes (decision 181).
+//! Keeps two concurrent transactions from writing the same value into a unique index.
 //!
-//! A row *claims* a value when it is written with it. The commit conflicts with a later record that has a claimed value.
+//! A statement looks up each new value among the stored rows, but it cannot see the rows of other open transactions. So
+//! a row *claims* a value when it is written with it. The commit decodes the records after its snapshot, and fails if
+//! one of them has a claimed value. The claims also show a statement the values that its own transaction has written.
 //!
-//! Invariant: if a row of the transaction has claimed a value and still has it, that row is the last one that claimed it.
+//! `CREATE UNIQUE INDEX` has a similar problem. It collects the values of all rows at its snapshot in
+//! [`ExistingValues`], and its commit adds the later rows to that set.
+//!
+//! Invariant: if a row of the transaction has claimed a value and still has it, that row is the last one that claimed
+//! it.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -32,7 +38,7 @@ pub trait UniqueKey: Debug + Send + Sync {
 #[derive(Debug, Default)]
 pub struct ExistingValues(KeyMap<KeyHash>);
 
-/// For the unique indexes of one topic.
+/// What a transaction has claimed in the unique indexes of one topic.
 #[derive(Debug, Default)]
 pub(crate) struct UniqueValues {
     indexes: Vec<TrackedIndex>,

@@ -1,4 +1,9 @@
-//! Turns what a running sort or join has learned into a condition (decision 304).
+//! Lets a scan of the column cache skip rows because of what a running sort or join has learned.
+//!
+//! After `ORDER BY at DESC LIMIT 50` has seen 50 rows, it needs no row that is older than the 50th. After a hash join
+//! has read its small side, it needs only the rows with those keys. The operator shares these values with the scan in a
+//! `ScanHint`. Before the scan opens the next *chunk* (a cached file of rows), [`Hint::condition`] turns them into
+//! ranges of one column, which skip chunks and rows as a filter does.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,7 +21,7 @@ const ROWS_PER_KEY: usize = 16;
 
 /// A hint that a scan has accepted.
 pub(crate) struct Hint {
-    /// The position in the relation.
+    /// The index of the hint's column in the relation.
     column: usize,
     needed: NeededValues,
     is_unfiltered: bool,
@@ -64,8 +69,8 @@ impl Hint {
         }
     }
 
-    /// Before a sort has seen enough rows, it has no limit. If it gets all `rows` of the chunk, their own first values give
-    /// one, and the other columns need not be read for all of them.
+    /// Returns a condition for a sort that has not seen enough rows to have a limit. If the sort gets all `rows` of the
+    /// chunk, the first values among these give a limit, so the other columns need not be read for all of them.
     pub fn within_chunk(&self, chunk: &Chunk, rows: Option<&BooleanBuffer>) -> Result<Option<Condition>, CacheError> {
         let NeededValues::First(first) = &self.needed else { return Ok(None) };
         if !self.is_unfiltered || first.limit().is_some() || chunk.rows() < 2 * first.count {
@@ -93,7 +98,7 @@ impl Hint {
     }
 }
 
-/// Omits NULL.
+/// The keys of all values in `arrays`, without NULL.
 fn keys_of(arrays: &[ArrayRef]) -> Vec<Key<'static>> {
     let mut keys = Vec::new();
     for values in arrays {

@@ -1,8 +1,14 @@
-//! Selects the rows of a chunk that can satisfy conditions, so that a scan reads only the pages of these rows.
+//! Selects the rows of a *chunk* (one file of the column cache) that can satisfy the conditions of a scan. The scan
+//! then reads the other columns only for these rows. The result is one bit for each row, and three tests narrow it, the
+//! cheapest first:
 //!
-//! If a column is ordered, the limits of its blocks exclude rows without any read. A condition on a text with few
-//! values, such as `name = 'purchase'`, is then tested once for each value of its dictionary. After that, one rare condition is
-//! tested for each remaining row.
+//! 1. If a column is ordered, the minimum and maximum of each block of rows exclude blocks without any read.
+//! 2. A condition on a text column with few values, such as `name = 'purchase'`, is tested once for each value of its
+//!    dictionary.
+//! 3. The most selective of the other conditions is tested for each remaining row, if it is expected to match at most 1
+//!    % of the rows.
+//!
+//! The selection can include rows that do not match, because the plan still applies its filters.
 
 use datafusion::arrow::array::{Array, ArrowPrimitiveType, AsArray, BooleanBufferBuilder};
 use datafusion::arrow::buffer::BooleanBuffer;

@@ -1,4 +1,4 @@
-//! Decides which keys of records an erasure by key means (decision 254).
+//! Decides which keys of records an erasure by key means.
 //!
 //! A user gives the key `7`, but records have `07`, `{"id":7}` or Avro. A table takes all of them for one row, so an erasure
 //! must remove all of them. But it cannot be undone, so it must not reach other people. The rule depends on the table:
