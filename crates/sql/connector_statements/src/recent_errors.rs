@@ -1,4 +1,4 @@
-//! The errors that a source, a view or a sink remembers after it has recovered (decision 314).
+//! The errors that a source, a view or a sink remembers after it has recovered.
 //!
 //! Suppose that a target refuses writes for an hour at night. In the morning, the operator needs the time and the cause. But the
 //! text of such an error can quote a row, and an erasure could not find that row in a text.

@@ -1,4 +1,5 @@
-//! Sink definitions, their statements, and the interface through which SQL reaches the running sinks (decision 96).
+//! The definitions of sinks, their statements, and the interface through which SQL reaches the running sinks. A *sink*
+//! continuously sends a table, a view or a topic to another system, which is its *target*.
 //!
 //! No connection is made here, and the options of a target are not interpreted.
 //!

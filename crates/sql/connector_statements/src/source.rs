@@ -1,4 +1,5 @@
-//! Source definitions: statements, options and table selection.
+//! The definitions of sources, their statements, and the rules for what they capture. A *source* copies the tables of a
+//! database, or the topics or streams of another system, into the log. That system is called *upstream*.
 //!
 //! No connection is made here. A definition is kept in the log as the text that `SourceDefinition::text` writes, and read back from it.
 //!

@@ -1,6 +1,11 @@
-//! The addresses of sources and sinks. Any part of one can be a credential, so only its scheme, host and port are shown.
+//! Finds the credentials in an option of a source or a sink that is an address, such as a URL or a connection string.
 //!
-//! The audit topic has that form too. So it must name the host that the client library finds, also in an unusual spelling.
+//! An address can carry a secret in almost any part: a password after the user, or a token in the path of a webhook. So
+//! `SHOW CREATE`, messages and the audit topic show only its scheme, host and port. [`Address`] computes that form, and
+//! says whether the value must be stored encrypted.
+//!
+//! An auditor relies on the shown host. It must therefore be the host that the client library connects to, also if the
+//! address has an unusual spelling.
 
 use percent_encoding::percent_decode_str;
 
@@ -150,7 +155,7 @@ impl Address {
     }
 }
 
-/// The mark at the end tells the reader that the text is not the whole address.
+/// The shown form of a URL. If parts were hidden, a mark at the end says so.
 fn shown_url(scheme: &str, hosts: &str, is_complete: bool) -> String {
     if is_complete { format!("{scheme}://{hosts}") } else { format!("{scheme}://{hosts}/{HIDDEN}") }
 }

@@ -1,4 +1,9 @@
-//! What the configuration of a node allows sources and sinks to use on its machine.
+//! Limits which environment variables, files and credentials of the server a source or a sink may use.
+//!
+//! Instead of `password = '…'`, a user can write `password_env = 'NAME'` or `password_file = 'name'`, and the server
+//! reads the value on its machine. Without a limit, a user could make it send any of its variables or files to another
+//! system. [`ConnectorPolicy`] has what the operator has allowed in the configuration of the node, and the default
+//! allows nothing.
 
 use std::collections::BTreeMap;
 use std::fs::File;

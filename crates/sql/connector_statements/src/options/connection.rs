@@ -1,4 +1,8 @@
-//! A connection: the address and the credentials of another system, and the targets that sinks may write there (decision 172).
+//! A *connection* is a named object with the address and the credentials of another system. Sources and sinks refer to
+//! it with `CONNECTION name`, so their authors need not know the secrets. Its option `targets` lists what sinks may
+//! write there.
+//!
+//! This file checks and alters a [`ConnectionDefinition`], and combines its options with those of a source or a sink.
 //!
 //! Invariant: each option belongs either to the connection or to the source or sink that uses it. So a user of a
 //! connection cannot change where its secrets are sent.
@@ -15,7 +19,7 @@ pub const USING_OPTION: &str = "using";
 const TARGETS_OPTION: &str = "targets";
 /// Like `targets`, for the files that queries may read. Only a connection to files has it.
 const READS_OPTION: &str = "reads";
-/// The same as for sinks.
+/// The longest name of a connection. Sinks have the same limit.
 const NAME_BYTES_MAX: usize = 63;
 
 /// The contents of a `CREATE CONNECTION` statement. `Debug` hides secrets.
@@ -24,7 +28,7 @@ pub struct ConnectionDefinition {
     pub name: String,
     /// The kind of system, in lower case.
     pub kind: String,
-    /// With `targets` and `reads`.
+    /// All options, including `targets` and `reads`.
     pub options: BTreeMap<String, String>,
 }
 

@@ -1,4 +1,4 @@
-//! Encrypts the secrets in the options of connections, sources and sinks (decision 234).
+//! Encrypts the secrets in the options of connections, sources and sinks.
 //!
 //! A definition is stored in the log, and so reaches every backup and the bucket. Before it is proposed, each value with
 //! a secret is therefore replaced:

@@ -1,4 +1,11 @@
-//! Which options of a definition are secret, how they are shown, and when a user must give them again (decision 167).
+//! Recognizes the options of a connection, a source or a sink that contain secrets, and keeps these from being
+//! revealed.
+//!
+//! An option is secret if its name has a word such as `password`, or if it is an address with credentials. Such a value
+//! is hidden in `SHOW CREATE` and in messages, and is stored encrypted.
+//!
+//! A secret could also be stolen by changing only the address, so that the server sends the stored password to another
+//! host. [`refuse_redirected_secrets`] therefore requires that such a statement gives the secret again.
 
 use std::collections::BTreeMap;
 

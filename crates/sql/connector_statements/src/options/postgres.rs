@@ -1,4 +1,6 @@
-//! PostgreSQL's connection strings, as the source and the sink understand them (docs/reference/connections.md).
+//! Parses PostgreSQL's connection strings for the source and the sink, both as a URI (`postgres://ann@db/shop`) and as
+//! pairs (`host=db user=ann`). It combines them with the options for the password and for TLS, and prints a new string
+//! for the client library (docs/reference/connections.md).
 //!
 //! The libraries never see the user's text, and so never open a file that it names. Such a file is a secret like any other:
 //! [`crate::options::ConnectorOptions::resolve`] reads it into a TLS option. No message quotes the text, which can contain a password.

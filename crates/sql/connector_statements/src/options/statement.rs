@@ -1,4 +1,6 @@
-//! Reads the statements about connections.
+//! Parses the statements about connections. A *connection* is a named object with the address and the credentials of
+//! another system, to which sources and sinks can refer. The log stores it as the text of its statement, which is
+//! parsed here too.
 //!
 //! ```sql
 //! CREATE CONNECTION [IF NOT EXISTS] name TO kind (option = value, …);

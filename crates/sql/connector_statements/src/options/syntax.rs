@@ -1,4 +1,5 @@
-//! Reads and writes `(name = 'value', …)`.
+//! Parses and prints the list `(name = 'value', …)` in the statements about connections, sources and sinks. Only the
+//! syntax is checked here. Which options exist, and what they mean, depends on the kind of system.
 
 use daybook_text::{SqlError, Token, TokenCursor, quoted};
 

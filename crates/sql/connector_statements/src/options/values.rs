@@ -1,4 +1,9 @@
-//! Options by name, and how their values are read.
+//! [`ConnectorOptions`], the options of one source or sink by name, with methods that read a value as a text or a
+//! number.
+//!
+//! As they are stored, options can refer to a secret (`password_env`, `password_file`) or have it in encrypted form.
+//! Before a connector connects, [`ConnectorOptions::resolve`] returns a copy with the real values. That copy remembers
+//! its secrets, so that [`ConnectorOptions::redact`] can remove them from the error messages of libraries and servers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +18,7 @@ use crate::options::{ConnectorPolicy, PostgresConnection, SecretReference, tls_r
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ConnectorOptions {
     values: BTreeMap<String, String>,
-    /// Each with its replacement in messages. Longest first, because one can contain another.
+    /// The secret texts, each with its replacement in messages. The longest is first, because one can contain another.
     secrets: Vec<(String, String)>,
 }
 

@@ -1,7 +1,9 @@
-//! What the names in the options of a sink mean (decision 245).
+//! Remembers which columns and tables the names in the options of a sink meant when they were first used.
 //!
-//! A migration in a captured database can rename a column of `key` or `partition_by`, or a table of `exclude_tables`. The
-//! options keep their text, because the files of a project give that text again at each `daybook apply`.
+//! Suppose that a sink has `key = 'mail'`, and a migration in the captured database renames that column to `email`. The
+//! sink must keep using the same column. Its option cannot be rewritten, because the files of a project give the old
+//! text again at each `daybook apply`. So the definition also stores [`BoundOptions`], with the id of each column in
+//! `key` and `partition_by`, and of each table that `exclude_tables` has matched.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +17,7 @@ const PARTITION_OPTION: &str = "partition_by";
 /// These end a name in `partition_by`.
 const SEPARATORS: [char; 3] = ['(', ')', ','];
 
-/// By the id of a table, and then by the name as an option has it.
+/// The ids of columns: by the id of their table, and then by the name that the option has for them.
 pub type BoundColumns = BTreeMap<String, BTreeMap<String, ColumnId>>;
 
 /// The columns and tables that the options have named so far.

@@ -1,4 +1,10 @@
-//! The interface between the SQL engine and the runtime of sinks.
+//! The interface between the SQL engine and the running sinks.
+//!
+//! Statements such as `CREATE SINK`, `WAIT FOR SINK` and `ALTER SINK … RETRY` need to reach a sink or its target. But
+//! the code that runs sinks is in a later layer (`connector/sink_runtime`). It therefore implements [`SinkControl`],
+//! and sessions call that trait. The other types are its results, which the system tables show.
+//!
+//! A *parked* row is one that the target has refused. The sink keeps it aside, and continues with other rows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +22,7 @@ use crate::source::UpstreamCounter;
 /// The counters that the tables of a sink have in their captured databases, by [`crate::sink::TableDescription::id`].
 pub type TableCounters = BTreeMap<String, Vec<UpstreamCounter>>;
 
-/// The caller checks the rights. No error contains a secret.
+/// What a session can ask of the running sinks. The caller checks the rights. No error contains a secret.
 #[async_trait]
 pub trait SinkControl: Send + Sync {
     /// Checks the input and the options of a sink among `definitions`, which need not be in the log. It does not connect.
@@ -25,7 +31,7 @@ pub trait SinkControl: Send + Sync {
     /// Does the same, and then connects, checks rights and types, and creates a missing table. Returns warnings.
     async fn check(&self, sink: &SinkDefinition, definitions: Arc<Definitions>) -> Result<Vec<String>, SqlError>;
 
-    /// One for each sink.
+    /// The status of each sink.
     fn statuses(&self) -> Result<Vec<SinkStatus>, SqlError>;
 
     fn parked(&self, name: &str) -> Result<Vec<ParkedRow>, SqlError>;

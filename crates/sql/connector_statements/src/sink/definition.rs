@@ -1,4 +1,10 @@
-//! A sink as the log stores it: its statement, followed by `ID '…' RELOADS n [BOUND '…']`. A user cannot write these clauses.
+//! [`SinkDefinition`], the typed form of `CREATE SINK`: what a sink reads, the kind of system that it writes to (its
+//! *target*), and its options. This file prints a definition, and decides which changes `ALTER SINK` and
+//! `CREATE OR REPLACE` may make.
+//!
+//! The log stores a sink as the text of its statement, followed by `ID '…' RELOADS n [BOUND '…']`. A user cannot write
+//! these clauses. The id distinguishes the sink from an earlier one with the same name, `RELOADS` counts the requests
+//! to send all rows again, and `BOUND` has the ids of the columns and tables that the options name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,7 +22,8 @@ use crate::sink::{BoundOptions, SinkAlteration, SinkOptions};
 
 /// With the value `false`, a sink begins with the next change.
 pub const LOAD_OPTION: &str = "load";
-/// At the start of the name, so that access rules for the prefixes of other views do not match it.
+/// Begins the name of the view that belongs to a sink. Access rules for the prefixes of other views therefore do not
+/// match that name.
 const VIEW_PREFIX: &str = "(sink) ";
 /// Targets use the name in their own identifiers. This is PostgreSQL's limit.
 const NAME_BYTES_MAX: usize = 63;
@@ -50,10 +57,10 @@ pub struct SinkDefinition {
     /// Differs from that of an earlier sink with the same name. Nil until [`Self::with_new_id`].
     pub id: Uuid,
     pub name: String,
-    /// `None` if it is `name`. See [`Self::first_name`].
+    /// The name with which the sink was created, if it was renamed since. See [`Self::first_name`].
     pub former_name: Option<String>,
     pub input: SinkInput,
-    /// Of the query in `input`. It is not a part of [`Self::text`].
+    /// What the names in the query of `input` refer to. It is not a part of [`Self::text`].
     pub scope: Scope,
     /// The kind of target, in lower case.
     pub kind: String,

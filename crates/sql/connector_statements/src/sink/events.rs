@@ -1,4 +1,8 @@
-//! The options and columns of a sink `INTO EVENTS` that other layers need to know (decision 317).
+//! The options and the column names of a sink `INTO EVENTS`, which appends each new row of a query as an event to a
+//! stream of this cluster.
+//!
+//! The sink itself is in `connector/sink_runtime`. These names are here because the SQL layer needs them too: it checks
+//! the statement, and orders the rows for the sink.
 
 use daybook_text::SqlError;
 

@@ -1,4 +1,5 @@
-//! Reads the statements about sinks.
+//! Parses the statements about sinks. A *sink* continuously sends a table, a view or a topic to another system. Only
+//! the syntax and the options of all sinks are checked here; the session executes the statements.
 //!
 //! ```sql
 //! CREATE [OR REPLACE] SINK [IF NOT EXISTS] name FROM relation | TOPIC t | (query) INTO kind [CONNECTION c] [(option = value, …)]

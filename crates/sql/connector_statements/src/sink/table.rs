@@ -1,4 +1,8 @@
-//! What a target can learn about one input of a sink, besides the types that its columns have in Daybook.
+//! Describes a table or a view to the *target* of a sink, which is the system that receives its rows.
+//!
+//! The Arrow schema of the rows has only names and types. A target that creates and alters its own tables needs more:
+//! the ids by which it recognizes a renamed table or column, which columns are never NULL, and the types and older
+//! values that a captured column has in its database. The runtime of sinks passes these in a [`TableDescription`].
 
 use std::collections::BTreeMap;
 
@@ -11,7 +15,7 @@ pub struct TableDescription {
     pub name: Option<SinkTableName>,
     /// Identifies the table through renames. Empty for a query.
     pub id: String,
-    /// One for each column, or none.
+    /// One description for each column. It is empty if nothing more is known about them.
     pub columns: Vec<ColumnDescription>,
     /// The present names of the columns in the option `partition_by`, by their names there. `None` for a dropped one.
     pub partition_columns: BTreeMap<String, Option<String>>,

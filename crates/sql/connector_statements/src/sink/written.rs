@@ -1,4 +1,9 @@
-//! Where a sink has written data that it no longer updates. An erasure cannot clean these locations, so it names them.
+//! Remembers where a sink has written data that it no longer updates.
+//!
+//! Suppose that a sink is altered to write to another table, or that its input loses a column. The old table or column
+//! keeps its values in the other system, and is called *abandoned*. When a person is erased later, the sink removes the
+//! rows only from what it writes now. The report of the erasure must therefore name the abandoned locations, so that an
+//! operator can clean them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,9 @@
-//! A SQL table that follows the columns of an upstream table (`docs/decisions/0022-captured-tables.md`).
+//! The definition of a SQL table that follows the columns of a table in a captured database, which is called its
+//! *upstream* table.
+//!
+//! `CREATE TABLE … FROM SOURCE` creates a [`CapturedTable`]. After a migration in the database, the source calls
+//! [`CapturedTable::follow`] and stores the result. Each column keeps its id through renames, so views, policies and
+//! sinks continue to read the same column.
 //!
 //! It is stored as an ordinary `CREATE TABLE … FROM TOPIC`. A comment on the last line holds the [`CapturedTable`] from
 //! which that statement was generated, so only the code that changes the table needs to know about sources.
@@ -43,7 +48,7 @@ pub struct CapturedTable {
     pub default_collation: Option<String>,
     #[serde(default)]
     pub lag: TableLag,
-    /// That of the source.
+    /// The format of the records, from the option `format` of the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<SchemaType>,
     pub topic: String,
@@ -69,7 +74,8 @@ pub struct CapturedColumn {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     declared: Option<String>,
     id: ColumnId,
-    /// It differs from `id` if the table has had another topic.
+    /// The id of the column in the schema versions of the topic. It differs from `id` if the table has had another
+    /// topic.
     id_in_topic: ColumnId,
     /// The dropped columns whose dependents it has taken over.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -1,4 +1,9 @@
-//! Refuses selections and masks that match nothing, for every kind of database.
+//! Checks the options of a database source against the tables that the database really has.
+//!
+//! The option `tables` selects what is captured, and `mask` names columns whose values must not be published. A
+//! misspelled name would silently capture nothing, or publish a column that the user meant to hide. So a name that
+//! matches nothing is refused. The connectors for PostgreSQL and MySQL both call [`check_selection`] with the names
+//! from their catalogs.
 
 use crate::source::{ColumnName, DatabaseSource, SqlError, TableName, TableSelection};
 

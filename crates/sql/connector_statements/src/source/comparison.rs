@@ -1,4 +1,9 @@
-//! Why a captured table is compared with its database, and the result (decision 192).
+//! The reasons for which a source compares a captured table with its database, and the result of such a comparison.
+//!
+//! Some changes are not in the log of the database, such as a dropped partition, or everything that happened while a
+//! replication slot was lost. The source then reads the table a second time, compares it with its topic, and publishes
+//! only the rows that differ. `VERIFY SOURCE` does the same, but can just count them. The comparison itself is in
+//! `connector/database`.
 
 use daybook_types::TableVersion;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,9 @@
-//! The interface between the SQL engine and the service that runs sources.
+//! The interface between the SQL engine and the running sources.
+//!
+//! Statements such as `CREATE SOURCE`, `WAIT FOR SOURCE` and `VERIFY SOURCE` need to reach a source or its *upstream*
+//! system, the one that it copies. But the code that runs sources is in a later layer (`connector/api`). It therefore
+//! implements [`SourceControl`], and sessions call that trait. The other types are its requests and results, such as
+//! the description of an upstream table.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,9 @@
-//! The options of a source that reads a database.
+//! [`DatabaseSource`], the typed options of a source that captures the changes of PostgreSQL or MySQL: which tables it
+//! selects, which columns it masks, how its topics and records look, and which *outbox* table it turns into events.
+//!
+//! This file parses these options from the statement's list of texts, and applies their defaults. The connectors and
+//! the session then ask it questions such as whether a table is captured. The options name tables and columns as they
+//! were called when the statement was written; `lineage.rs` follows them through later renames.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -22,7 +27,7 @@ pub(crate) const DEFAULT_TOPIC: &str = "{source}.{schema}.{table}";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatabaseSource {
     definition: SourceDefinition,
-    /// Empty: only the outbox.
+    /// The selected tables. If this is empty, the source captures only its outbox.
     pub tables: Vec<TableSelection>,
     /// For each table that `tables` names, the index of its first selection.
     named: BTreeMap<TableName, usize>,
@@ -65,7 +70,8 @@ pub struct DatabaseSource {
     pub lineage: Lineage,
     /// The server that a run has chosen. All its connections must reach that one.
     pub server: Option<ChosenServer>,
-    /// It is not part of the definition either.
+    /// Identifies the tables that the sinks of this cluster have created, which the source skips. It is not part of the
+    /// definition.
     pub own_sinks: OwnSinks,
 }
 

@@ -1,4 +1,8 @@
-//! What the definitions of all kinds of sources have in common.
+//! [`SourceDefinition`], the typed form of `CREATE SOURCE`: a name, the kind of system that is copied into the log, and
+//! the options as texts. It is the same for all kinds. The options of a database are interpreted in `database.rs`.
+//!
+//! The log stores a source as the text of its statement, with encrypted secrets. This file prints that text and the
+//! form that users see, and resolves the secrets when the source connects.
 
 use daybook_text::quoted;
 

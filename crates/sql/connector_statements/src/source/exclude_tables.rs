@@ -1,4 +1,5 @@
-//! The patterns of the option `exclude_tables`.
+//! Parses and matches the patterns in the option `exclude_tables` of a database source. The option removes tables from
+//! what the option `tables` selects, for example from `FOR ALL TABLES`. A star stands for any text:
 //!
 //! ```text
 //! shop.sessions      one table
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::source::{SqlError, TableName};
 
-/// The schema is required, because a pattern that silently matches nothing would publish a table.
+/// One pattern. It must name a schema, because a pattern that silently matches nothing would publish a table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Exclusion {
     schema: Pattern,

@@ -1,4 +1,8 @@
-//! What statements need to know about a kind of source. Each connector declares its own kind (decision 162).
+//! [`SourceKind`] describes one kind of source, such as `POSTGRES` or `KAFKA`: its names and the options that it
+//! accepts. Each connector declares its own, and the parser of `CREATE SOURCE` gets the list. So this crate can check a
+//! statement without depending on the connectors.
+//!
+//! A kind either captures the tables of a database, or is a *mirror*, which copies topics or streams unchanged.
 
 use std::fmt;
 

@@ -1,8 +1,15 @@
-//! Follows the tables of a source, and the columns and rows that it withholds, through changes of its database
-//! (decisions 195 and 241).
+//! Follows the tables of a database source, and the columns and rows that it must not publish, through migrations of
+//! its database.
 //!
-//! The options name a column as it was called when they were written. A [`Lineage`] records where that column is now. It is
-//! part of the stored progress, so it changes together with the position.
+//! The options of a source can *withhold* data: `mask` hides the values of a column, a column list omits the other
+//! columns, and a condition or `exclude_tables` omits rows. They name a column as it was called when they were written.
+//! If `users.email` is masked and then renamed to `contact`, the mask must follow. A value that has reached a topic
+//! cannot be taken back from its consumers.
+//!
+//! A [`Lineage`] records where each such column is now. It is stored with the position of the source, so both change
+//! together. PostgreSQL has ids for tables and columns, so its lineage follows the catalog (`observe`). MySQL has none,
+//! so its lineage follows the statements in the binlog (`statements`). The code that builds records asks only
+//! `treatment`.
 //!
 //! Invariant: a column that may hold the values of a withheld column is withheld too. In doubt, too much is withheld.
 
@@ -112,7 +119,7 @@ struct Followed {
     is_gone: bool,
 }
 
-/// What a table has to do with the one that the options name.
+/// How a table is related to the one that the options name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum Kinship {
     /// It is that table, under any name, or has replaced it.

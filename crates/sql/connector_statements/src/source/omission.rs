@@ -1,4 +1,8 @@
-//! What a database has and its source does not capture, although the options select it (decision 295).
+//! Lists what a source does not capture, although its options select it. For example, PostgreSQL sends no updates and
+//! deletes for a table without a replica identity.
+//!
+//! A user of `FOR ALL TABLES` assumes that the copy is complete, so each exception must be visible. The system table
+//! `daybook.source_omissions`, `PREVIEW SOURCE` and the notices of queries all show this one list.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,7 @@
 //! Recognizes the temporary tables of pt-online-schema-change, gh-ost and pg_repack by their names.
+//!
+//! These tools change a large table by filling a copy, such as `_orders_new`, which then takes the place of the
+//! original. A source that selects all tables must not capture such a copy as a table of its own.
 
 use crate::source::TableName;
 

@@ -1,4 +1,5 @@
-//! Selection of the tables, columns and rows to capture.
+//! Parses the option `tables` of a database source, which selects the tables, columns and rows to capture. The option
+//! is a list of [`TableSelection`]s in these forms:
 //!
 //! ```text
 //! orders                          the table public.orders

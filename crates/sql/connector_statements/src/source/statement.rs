@@ -1,4 +1,5 @@
-//! Reads the statements about sources.
+//! Parses the statements about sources, and applies `ALTER SOURCE` to a definition. A *source* copies the data of
+//! another system into the log. The log stores it as the text of its statement, which is parsed here too.
 //!
 //! ```sql
 //! CREATE SOURCE [IF NOT EXISTS] name FROM kind [CONNECTION c] (option = value, …) [FOR ALL TABLES | FOR SCHEMAS (name, …)];

@@ -1,4 +1,8 @@
-//! The status of a running source.
+//! [`SourceStatus`], what a running source reports about itself: its state, how far it is behind the system that it
+//! copies (*upstream*), the progress of the first copy of each table, and its warnings.
+//!
+//! A source runs only on the leader, which keeps the status in memory and sends it to the other members as JSON. The
+//! system tables show it, and queries get notices from it, for example while a table is still being copied.
 
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +65,7 @@ pub struct SourceStatus {
     pub warnings: Vec<String>,
     /// The same for the SQL tables that cannot get the new names of their upstream tables.
     pub name_warnings: Vec<String>,
-    /// They outlive a run, so a run does not set them.
+    /// The errors of this and of earlier runs of the source. They outlive a run, so the run itself does not set them.
     pub recent_errors: RecentErrors,
 }
 

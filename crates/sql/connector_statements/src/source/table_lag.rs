@@ -1,4 +1,10 @@
-//! The LSNs at which a captured table has all its rows, but is not in a state of its database (decision 203).
+//! Records until which LSN a captured table has all its rows, but is not in a state that its database ever had. Sinks
+//! must not write the table at such an LSN. There are two causes:
+//!
+//! - The SQL table gets its columns from the present catalog of the database, but the source can be behind. After
+//!   `ADD COLUMN`, the rows lack the values of the new column until the source has caught up.
+//! - The changes of one table can wait while those of others continue, for example while it is compared with the
+//!   database. That matters only to a reader of several captured tables.
 
 use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};

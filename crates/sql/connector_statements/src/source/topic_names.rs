@@ -1,4 +1,5 @@
-//! Gives each table of a source a topic of its own (decision 195).
+//! Gives each table of a source a topic of its own. Different tables can lead to one name: `"order items"` and
+//! `order_items` both give `order_items`, and Kafka takes `.` and `_` as equal.
 //!
 //! The *plain* name is the option `topic` with `_` for each character that a topic cannot have. If the plain names of
 //! several tables collide, all but their holder get a suffix that depends only on the table's name. That is its

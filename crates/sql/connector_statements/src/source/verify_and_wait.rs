@@ -1,4 +1,6 @@
-//! Reads the statements that compare a source with its database, and leave its definition as it is.
+//! Parses two statements that ask about a source and leave its definition as it is. `WAIT FOR SOURCE` returns when the
+//! log has everything that the database had committed before. `VERIFY SOURCE` compares the captured tables with the
+//! database.
 //!
 //! ```sql
 //! WAIT FOR SOURCE name [TIMEOUT milliseconds];

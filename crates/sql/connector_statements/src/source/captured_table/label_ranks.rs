@@ -1,4 +1,4 @@
-//! The order of the labels of a captured enum, in a form that materialized views can store (decision 297).
+//! The order of the labels of a captured enum, in a form that materialized views can store.
 //!
 //! A view with `max(state)` stores a key for each label. If that were its position, `ADD VALUE 'new' BEFORE 'open'` would
 //! change all keys. So the key is the rank that PostgreSQL gives the label, and that new labels normally do not change.

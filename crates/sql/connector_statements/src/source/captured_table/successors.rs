@@ -1,4 +1,5 @@
-//! Finds the column that takes over the dependents of a dropped one (decision 236).
+//! Finds the *successor* of a dropped column in a captured table: the column that has taken its name. The views,
+//! policies and sinks that read the dropped column then read its successor.
 //!
 //! Applications replace a column by filling a new one, which then gets the name. They do so in either order:
 //!
@@ -14,12 +15,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{CapturedColumn, CapturedTable};
 
-/// The definition of a table must not grow without a limit.
+/// The most dropped columns that a table remembers, so that its definition does not grow without a limit.
 const DROPPED_MAX: usize = 200;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct DroppedColumn {
-    /// Those of its predecessors, and its own.
+    /// The ids of the columns that it had replaced, and its own id.
     ids: Vec<ColumnId>,
     /// `None` if the table has got another topic since.
     id_in_topic: Option<ColumnId>,

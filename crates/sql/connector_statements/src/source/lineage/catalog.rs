@@ -1,4 +1,8 @@
-//! Finds the tables of a database by id, by name and by parent.
+//! An index over the list of tables that a source has read from the catalog of its database. It finds a table by its id
+//! or by its name, and the partitions and children of a table.
+//!
+//! After each such read, the source updates which tables its masks and row conditions apply to (`observe.rs`,
+//! `row_rules.rs`), and that needs many of these lookups.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
-//! Binds the columns of a row condition to their numbers, so that a rename does not change which rows it selects.
+//! A source can capture only some rows of a table, as in `shop.orders WHERE (region = 'eu')`. This file binds the
+//! columns of such a condition to their numbers in the database, so that a rename does not change which rows it
+//! selects.
 //!
 //! Suppose that the condition is `region = 'eu'`, and that the columns `region` and `origin` exchange their names. The
 //! database must then be asked for `origin = 'eu'`.

@@ -1,4 +1,11 @@
-//! Finds the tables that wait for a decision, and tells the user what is withheld and why.
+//! Stops a source from capturing a table that could reveal hidden values, until the user has decided about it.
+//!
+//! Suppose that `users.email` is masked, and a new table `users_backup` with a column `email` appears. It can be a
+//! copy, so the source does not capture it: the table *waits*. The user decides by naming it in the option `tables`,
+//! `mask` or `exclude_tables`.
+//!
+//! This file finds such tables, and writes the errors and warnings that say what is *withheld* (masked or omitted) and
+//! why.
 
 use daybook_text::quoted;
 
@@ -20,7 +27,7 @@ impl Lineage {
         entries.any(|entry| entry.columns.iter().any(|column| column.origin == mask.column))
     }
 
-    /// The same for a column list.
+    /// Whether the source has applied this column list. Its columns can have been renamed or dropped since.
     pub(crate) fn has_list(&self, table: &TableName, listed: &[String]) -> bool {
         !listed.is_empty() && self.followed.iter().any(|entry| entry.origin == *table && entry.listed == listed)
     }

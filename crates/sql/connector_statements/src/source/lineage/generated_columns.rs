@@ -1,4 +1,6 @@
-//! Withholds the columns that the database computes from withheld ones, such as `email_key AS (lower(email))`.
+//! If a source masks or omits a column, it must also hide the columns that the database computes from it. For example,
+//! `email_key AS (lower(email))` would reveal a masked `email`. This file adds such generated columns to those that are
+//! *withheld*.
 //!
 //! Such a column stays withheld when its expression is removed, because it keeps its values.
 

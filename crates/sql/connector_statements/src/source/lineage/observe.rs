@@ -1,4 +1,9 @@
-//! Updates a lineage from the options and from the catalog of the database.
+//! Updates the *lineage* of a source, which records the tables and columns to which its masks and column lists apply
+//! now. The source calls [`Lineage::observe`] whenever it has read the catalog of its database.
+//!
+//! The update follows renamed and dropped tables and columns by their ids, and begins to follow the options that are
+//! new. It extends each mask to the partitions and children of its table, because rows move between them. A column that
+//! takes the name of a masked one is masked too.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,9 @@
 //! Translates between the names in the options of a source and those that its database has now.
 //!
-//! The options keep the names with which they were written. But a user who alters the source knows the present names, and
-//! a source that is created from a dump has no lineage.
+//! The options keep the names with which they were written. If the masked column `users.email` is renamed to `contact`,
+//! the option still says `email`, and only the *lineage* of the running source knows the new name. That matters in two
+//! cases. A user who alters the source writes the present names. And a source that is created from a dump has no
+//! lineage, so the dump must have the present names.
 
 use std::collections::BTreeSet;
 
@@ -127,7 +129,8 @@ impl DatabaseSource {
         masks
     }
 
-    /// A new source would capture these without asking.
+    /// The tables that this source does not capture until the user names them. A new source would capture them without
+    /// asking.
     fn waiting_tables(&self) -> BTreeSet<&TableName> {
         let suspects = self.lineage.followed.iter().filter(|entry| entry.waits() && !entry.is_gone);
         let waiting = suspects.map(|entry| &entry.table).chain(self.lineage.row_rules.excluded_aliases());

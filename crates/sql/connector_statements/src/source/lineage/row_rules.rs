@@ -1,4 +1,6 @@
-//! Follows the tables whose rows a source withholds, with a `WHERE` condition or with the option `exclude_tables`.
+//! Follows the tables whose rows a source must not publish, because of a `WHERE` condition or of the option
+//! `exclude_tables`. Such a condition or exclusion is called a *rule* here. A table that *waits for a decision* is not
+//! captured until the user names it in the options.
 //!
 //! Both options refer to tables by name. After a rename, a pattern in the option `tables` could select all rows under the
 //! new name. So a condition continues to apply to its table, and a table that was excluded waits for a decision.

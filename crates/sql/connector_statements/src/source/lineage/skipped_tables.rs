@@ -1,5 +1,9 @@
-//! The tables that a pattern in the option `tables` does not select, because they do not belong to the application
-//! (decision 295).
+//! The tables that a source skips although a pattern in its option `tables` matches them, because they do not belong to
+//! the application.
+//!
+//! These are the tables of extensions and of sinks. For example, a sink of this cluster can write into the captured
+//! database. With `FOR ALL TABLES`, the source would capture the tables of that sink, and so read Daybook's own output.
+//! The connector reports what has created each such table. A table that the option names explicitly is not skipped.
 //!
 //! Invariant: a table that the source already captures is never skipped.
 

@@ -1,4 +1,9 @@
-//! Updates a lineage from statements, for a database whose tables and columns have no ids.
+//! Lets the masks and column lists of a source follow renames in a database whose tables and columns have no ids, such
+//! as MySQL.
+//!
+//! If the masked column `email` is renamed to `contact`, only the `ALTER TABLE` statement in the binlog shows that. The
+//! connector turns each such statement into a [`NameChange`], and [`Lineage::apply`] updates the *lineage*, which
+//! records where the hidden columns are now.
 //!
 //! The statements must be applied in the order of the database's log, each exactly once.
 

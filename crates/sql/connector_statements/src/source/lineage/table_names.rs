@@ -1,4 +1,4 @@
-//! Decides whether a table with a new name keeps its topic, or replaces another table (decision 241).
+//! Decides whether a captured table with a new name keeps its topic, or replaces another table.
 //!
 //! A topic is named after the first name of its table, which is the table's *identity* here. Applications rename tables for
 //! two purposes, and only the other names show which one is meant:

@@ -1,4 +1,10 @@
-//! Decides which values of a table are published.
+//! Decides for each column of a captured table whether a source publishes its values, masks them, or omits the column.
+//! The code that builds records asks only here.
+//!
+//! The answer comes from the *lineage* of the source, which records where the columns that the options name are after
+//! renames. A change in PostgreSQL's log has the column names of its own time, which the catalog may no longer have.
+//! Its columns are then matched by their positions. If dropped columns make a position ambiguous, all candidates are
+//! hidden.
 
 use super::{Followed, FollowedColumn, Kinship, Lineage, TableFacts, is_same_name, name_hash};
 use crate::source::database::DEFAULT_TOPIC;

@@ -1,4 +1,8 @@
-//! Finds the columns in the text of a row condition, which is in the SQL of the captured database.
+//! Finds the column names in the condition with which a source selects rows, such as `WHERE (region = 'eu')`. If a
+//! column is renamed, the source must send the condition to its database with the new name.
+//!
+//! The condition is in the SQL of that database, which we cannot parse in general. So the text is only split into
+//! tokens, and the neighbors of a word decide whether it can be a column.
 
 use daybook_text::{SpannedToken, Token, is_keyword, tokenize};
 
