@@ -1,5 +1,9 @@
-//! DataFusion's aggregates, corrected where they lose digits or the order of their values, or are slow with many groups.
-//! Names are unchanged.
+//! Corrects DataFusion's built-in aggregates where they lose digits or the order of their values, or are slow with many
+//! groups. For example, its `sum` of 38-digit decimals can wrap around, and its `array_agg … ORDER BY` needs one
+//! accumulator for each group.
+//!
+//! [`accurate`] wraps such an aggregate under its own name. For each call, the wrapper either uses DataFusion's
+//! accumulator, or one from the folder `aggregates/`.
 
 mod distinct_count;
 mod group_lists;

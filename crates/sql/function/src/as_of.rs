@@ -1,4 +1,9 @@
-//! The functions with which the planner expresses `ASOF` joins and `FOR SYSTEM_TIME AS OF`.
+//! The functions with which the planner expresses joins at a time: `ASOF JOIN` and `FOR SYSTEM_TIME AS OF`. Such a join
+//! finds, for example, the price that a product had at the time of each order.
+//!
+//! DataFusion has no such join. So its condition first gets a call that only *marks* it, and that fails if it is ever
+//! computed. `sql/query/src/as_of_joins.rs` then replaces the join by a window over the rows of both sides in the order
+//! of time. There, [`latest`] gives each order the last price before it.
 
 use std::sync::Arc;
 
@@ -23,7 +28,8 @@ pub fn latest(value: Expr, is_present: Expr) -> Expr {
     WindowUDF::new_from_impl(Latest(Signature::any(2, Volatility::Immutable))).call(vec![value, is_present])
 }
 
-/// Returns `value`, or fails if `is_unfit` is true. The value is then a placeholder in a version of a row.
+/// Returns `value`, or fails if `is_unfit` is true. That flag says that the joined record has a value which does not
+/// fit its column, so `value` is only a placeholder.
 pub fn unless_unfit(value: Expr, is_unfit: Expr) -> Expr {
     let returns: Returns = |args, _| Ok(Arc::clone(&args.arg_fields[0]));
     let call: Call = |args, _| {

@@ -1,4 +1,9 @@
-//! Builds a scalar function from its signature and closures.
+//! [`Function`] builds a scalar function for DataFusion from a name, a signature and two closures: one returns the
+//! field of the result, and one computes a batch. That saves a struct and a trait implementation for each of our many
+//! small functions.
+//!
+//! A function can depend on one setting of the session, such as the time zone, which both closures receive. Each call
+//! first checks whether its statement was cancelled.
 
 use std::borrow::Cow;
 use std::fmt;

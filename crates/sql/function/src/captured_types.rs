@@ -1,4 +1,5 @@
-//! Everything that a query can do with a captured type that is stored as text, but is not text (decision 297).
+//! Everything that a query can do with a column whose type comes from a captured database, and which Daybook stores as
+//! text although it is not text.
 //!
 //! These are enums, `money`, ranges, `hstore`, network addresses, vectors, and the types that Daybook does not know. If they
 //! were taken for text, `upper(period)` would change the case of letters. So the planner accepts only this:

@@ -1,4 +1,6 @@
-//! Arithmetic on integers, decimals and floats in which overflow and division by zero are errors.
+//! The operators `+`, `-`, `*`, `/` and `%` for integers, decimals and floats. As in PostgreSQL, an overflow and a
+//! division by zero are errors, and do not wrap around or give an infinity. The planner replaces each such operator by
+//! a call of [`checked_operator`].
 //!
 //! These are functions because the optimizer's rules for operators, such as `x * 1.0 = x`, change scales and NaNs.
 

@@ -1,4 +1,8 @@
-//! The calls for text that is sorted by a [`Locale`]. The second argument of each is the name of the locale.
+//! The functions that the planner inserts to sort text by a collation of PostgreSQL, which is a [`Locale`].
+//!
+//! DataFusion compares text only by its bytes, so `Young` sorts before `adams`. For `ORDER BY name` with a collation,
+//! the planner therefore sorts by [`collation_key`], whose bytes have the order of that locale. The second argument of
+//! each call is the name of the locale.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! The calls that the planner inserts for text with a [`Comparison`]. Each also accepts arrays.
+//! The functions that the planner inserts for columns that are stored as text, but do not compare as text. Examples are
+//! `citext`, `char(n)`, enums and text with a collation of MySQL. Such a column has a [`Comparison`].
+//!
+//! DataFusion compares only bytes. So for `a = b` on `citext`, the planner compares the *keys* of both sides, which are
+//! their texts in lower case. [`ComparedText`] lists this conversion and the others. Each also accepts arrays.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Replaces the casts in which Arrow differs from PostgreSQL, including implicit ones and those of array elements.
+//! Replaces the casts in which Arrow gives another result than PostgreSQL. For example, Arrow reads the text `1e400` as
+//! an infinite float, where PostgreSQL reports an error.
+//!
+//! The planner calls [`correct_conversion`] for each expression after the types are coerced, so implicit casts and
+//! those of array elements are corrected too. Such a cast becomes a call of one of our functions.
 
 use std::sync::{Arc, LazyLock};
 

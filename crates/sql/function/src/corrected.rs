@@ -1,5 +1,10 @@
-//! DataFusion's functions whose results differ from PostgreSQL's for some arguments, or whose work needs a limit. Each
-//! keeps its name.
+//! Wraps those of DataFusion's scalar functions whose results differ from PostgreSQL's for some arguments, or whose
+//! work needs a limit. For example, `array_length` of an empty array must be NULL, and `lpad` must not allocate
+//! gigabytes.
+//!
+//! Each wrapper keeps the name of its function, and so replaces it. It checks or changes the arguments, usually calls
+//! DataFusion's implementation (`inner`), and corrects the result. The comment of each one states the rule of
+//! PostgreSQL, or the limit, that it adds.
 
 use std::sync::{Arc, LazyLock};
 

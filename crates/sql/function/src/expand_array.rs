@@ -1,4 +1,6 @@
-//! Expands an array into elements and subscripts. Drivers use this to query key columns.
+//! The functions that work with the subscripts and bounds of arrays, such as `generate_subscripts`, and the one that
+//! expands an array into pairs of an element and its subscript. PostgreSQL's drivers use the latter in their catalog
+//! queries, to list the columns of a key.
 
 use std::sync::Arc;
 

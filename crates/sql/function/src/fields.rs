@@ -1,11 +1,14 @@
-//! How the types that Arrow lacks are represented in its fields.
+//! Builds the Arrow fields for the PostgreSQL types that Arrow lacks. A `jsonb` or a `uuid` is text whose field has the
+//! name of the type in its metadata. A function that returns such a value must mark its result in this way, or the
+//! client would get `text`.
 
 use std::collections::HashMap;
 
 use datafusion::arrow::datatypes::{DataType, Field};
 use daybook_value::PG_TYPE_KEY;
 
-/// A cast to this type is a cast to `numeric`. A cast to `numeric(37,9)` has the 256-bit type instead.
+/// Stands for `numeric` without a precision while a cast is planned. A real cast to `numeric(37,9)` has the 256-bit
+/// type instead.
 pub const STAND_IN: DataType = DataType::Decimal128(37, 9);
 
 /// A field of JSON text.

@@ -1,4 +1,8 @@
-//! Input functions for types that Arrow cannot parse: `x::uuid` and `x::bytea`.
+//! The casts from text to `uuid` and to `bytea`, which Arrow cannot do as PostgreSQL does.
+//!
+//! A `uuid` is stored as text, so its cast checks the value and normalizes it to lower case with four hyphens. Equal
+//! values then have equal bytes. A `bytea` is read from `\x` and hexadecimal digits, or from the older form with
+//! backslashes.
 
 use std::sync::Arc;
 

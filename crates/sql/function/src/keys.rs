@@ -1,4 +1,9 @@
-//! Comparison keys for the types in which equal values can differ: 1.0 and 1.00, 0 and -0, or `1 day` and `24 hours`.
+//! Comparison keys for the types in which equal values can have different bytes: 1.0 and 1.00, 0 and -0, or `1 day` and
+//! `24 hours`.
+//!
+//! DataFusion groups, joins and sorts by bytes. So the planner wraps such a value in a call from this file.
+//! [`comparison_key`] gives equal values equal bytes, and [`sort_key`] also gives them PostgreSQL's order. For example,
+//! `GROUP BY price` groups by the key, and returns one *representative* value of each group.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

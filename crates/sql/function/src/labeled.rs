@@ -1,4 +1,8 @@
-//! `daybook_labeled(x, label)` returns `x`. The label gives the expression a name of its own in the plan.
+//! `daybook_labeled(x, label)` returns `x` unchanged.
+//!
+//! DataFusion identifies an expression by its name, and names a cast after its operand. So it could not group by both
+//! `at::date` and `at::time`. The planner wraps such expressions in this call (`sql/query/src/rewrite/labels.rs`), and
+//! the label gives each a name of its own.
 
 use std::sync::Arc;
 

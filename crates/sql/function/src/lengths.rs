@@ -1,4 +1,8 @@
-//! `length` of text and bytes, `repeat` with a size limit, and the type `char(n)`.
+//! Three small groups of string functions:
+//!
+//! - `length`, which counts the characters of a text or the bytes of a `bytea`.
+//! - `repeat`, with a limit on the size of its result, so that one call cannot exhaust the memory.
+//! - `daybook_char`, which the planner inserts to mark a padded text as `char(n)`, because Arrow has no such type.
 
 use std::sync::Arc;
 

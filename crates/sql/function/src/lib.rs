@@ -1,4 +1,5 @@
-//! PostgreSQL functions that DataFusion lacks or implements differently.
+//! PostgreSQL functions that DataFusion lacks or implements differently. The design is described in
+//! `docs/design/queries.md` and `docs/design/functions.md`.
 //!
 //! [`register`] adds those that a query calls by name. The other exports are for the planner, which inserts calls for casts,
 //! operators and comparison keys. This crate reads no syntax trees or plans. Its functions are tested through SQL, in

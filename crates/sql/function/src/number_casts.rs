@@ -1,4 +1,7 @@
-//! Casts from and to exact numbers, and from `double precision` to `real`.
+//! The casts from and to exact numbers (integers and `numeric`), and from `double precision` to `real`.
+//!
+//! Arrow's casts cannot be used for these. It does not know our encoding of `numeric` without a precision, and it
+//! rounds and overflows differently from PostgreSQL. So the planner replaces such a cast by [`number_cast`].
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
-//! Conversions that PostgreSQL rounds but DataFusion truncates, and `width_bucket`.
+//! The rounding of floats to whole numbers, and the function `width_bucket`.
+//!
+//! PostgreSQL rounds when it converts a float to an integer, with ties to the even number, but DataFusion truncates:
+//! 2.7 must become 3, not 2. So the planner inserts a rounding call before such a conversion.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
-//! The operators and functions that return a `numeric` without a fixed scale. They accept numbers of any type.
+//! The operators and functions whose result is a `numeric` without a fixed scale, such as the quotient of two decimals,
+//! or `sqrt` of one.
+//!
+//! In PostgreSQL, each such result has its own number of decimal places, which Arrow's decimals cannot express. So the
+//! planner replaces these operations by [`numeric_call`]. It accepts numbers of any type, and computes with
+//! `daybook_value::Numeric`. Frequent operations first try the faster `small_numerics`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Functions that return one of their arguments as a nullable value.
+//! Small functions that the planner inserts around subqueries and joins. Most return one of their arguments unchanged,
+//! but declare that it can be NULL, so that the optimizer draws no wrong conclusion from a `NOT NULL` column.
 //!
 //! With `daybook_optional(x)`, an empty subquery gives NULL even if its column is not nullable. `daybook_widened(x, y)` and
 //! `daybook_either(x, y)` are the columns that `USING` merges in an outer and an inner join; the typing pass replaces them.

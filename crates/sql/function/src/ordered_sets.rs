@@ -1,4 +1,7 @@
-//! `mode()`, `percentile_cont(p)` and `percentile_disc(p)`, computed from a sorted list of the WITHIN GROUP values.
+//! The ordered-set aggregates `mode()`, `percentile_cont(p)` and `percentile_disc(p)`.
+//!
+//! The planner computes `percentile_cont(0.5) WITHIN GROUP (ORDER BY x)` in two steps. First, `array_agg(x ORDER BY x)`
+//! collects the sorted values of each group. The scalar functions here then take the result from that array.
 //!
 //! If `p` is an array of fractions, the result is an array with the percentile of each.
 

@@ -1,4 +1,12 @@
-//! Functions that are declared by a signature in PostgreSQL's types and computed row by row.
+//! Lets a scalar function be declared as one row of a table: a signature in PostgreSQL's types, and a closure (the
+//! *body*) that computes one row. For example:
+//!
+//! ```text
+//! ("date(timestamp) date; date(timestamptz) date", |row| …)
+//! ```
+//!
+//! Most functions for times, JSON and strings are written in this way. This file parses the signatures, registers one
+//! DataFusion function for each name, chooses among the overloads of that name, and converts the arguments.
 //!
 //! A signature reads `name(type, label type = default, type...) result`. A NULL argument gives a NULL result, unless its
 //! type ends in `?`. Among the signatures of a name, the one that needs the fewest conversions is chosen. If strings or

@@ -1,4 +1,8 @@
-//! Splits the patterns of `to_char`, `to_timestamp` and `to_number` into keywords and text.
+//! Splits the patterns of `to_char`, `to_timestamp` and `to_number` into keywords and text. For example, `YYYY-MM` is
+//! the keyword `YYYY`, the text `-` and the keyword `MM`.
+//!
+//! The file also has what these functions share besides: a cache for the last parsed pattern, ordinal suffixes and
+//! Roman numerals.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,5 +1,8 @@
-//! `daybook_quantified(operator, is_all, value, element, …)` stands for `ANY` or `ALL` over an `ARRAY[…]` until the types
-//! are known. The typing pass replaces it with comparisons.
+//! A placeholder for `x = ANY (ARRAY[a, b])` and the same with `ALL`.
+//!
+//! The planner turns such an expression into single comparisons, but can do so only when the types of the elements are
+//! known. Until then, the plan has the call `daybook_quantified(operator, is_all, value, element, …)`. The typing pass
+//! of `sql/query` replaces it, so it is never computed.
 
 use std::sync::Arc;
 

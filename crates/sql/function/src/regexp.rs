@@ -1,4 +1,9 @@
-//! The functions for regular expressions (section 9.7.3 of PostgreSQL's manual) and for `SIMILAR TO`.
+//! PostgreSQL's functions for regular expressions, such as `regexp_match` and `regexp_replace` (section 9.7.3 of its
+//! manual), and `SIMILAR TO`.
+//!
+//! DataFusion's own functions use the `regex` crate, which has another syntax and can choose another match. So `syntax`
+//! parses PostgreSQL's patterns, and `matcher` matches by its rules. This file reads the arguments and flags of each
+//! function, caches compiled patterns, and builds the results.
 
 mod atom;
 mod matcher;

@@ -1,4 +1,6 @@
-//! `LIMIT` and `OFFSET` as bounds for the number of a row, where a window function computes the limit.
+//! Turns `LIMIT` and `OFFSET` into bounds for the number of a row. The planner needs that where it computes a limit
+//! with a window function, as for `FETCH FIRST … WITH TIES`. For example, `OFFSET 10 LIMIT 5` keeps the rows whose
+//! number is above 10 and at most 15.
 //!
 //! The values can be parameters, so the planner cannot compute the bounds. The optimizer does when it knows the values.
 

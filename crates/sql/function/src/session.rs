@@ -1,4 +1,6 @@
-//! Session information functions.
+//! The functions that describe the server or the session, such as `version()`. PostgreSQL's drivers and tools call them
+//! when they connect. Their results are fixed when the functions are registered, from the [`FunctionSettings`] of the
+//! session.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Columns of numbers that all fit in 128 bits.
+//! A fast path for arithmetic and casts on a column of `numeric` values, if the digits of all of them fit in 128 bits.
+//! The general type, `Numeric`, allocates memory for each value.
 //!
 //! Arithmetic and casts try such a column first, because its values need no allocations. If one value or one result does not
 //! fit, or is an error, they compute the whole batch again with `Numeric`.

@@ -1,4 +1,5 @@
-//! `format`, `unistr`, and the functions of `bytea`.
+//! PostgreSQL's `format` and `unistr`, the forms of `concat` that take an array with `VARIADIC`, and the functions of
+//! `bytea`. Each is a row in a table with its signature and a closure that computes one result (see `overloads.rs`).
 
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::take;

@@ -1,4 +1,8 @@
-//! String functions, and `daybook_text(x)`, which implements `x::text` with PostgreSQL's output format.
+//! The cast of any value to text, and string functions that DataFusion lacks, such as `quote_ident`, `quote_literal`
+//! and `parse_ident`.
+//!
+//! Arrow prints times, floats and arrays differently from PostgreSQL. So the planner replaces `x::text` by
+//! `daybook_text(x)`, which uses PostgreSQL's output format.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
-//! Dates, times and intervals: casts, constructors and time zones.
+//! PostgreSQL's casts and constructors for dates, times and intervals, `AT TIME ZONE`, and the functions for the
+//! current time. Most are rows in a table with a signature and a closure that computes one result (see `overloads.rs`).
+//! Operators are in `arithmetic`, and `extract` and `date_trunc` in `fields`.
 //!
 //! Every result is checked against the range of its type, so that a finite value never becomes an infinity.
 

@@ -1,4 +1,6 @@
-//! `to_char` of times and intervals. The patterns for numbers are in `to_char_number`.
+//! PostgreSQL's `to_char` for times and intervals: `to_char(at, 'YYYY-MM-DD')` gives `2026-01-31`. `patterns.rs` splits
+//! the pattern into keywords and text, and this file computes and pads the value of each keyword. The patterns for
+//! numbers are in `to_char_number.rs`.
 
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::Zone;

@@ -1,4 +1,8 @@
-//! `to_char` of numbers, and `to_number`, with PostgreSQL's patterns in the locale C.
+//! PostgreSQL's `to_char` for numbers, and its reverse `to_number`, in the locale C. For example,
+//! `to_char(1234.5, 'FM9,999.00')` gives `1,234.50`.
+//!
+//! In a pattern, `9` and `0` stand for digits, and other keywords place the sign, the decimal point and the separators.
+//! The pattern is analyzed once, and then writes or reads each value.
 
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::{Json, Numeric, Rounding, take};

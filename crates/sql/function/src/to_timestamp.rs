@@ -1,4 +1,7 @@
-//! `to_timestamp` and `to_date`, with the patterns in "Data Type Formatting Functions" of PostgreSQL's documentation.
+//! PostgreSQL's `to_timestamp` and `to_date`, which parse a text by a pattern: `to_date('31.01.2026', 'DD.MM.YYYY')`.
+//! The patterns are those in "Data Type Formatting Functions" of its documentation.
+//!
+//! The text is first read into parts, such as the year and the day. A second step checks them and assembles the time.
 
 use std::collections::BTreeMap;
 

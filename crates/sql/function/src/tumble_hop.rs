@@ -1,4 +1,8 @@
-//! Windows of event time with a fixed size: `tumble`, `tumble_end`, `hop`, `hop_end` and `cumulate`.
+//! The functions that assign a time to windows of a fixed size: `tumble`, `tumble_end`, `hop`, `hop_end` and
+//! `cumulate`.
+//!
+//! Tumbling windows follow each other, so with a size of 5 minutes, 12:07 is in the window from 12:05. Hopping windows
+//! overlap, so a time is in several. Cumulating windows share their start, and grow in steps up to the size.
 //!
 //! Windows are aligned to 1970-01-01 00:00 UTC, or to a multiple of the size from there plus an offset; an interval's months have
 //! no fixed length, so a window is made of days and parts of days. An infinite time is in no window.

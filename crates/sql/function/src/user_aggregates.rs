@@ -1,4 +1,4 @@
-//! The aggregates of `CREATE AGGREGATE`, which apply a function to a state and each row in order (decision 84).
+//! The aggregates of `CREATE AGGREGATE`, which apply a function to a state and each row in order.
 //!
 //! The arguments of a row are packed into one text, and the state is a text too: empty for NULL, `=` and a value, or `!`,
 //! a SQLSTATE and a message. A failure is a state that never changes, and only [`FOLD_RESULT`] reports it. Views store

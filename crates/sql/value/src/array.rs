@@ -1,4 +1,6 @@
-//! Arrays: `{1,NULL,"a b"}`, and their binary form with its dimensions.
+//! Writes an Arrow list as a PostgreSQL array, for the rows that a client receives. The text form is `{1,NULL,"a b"}`.
+//! The binary form has the dimensions, followed by all elements. `text.rs` and `binary.rs` call this for a cell that is
+//! an array.
 
 use arrow::array::{Array, ListArray};
 use bytes::{BufMut, BytesMut};

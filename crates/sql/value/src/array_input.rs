@@ -1,4 +1,6 @@
-//! Reads the text of an array, such as `{1,"a b",NULL}`.
+//! Splits the text of a PostgreSQL array, such as `{1,"a b",NULL}`, into the texts of its elements, and removes their
+//! quotes and escapes. The caller converts the elements to their type. Clients send arrays in this form, as constants,
+//! as parameters and in `COPY`.
 
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::is_space;

@@ -1,4 +1,6 @@
-//! A cell in PostgreSQL's binary format.
+//! Writes one value of a column in PostgreSQL's binary format. A client of the wire protocol can ask for this format
+//! instead of text, and many drivers do. Numbers are big-endian, and dates and times count from 2000-01-01. The text
+//! format is in `text.rs`.
 
 use bytes::{BufMut, BytesMut};
 use daybook_types::uuid_of_text;

@@ -1,4 +1,7 @@
-//! PostgreSQL's ranges, names and periods in the calendar. Months and days are counted from 1, and year 0 is 1 BC.
+//! The calendar as PostgreSQL defines it: the valid ranges of dates and timestamps, the names of months and weekdays,
+//! ISO weeks, and periods such as centuries. The parsers for times and the SQL functions share these rules.
+//!
+//! Months and days are counted from 1, and year 0 is 1 BC.
 
 use std::ops::Range;
 

@@ -1,4 +1,9 @@
-//! A batch column, converted to one of a few types and downcast once.
+//! [`Cells`], an Arrow column that is prepared for writing its values one at a time. One value of a column is called a
+//! *cell*.
+//!
+//! Arrow has several types for one PostgreSQL type, such as three kinds of strings, and none for others, such as
+//! `jsonb`. Each column is therefore converted and downcast once, to the variant of its PostgreSQL type. The writers
+//! for text, binary and JSON then need only one `match` for each value.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
-//! Types of other databases that are stored as text, but do not compare as text (decision 113).
+//! [`Comparison`] describes the types of other databases that Daybook stores as text, but that do not compare as text.
+//! For example, `citext` ignores case, an enum sorts by the order of its labels, and `money` by its amount.
+//!
+//! A column declares its comparison with `COMPARED AS`, and its Arrow field carries it as metadata. The planner then
+//! compares the [`Comparison::key`] of each value instead of its text, or refuses the query if the type has no known
+//! order.
 
 use std::borrow::Cow;
 
@@ -8,7 +13,7 @@ use crate::{CapturedType, Collation, EnumType};
 
 /// The field metadata key that holds a [`Comparison`]. On an array it describes the elements.
 pub const COMPARISON_KEY: &str = "compared_as";
-/// No SQL text contains it.
+/// Separates the parts of an encoded comparison. No SQL text contains this character.
 const SEPARATOR: &str = "\0";
 /// Values of these types can be equal although their texts differ. For example, two boxes are equal if their areas are.
 const WITH_OTHER_EQUALITY: [&str; 5] = ["box", "circle", "line", "nummultirange", "path"];

@@ -1,4 +1,6 @@
-//! Rows as lines in the formats `text` and `csv` of PostgreSQL's `COPY`.
+//! Formats rows as the lines that `COPY … TO` writes, in PostgreSQL's formats `text` and `csv`. Each value is printed
+//! as text. The format `text` then escapes special characters with backslashes, and `csv` puts the value in quotes
+//! where necessary.
 
 use arrow::datatypes::Schema;
 use bytes::{BufMut, BytesMut};

@@ -1,4 +1,7 @@
-//! Dates and times: days and microseconds as PostgreSQL prints them (ISO), and its own epoch.
+//! Prints dates, times and timestamps as PostgreSQL does in the style ISO, such as `2026-01-31 12:00:00+01`.
+//!
+//! It also converts between two epochs. Arrow counts days and microseconds from 1970, and PostgreSQL's binary format
+//! from 2000.
 
 use bytes::{BufMut, BytesMut};
 

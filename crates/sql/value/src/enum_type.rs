@@ -1,6 +1,9 @@
-//! An enum of another database: its name, and the order of its labels (decision 297).
+//! Describes an enum type of a captured database: its name, and its labels in their order.
+//!
+//! The values of such a column are stored as the texts of their labels. But they must sort as in the database, where
+//! `'low' < 'high'` can hold. So the planner compares the *rank* of each label, which it gets from [`EnumType`].
 
-/// No SQL text contains it.
+/// Separates the parts of an encoded enum. No SQL text contains this character.
 const SEPARATOR: &str = "\0";
 
 /// The name of a captured enum.

@@ -1,4 +1,5 @@
-//! Errors of reading and writing a value.
+//! The errors of this crate. [`EncodeError`] says why a value cannot be written in one of PostgreSQL's formats.
+//! [`TimeError`] says why a text is not a valid date, time or interval.
 
 use arrow::error::ArrowError;
 use daybook_text::sqlstate;

@@ -1,4 +1,5 @@
-//! Intervals in PostgreSQL's own style: `1 year 2 mons -3 days +04:05:06.5`.
+//! Prints an interval in PostgreSQL's default style, such as `1 year 2 mons -3 days +04:05:06.5`. An interval has three
+//! independent parts: months, days and a time. `interval_input.rs` parses such texts.
 
 use std::fmt::Write;
 

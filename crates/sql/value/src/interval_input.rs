@@ -1,4 +1,8 @@
-//! Reads intervals in PostgreSQL's formats: `1.5 weeks ago`, `1-2 3 04:05:06` and `P1Y2M3DT4H`.
+//! Parses the text of an interval, in all formats that PostgreSQL accepts: `1.5 weeks ago`, `1-2 3 04:05:06` and ISO
+//! 8601's `P1Y2M3DT4H`.
+//!
+//! The text is first read into pairs of a number and a [`Unit`]. These are then added up to the three parts of an
+//! interval: months, days and a time.
 
 use arrow::datatypes::IntervalMonthDayNano;
 use daybook_types::is_space;

@@ -1,4 +1,9 @@
-//! What is known about all values of a JSON column, so that a search index can have a field for each part.
+//! [`JsonShape`] describes what is known about all values of a JSON column: their keys, and whether each is a number, a
+//! time or a text.
+//!
+//! For example, the result of `jsonb_build_object('total', total)` is always an object with the number `total`. The
+//! planner derives such shapes from a query, so that a sink can give a search index a field of the right type for each
+//! part.
 
 use std::collections::BTreeMap;
 

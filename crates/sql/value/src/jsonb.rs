@@ -1,4 +1,9 @@
-//! JSON values as PostgreSQL's `jsonb` stores them: the last of equal keys counts, and keys are ordered by length and then by bytes.
+//! [`Json`], a parsed JSON value with the rules of PostgreSQL's `jsonb`: the last of equal keys counts, and keys are
+//! ordered by length and then by bytes.
+//!
+//! Daybook stores `jsonb` as normalized text. This file parses a text into a tree, and implements operations such as
+//! `||` and `@>` on it. `write` prints the normalized text, and `text` finds a part of a document without building the
+//! tree.
 
 #[cfg(test)]
 mod tests;

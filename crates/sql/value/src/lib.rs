@@ -1,4 +1,5 @@
-//! SQL values in PostgreSQL's formats: the calendar, input of times, text and binary output, jsonb text, and rows as JSON.
+//! SQL values in PostgreSQL's formats: the calendar, input of times, text and binary output, jsonb text, and rows as
+//! JSON. How queries use them is described in `docs/design/queries.md`.
 //!
 //! An Arrow column is converted once into [`Cells`] and then written cell by cell. This crate does not depend on DataFusion,
 //! sessions or the log.

@@ -1,4 +1,8 @@
-//! Numbers: floats as PostgreSQL prints them, decimals exactly, and its binary numeric.
+//! Writes floats and decimals exactly as PostgreSQL sends them to a client.
+//!
+//! A float gets the shortest text that reads back as the same value, with an exponent where PostgreSQL uses one. A
+//! decimal is written with all its digits, as text or in the binary format of `numeric`, which has digits in base
+//! 10,000. [`decimal_text`] reads that binary format.
 
 use bytes::{BufMut, BytesMut};
 

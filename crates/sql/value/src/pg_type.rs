@@ -1,4 +1,8 @@
-//! Maps columns to PostgreSQL types, and PostgreSQL parameter types to Arrow types.
+//! Maps between Arrow's types and PostgreSQL's. The wire protocol and the system catalogs describe each column by a
+//! PostgreSQL type, and a client declares its parameters with such types.
+//!
+//! The Arrow type alone does not always decide. For example, `text`, `uuid` and `jsonb` are all strings. The metadata
+//! of the field then has the name of the type under [`PG_TYPE_KEY`].
 
 use std::sync::Arc;
 

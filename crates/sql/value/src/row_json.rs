@@ -1,4 +1,8 @@
-//! Rows and cells as JSON: for `to_jsonb`, composite values, server-sent events and changelog topics.
+//! Writes rows and single values as JSON, such as `{"id":7,"name":"Ann"}`. It serves `to_jsonb`, composite values,
+//! server-sent events and the records of changelog topics.
+//!
+//! JSON has no notation for times or for NaN, and [`JsonStyle`] chooses between two: that of PostgreSQL's `to_json`,
+//! and that of changelog topics.
 
 mod changelog;
 #[cfg(test)]

@@ -1,4 +1,6 @@
-//! A cell in PostgreSQL's text format.
+//! Writes one value of a column in PostgreSQL's text format, such as `t` for true or `\x00ff` for a `bytea`. That is
+//! what a client receives by default, and what `COPY` and casts to text are based on. This file chooses by the type,
+//! and the files `number`, `datetime`, `interval` and `array` have the longer cases.
 
 use std::fmt::Write;
 

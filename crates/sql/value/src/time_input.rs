@@ -1,4 +1,8 @@
-//! Reads dates and times as "Date/Time Input Interpretation" in PostgreSQL's documentation describes, in the order MDY.
+//! Parses the text of a date, a time or a timestamp in the many forms that PostgreSQL accepts, such as
+//! `2026-01-31 12:00+01`, `January 31, 2026` and `20260131`.
+//!
+//! It follows "Date/Time Input Interpretation" in PostgreSQL's documentation. `time_tokens.rs` splits the text, and
+//! each token then sets some of the `Parts`. An ambiguous date such as `1/2/2026` is read as month, day, year.
 
 use daybook_types::is_space;
 

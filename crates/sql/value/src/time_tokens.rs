@@ -1,4 +1,6 @@
-//! Splits the text of a date, time or interval into tokens. Spaces and other punctuation only separate them.
+//! Splits the text of a date, a time or an interval into tokens, as the first step of the parsers in `time_input.rs`
+//! and `interval_input.rs`. For example, `1999-jan-08 04:05 pm` has a joined token, a clock and a word. Spaces and
+//! other punctuation only separate tokens.
 
 use daybook_types::is_space;
 

@@ -1,4 +1,8 @@
-//! Time zones: their names, and conversions between instants and local times. Offsets are seconds east of UTC.
+//! [`Zone`], a time zone: a region such as `Europe/Berlin`, an abbreviation, or a fixed offset. It converts between an
+//! *instant*, which a `timestamptz` stores, and the *local time* that a clock in the zone shows. Where daylight saving
+//! time skips or repeats a local time, it decides as PostgreSQL does.
+//!
+//! Offsets are seconds east of UTC.
 
 use std::cell::Cell;
 use std::collections::HashMap;

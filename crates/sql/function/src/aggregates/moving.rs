@@ -1,5 +1,8 @@
-//! Floating-point aggregates over a moving window frame. Subtracting a value that leaves the frame does not undo its
-//! rounding error, or an infinity. As in PostgreSQL, each frame is therefore aggregated from its start.
+//! Floating-point aggregates over a moving window frame, as in `sum(x) OVER (ROWS 2 PRECEDING)`.
+//!
+//! DataFusion subtracts each value that leaves the frame. That does not undo its rounding error or an infinity: after
+//! `1e20` has left, the sum of `1` and `1` can be 0. As in PostgreSQL, each frame is therefore aggregated again from
+//! its start.
 
 use std::sync::Arc;
 

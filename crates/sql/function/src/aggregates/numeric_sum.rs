@@ -1,4 +1,8 @@
-//! The sum of `numeric` values that have no fixed scale.
+//! The aggregate `sum` for `numeric` values without a declared precision.
+//!
+//! Each such value has its own scale, and Arrow has no type for that. A column holds them as encoded bytes, which
+//! DataFusion cannot add, so the planner uses this aggregate instead. The sum is exact, and has the largest scale among
+//! its values, as in PostgreSQL: 1.5 + 2.25 is 3.75.
 
 use std::sync::{Arc, LazyLock};
 

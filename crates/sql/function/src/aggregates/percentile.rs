@@ -1,4 +1,6 @@
-//! `approx_percentile`: the exact `percentile_disc` of values that were rounded to a few significant bits.
+//! The aggregate `approx_percentile`. An exact percentile must keep all values, which is too much for a materialized
+//! view. This one rounds each value to a few significant bits, and returns the exact `percentile_disc` of the rounded
+//! values. Its relative error is at most 1/128.
 //!
 //! The state is a count for each rounded value. It does not depend on the order of the rows, and a row can be removed.
 

@@ -1,4 +1,8 @@
-//! The variance and standard deviation of doubles by the method of Youngs and Cramer (1971), which PostgreSQL also uses.
+//! The variance and the standard deviation of `double precision` values.
+//!
+//! The last digits of such a result depend on the method. So these aggregates use the one that PostgreSQL uses, by
+//! Youngs and Cramer (1971). It adds up the squared distances from the mean as the values arrive, and so does not
+//! subtract two large sums at the end.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! Sums 128-bit decimals in 256 bits, so that a result of more than 38 digits is an error and does not wrap around.
+//! Keeps the sum of large decimals from overflowing silently.
+//!
+//! DataFusion adds 128-bit decimals in 128 bits, and a result of more than 38 digits wraps around. [`WideSum`] wraps
+//! its accumulator, so that it adds in 256 bits. A result that does not fit 38 digits is then an error. `aggregates.rs`
+//! chooses the calls that need this.
 
 use std::sync::Arc;
 

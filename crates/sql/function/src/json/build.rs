@@ -1,4 +1,8 @@
-//! Functions that build JSON. Each `json` function has its own spacing in PostgreSQL; the `jsonb` form normalizes it.
+//! PostgreSQL's functions that build JSON from SQL values, such as `json_build_object` and `json_build_array`. Each is
+//! a row in a table of signatures (`overloads.rs`).
+//!
+//! A `json` result keeps its text, so each function must put spaces exactly where PostgreSQL's does. The `jsonb` form
+//! of a function normalizes that text.
 
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::{Json, write_json_string};

@@ -1,4 +1,6 @@
-//! Functions that return a changed copy of a JSON value.
+//! PostgreSQL's functions and operators that return a changed copy of a JSON value, such as `jsonb_set`,
+//! `jsonb_insert`, `jsonb_strip_nulls` and `jsonb_pretty`. Each is a row in a table of signatures (`overloads.rs`).
+//! JSON is stored as text, so most of them parse it into a tree, change that, and print it again.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,7 @@
-//! The order of `jsonb`: null, strings, numbers, booleans, arrays, objects. A longer array or object is greater.
+//! Computes the key by which `jsonb` values are sorted and compared. They are stored as text, whose bytes have another
+//! order: `10` would sort before `9`.
+//!
+//! PostgreSQL's order is null, strings, numbers, booleans, arrays, objects. A longer array or object is greater.
 
 use daybook_value::Json;
 

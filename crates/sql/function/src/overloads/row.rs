@@ -1,4 +1,6 @@
-//! The arguments and the result of a function in one row.
+//! What the body of a function in a [`FunctionTable`] works with (see `overloads.rs`). A body is a closure that
+//! computes one row. It reads its arguments from a [`Row`], as in `row.int(0)` or `row.text(1)`, and returns a
+//! [`Datum`]. This file also collects these results into an Arrow array.
 //!
 //! Dates are days, and times and timestamps are microseconds. The infinities of both are `i64::MIN` and `i64::MAX`.
 

@@ -1,4 +1,7 @@
-//! The types in signatures, and the conversions of arguments to them.
+//! The types that can occur in the signature of a function, such as `date(timestamptz) date` (see `overloads.rs`).
+//!
+//! A name can have several signatures. [`Type::cost`] ranks the implicit conversions from the type of an argument to
+//! that of a parameter, so that the closest signature is chosen. [`Type::convert`] then converts the values.
 
 use std::fmt;
 use std::sync::Arc;

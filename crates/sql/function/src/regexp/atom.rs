@@ -1,4 +1,8 @@
-//! The smallest parts of a pattern: one character of a set, or a condition on a position.
+//! The smallest parts of a regular expression: one character of a set, such as `a` or `[0-9]`, or a condition on a
+//! position, such as `^`.
+//!
+//! Our matcher (`matcher.rs`) implements PostgreSQL's rules for alternatives and repetitions itself, but leaves each of
+//! these atoms to the `regex` crate. It can cross an atom forwards or backwards.
 
 use std::sync::OnceLock;
 

@@ -1,4 +1,6 @@
-//! Parses PostgreSQL's advanced regular expressions. Sets of characters are translated for the `regex` crate.
+//! Parses PostgreSQL's advanced regular expressions into a tree of [`Node`]s, which `matcher.rs` runs. The leaves are
+//! *atoms*: a set of characters or a condition on a position, translated into the syntax of the `regex` crate. A
+//! pattern of `SIMILAR TO` is first converted to a regular expression.
 
 use datafusion::common::{DataFusionError, Result};
 use daybook_text::sqlstate;

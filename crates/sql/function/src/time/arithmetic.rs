@@ -1,4 +1,8 @@
-//! Arithmetic on dates, times and intervals.
+//! The operators and functions that compute with dates, times and intervals, such as `timestamptz + interval`, `age`
+//! and `overlaps`. Each is a row in a table of signatures (see `overloads.rs`).
+//!
+//! They follow PostgreSQL's rules. An interval has months, days and a time, which are added in that order, the first
+//! two in local time. So adding `1 day` across a change to daylight saving time differs from adding `24 hours`.
 
 use std::sync::Arc;
 

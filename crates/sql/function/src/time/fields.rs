@@ -1,4 +1,9 @@
-//! `extract`, `date_part` and `date_trunc`.
+//! `extract` and `date_part`, which return one field of a date, a time or an interval, and `date_trunc`, which clears
+//! the smaller fields. Each is a row in a table of signatures (see `overloads.rs`). They are frequent in large scans,
+//! so they also have *kernels*, which compute a whole batch in one loop.
+//!
+//! A field is computed as an exact fraction. `extract` returns that as a decimal, and `date_part` as a
+//! `double precision`, as in PostgreSQL.
 
 use std::borrow::Cow;
 use std::sync::Arc;

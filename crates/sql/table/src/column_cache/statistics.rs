@@ -2,8 +2,8 @@
 //! column. The planner needs these to choose the order of joins.
 //!
 //! Each *chunk* (a file of the column cache) has a summary of its columns in memory, so no file is read. The numbers
-//! are scaled up to include the rows without a chunk. If less than half of the rows are cached, only their number is
-//! given.
+//! are scaled up to include the rows without a chunk. If less than half of the rows are cached, only the number of
+//! rows is given.
 
 use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit};
 use datafusion::common::stats::Precision;

@@ -1,4 +1,6 @@
-//! Values of `inet` and `cidr`: an IP address with the length of its network mask.
+//! Parses, prints and compares values of PostgreSQL's types `inet` and `cidr`. Such a value is an IP address with the
+//! length of its network mask, as in `192.168.0.1/24`. Captured columns of these types are stored as text, and the SQL
+//! functions and operators for them use [`Address`].
 
 use std::fmt;
 use std::net::{Ipv4Addr, Ipv6Addr};

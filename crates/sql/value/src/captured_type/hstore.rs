@@ -1,4 +1,5 @@
-//! Values of `hstore`, such as `"plan"=>"gold", "trial"=>NULL`.
+//! Parses and prints values of PostgreSQL's type `hstore`, which maps texts to texts: `"plan"=>"gold", "trial"=>NULL`.
+//! Captured columns of this type are stored as text, and the SQL functions and operators for them use [`Hstore`].
 
 use std::fmt;
 use std::iter::Peekable;

@@ -1,4 +1,5 @@
-//! The deterministic collations of PostgreSQL (decision 296).
+//! The deterministic collations of PostgreSQL, so that `ORDER BY` sorts text as the database of the user does.
+//! [`Locale::keys`] converts a text to a *key*, whose bytes have that order.
 //!
 //! By bytes, `Young` sorts before `adams`, and `Évrard` after both. A language compares on several levels instead: first the
 //! letters of both texts, then their accents, then their case. glibc also ignores punctuation until a fourth level. If all

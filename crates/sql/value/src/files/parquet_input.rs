@@ -1,4 +1,8 @@
-//! Chooses the types with which a Parquet file is read. The defaults of the Arrow reader change some values.
+//! Decides which Arrow and SQL types the columns of a Parquet file get when Daybook reads it, for `read_parquet` and
+//! `daybook load`.
+//!
+//! The defaults of the Arrow reader would change some values, and lose types that Arrow does not have, such as `uuid`
+//! and JSON. So this file adjusts the metadata before the file is read, and refuses what cannot be read exactly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Converts rows to the types that all common readers of Parquet and Iceberg support. Other types become text.
+//! Prepares rows for a Parquet file that Daybook writes, with `COPY … TO` or in a sink for files or Iceberg.
+//!
+//! Other programs must be able to read the file, so each column gets a type that all common readers support. Any other
+//! type, such as `jsonb` or `numeric` without a precision, becomes text. A property in the footer lists those columns,
+//! so that Daybook gets their types back when it reads the file.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

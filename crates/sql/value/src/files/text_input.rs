@@ -1,11 +1,13 @@
-//! Recognizes the compression of a text file, and the delimiter of CSV, by their first bytes.
+//! Opens a CSV or JSON file for `daybook load` and for the SQL functions that read files. The user need not say how the
+//! file was written: its first bytes show whether it is compressed with gzip or zstd, and its first line shows the
+//! delimiter of CSV.
 
 use std::io::{self, BufRead, BufReader, Read};
 
 /// The size of the read buffer of a text file.
 pub const TEXT_BUFFER_BYTES: usize = 256 * 1024;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// Of equally frequent ones, the last is chosen.
+/// The possible delimiters. Of equally frequent ones, the last is chosen.
 const DELIMITERS: [u8; 4] = *b"|;\t,";
 
 /// A reader of the decompressed bytes of a text file.

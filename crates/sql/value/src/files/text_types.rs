@@ -1,4 +1,8 @@
-//! Chooses the SQL types for the values in CSV and JSON files.
+//! Guesses the SQL types of the columns in a CSV or JSON file, which declares none.
+//!
+//! [`type_of_text`] gives the type that one value appears to have, and [`common_type`] combines the types of all values
+//! of a column. The rules are careful not to change a value. For example, `007` stays text, because a leading zero
+//! indicates a code, and only dates in ISO 8601 are recognized.
 
 use chrono::NaiveDate;
 

@@ -1,4 +1,5 @@
-//! The text of a number, and its bytes in a column.
+//! Parses and prints a `numeric` without a precision, and encodes it as bytes. Each such value has its own scale, and
+//! Arrow has no type for that, so a column holds these bytes.
 //!
 //! The bytes sort like the numbers: a class, the magnitude, and the scale as a big-endian `u16`. The magnitude is the
 //! number of digits before the point as a big-endian `i32` with its sign bit flipped, the significant digits in ASCII,

@@ -1,4 +1,8 @@
-//! Roots, logarithms and powers. Series are summed in fixed point with additional digits, and rounded once.
+//! Square roots, logarithms, exponentials and powers of `numeric` values, for SQL's `sqrt`, `ln`, `log`, `exp` and
+//! `power`.
+//!
+//! A result can need far more digits than a float has, and must have as many decimal places as in PostgreSQL. So series
+//! are summed with big integers in fixed point, with additional digits, and the result is rounded once.
 
 use std::f64::consts::{LN_10, LOG10_E};
 

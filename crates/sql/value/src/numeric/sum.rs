@@ -1,5 +1,8 @@
-//! A sum from which values can be removed. Its scale is the largest among the remaining values, so it keeps one total for
-//! each scale.
+//! [`NumericSum`], an exact sum of `numeric` values from which values can also be removed. Materialized views and
+//! moving window frames need that.
+//!
+//! The sum must have the largest scale among the remaining values: 1.5 + 2.25 is 3.75, and removing 2.25 must give 1.5,
+//! not 1.50. So it keeps one total and one count for each scale.
 
 use num_bigint::BigInt;
 

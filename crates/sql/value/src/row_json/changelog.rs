@@ -1,4 +1,8 @@
-//! Prepares columns for the JSON style of changelog topics, in which Arrow formats the scalar values.
+//! Prepares a column for the JSON in changelog topics, to which materialized views write their changes.
+//!
+//! In that JSON, floats, dates and times have Arrow's notation instead of PostgreSQL's, such as `1.0` and
+//! `"1970-01-01T00:00:01.500Z"`. It must not change, because compaction compares the keys of these records by their
+//! bytes.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! Parses the SQL/JSON path language.
+//! Parses an expression of the SQL/JSON path language, such as `$.items[*] ? (@.price > 10)`, into the tree that
+//! `path.rs` evaluates for `jsonb_path_query` and its relatives.
+//!
+//! A [`Value`] yields a sequence of JSON items. A [`PathStep`], such as `.items` or `[*]`, leads from each item to
+//! further ones. A [`Condition`] is the test in a filter.
 
 use std::cmp::Ordering;
 
