@@ -139,7 +139,7 @@ fn original(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
     inner.invoke_with_args(args)?.into_array(rows)
 }
 
-/// These compare each character of one text with each character of another.
+/// Limits the work of the functions that compare each character of one text with each character of another.
 fn quadratic(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
     in_pieces(inner.name(), args, &|args| original(inner, args))
 }
@@ -178,7 +178,7 @@ fn replace(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
     original(inner, args)
 }
 
-/// These repeat an argument as often as another one says.
+/// Limits the result of the functions that repeat an argument as often as another one says.
 fn repeating(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
     let name = inner.name();
     let rows = 0..args.number_rows;
@@ -202,7 +202,7 @@ fn repeating(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
     original(inner, args)
 }
 
-/// A series whose bounds come from a row is computed as one array.
+/// Limits the length of a series whose bounds come from a row, because it is computed as one array.
 fn series(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
     let arrays = args.args.iter().map(|value| value.to_array(args.number_rows)).collect::<Result<Vec<_>>>()?;
     let number = |at: usize, row: usize| {
@@ -384,7 +384,7 @@ fn decode(inner: &ScalarUDF, mut args: ScalarFunctionArgs) -> Result<ArrayRef> {
     original(inner, args)
 }
 
-/// There is no character 0.
+/// Refuses a first argument that is not positive. For `chr`, that is because a text cannot have the character 0.
 fn positive(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
     match doubles(&args.args[0].to_array(args.number_rows)?)?.into_iter().flatten().find(|number| *number <= 0.0) {
         Some(number) => Err(failure(

@@ -1,4 +1,6 @@
-//! Functions and operators that read JSON. A `json` value keeps its text, and a `jsonb` value has a normalized text.
+//! PostgreSQL's functions and operators that read JSON, such as `->`, `->>` and `@>`. Each is a row in a table of
+//! signatures (see `overloads.rs`). Both JSON types are stored as text: a `json` value keeps its text, and a `jsonb`
+//! value has a normalized one.
 //!
 //! The functions here find a part of the text without parsing the rest. Those in `edit` and `path` work on a tree.
 

@@ -139,7 +139,7 @@ thread_local! {
 const COMPILED_MAX: usize = 32;
 
 impl Searches<'_> {
-    /// The result is NULL if an argument is.
+    /// Computes a result for each row. It is NULL if an argument is NULL.
     fn collect<T>(
         &self,
         mut results: impl ArrayBuilder + Extend<Option<T>>,
@@ -204,7 +204,7 @@ struct Search<'a, 'b> {
 }
 
 impl Search<'_, '_> {
-    /// The default is the smallest allowed value.
+    /// Reads the numeric argument `name`. Its default is the smallest allowed value.
     fn number(&self, name: &str, allowed: std::ops::RangeInclusive<usize>) -> Result<usize> {
         let Some(text) = (self.argument)(name) else { return Ok(*allowed.start()) };
         let number = text.parse().ok().filter(|number| allowed.contains(number));

@@ -1,5 +1,6 @@
-//! `session_start(time, gap) OVER (PARTITION BY key ORDER BY time)`: the first time of the session that a row belongs to. A session
-//! ends where the next row comes `gap` or more later.
+//! Session windows, which group the rows of one key that follow each other closely, such as the clicks of one visit.
+//! `session_start(time, gap) OVER (PARTITION BY key ORDER BY time)` is the first time of the session that a row belongs
+//! to. A session ends where the next row comes `gap` or more later.
 //!
 //! The table function `SESSION` uses [`SESSION_START`] and [`SESSION_END`], whose gap is constant and has no months.
 

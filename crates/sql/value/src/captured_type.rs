@@ -30,7 +30,7 @@ pub enum CapturedType {
     Cidr,
     Macaddr,
     Hstore,
-    /// Of the extension pgvector.
+    /// The type `vector` of the extension pgvector.
     Vector,
     Range(Subtype),
 }

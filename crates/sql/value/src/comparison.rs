@@ -21,9 +21,9 @@ const WITH_OTHER_EQUALITY: [&str; 5] = ["box", "circle", "line", "nummultirange"
 /// How the texts of a column are compared, as its clause `COMPARED AS` declares.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Comparison {
-    /// Without trailing spaces.
+    /// As `char(n)`: trailing spaces are ignored.
     Char,
-    /// In lower case.
+    /// As `citext`: the texts are compared in lower case.
     Citext,
     /// By the amount of a text such as `-$1,234.50`.
     Money,

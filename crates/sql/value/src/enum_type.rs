@@ -20,7 +20,8 @@ pub struct EnumName {
 pub struct EnumType {
     /// `None` unless a PostgreSQL source has captured it.
     pub name: Option<EnumName>,
-    /// In their order. Empty in the columns of a materialized view, which has only the name.
+    /// The labels in their order. This is empty in the columns of a materialized view, which has only the name of the
+    /// enum.
     pub labels: Vec<String>,
     /// For each label, a number that sorts like it, and that does not change when labels are added. Only keys that a view
     /// stores need that. Otherwise this is empty, and the key of a label is its position.
@@ -30,7 +31,7 @@ pub struct EnumType {
 /// The present order of a captured enum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnumOrder {
-    /// With labels and ranks.
+    /// The enum, with its labels and their ranks.
     pub kind: EnumType,
     /// It changes when a label gets another rank. Keys that were stored for another version are invalid.
     pub version: u32,

@@ -11,7 +11,7 @@ use crate::Json;
 
 /// A larger object counts as unknown. Without this limit, a short query could have a shape of exponential size.
 const FIELDS_MAX: usize = 1000;
-/// The same for the depth of a constant.
+/// A constant that is nested more deeply counts as unknown.
 const CONSTANT_DEPTH_MAX: usize = 20;
 
 /// The shape of JSON values. Each shape also includes null, and arrays of its values at any depth.
@@ -21,7 +21,7 @@ pub enum JsonShape {
     Empty,
     Bool,
     Integer,
-    /// Also the strings for NaN and infinity.
+    /// Numbers, and the strings for NaN and infinity.
     Number,
     /// Strings with a date or a timestamp.
     Time,

@@ -104,7 +104,7 @@ fn write_shortest(out: &mut BytesMut, shortest: &str, exponent_from: i32) {
 #[derive(Debug)]
 pub(crate) struct Digits {
     is_negative: bool,
-    /// At least one more than `scale`.
+    /// The decimal digits. There is at least one more than `scale`.
     digits: Vec<u8>,
     scale: usize,
 }

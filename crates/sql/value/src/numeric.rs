@@ -1,4 +1,6 @@
-//! PostgreSQL's `numeric` without a precision: each value has its own scale, and can be NaN or infinite.
+//! PostgreSQL's `numeric` without a precision: each value has its own *scale* (number of decimal places), and can be
+//! NaN or infinite. Arrow's decimals have one scale for a whole column, so [`Numeric`] implements the arithmetic with
+//! big integers. A column stores these values as bytes (`encoding`).
 //!
 //! The scale of a result follows PostgreSQL 15, because it decides where a quotient or a logarithm is rounded.
 

@@ -58,7 +58,7 @@ fn special(text: &str) -> Option<i64> {
 #[derive(Default)]
 struct Parts {
     is_time_only: bool,
-    /// With the number of its digits.
+    /// The year, and the number of digits with which it was written.
     year: Option<(i64, usize)>,
     month: Option<i64>,
     is_month_named: bool,

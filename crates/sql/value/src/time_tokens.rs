@@ -6,7 +6,7 @@ use daybook_types::is_space;
 
 use crate::calendar::{MONTHS, WEEKDAYS};
 
-/// No valid value has more.
+/// No valid date, time or interval has more tokens than this.
 const TOKENS_MAX: usize = 25;
 
 #[derive(Clone, Copy, Debug)]

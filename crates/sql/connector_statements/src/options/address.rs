@@ -14,7 +14,7 @@ use crate::options::hide_secrets::{HIDDEN, has_secret_word};
 
 /// The options of any source or sink that hold a URL, or several with commas between them.
 const URL_OPTIONS: [&str; 5] = ["catalog", "endpoint", "oauth_url", "registry_url", "url"];
-/// These name files, as `table` names a table. They count as addresses only if they have credentials.
+/// The options that say where a sink writes its files. They count as addresses only if they contain credentials.
 const STORAGE_OPTIONS: [&str; 3] = ["location", "path", "warehouse"];
 
 /// The value of an option that says which server is used.

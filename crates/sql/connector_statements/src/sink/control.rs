@@ -28,7 +28,8 @@ pub trait SinkControl: Send + Sync {
     /// Checks the input and the options of a sink among `definitions`, which need not be in the log. It does not connect.
     fn check_options(&self, sink: &SinkDefinition, definitions: Arc<Definitions>) -> Result<(), SqlError>;
 
-    /// Does the same, and then connects, checks rights and types, and creates a missing table. Returns warnings.
+    /// Like [`Self::check_options`], but then connects, checks rights and types, and creates a missing table. Returns
+    /// warnings.
     async fn check(&self, sink: &SinkDefinition, definitions: Arc<Definitions>) -> Result<Vec<String>, SqlError>;
 
     /// The status of each sink.
@@ -77,7 +78,7 @@ pub enum SinkState {
     Starting,
     /// A source is copying a table of its input, or its restored view has erased records.
     Waiting,
-    /// It sends the whole contents.
+    /// The sink sends all existing rows of its input.
     Loading,
     Running,
     Paused,
@@ -96,7 +97,7 @@ pub struct ParkedRow {
     /// Set if the sink has several tables.
     pub table: Option<String>,
     pub is_delete: bool,
-    /// As a JSON object.
+    /// The values of the row, as a JSON object.
     pub row: String,
     pub reason: String,
 }

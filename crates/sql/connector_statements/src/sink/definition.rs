@@ -336,7 +336,7 @@ impl SinkDefinition {
         Self::name_of_view(&self.name)
     }
 
-    /// The same for the sink `name`.
+    /// The name of the materialized view that belongs to the sink `name`.
     pub fn name_of_view(name: &str) -> String {
         format!("{VIEW_PREFIX}{name}")
     }

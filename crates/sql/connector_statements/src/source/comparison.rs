@@ -13,7 +13,7 @@ use crate::source::TableName;
 /// Why the rows of a table are copied a second time. If several reasons apply, the later variant counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ComparisonReason {
-    /// The differences are only counted. With every other reason, they are published.
+    /// A user has asked for a report, so the differences are only counted. With every other reason, they are published.
     Report,
     Request,
     Columns,

@@ -109,11 +109,11 @@ pub enum SnapshotMode {
 /// On which tables a PostgreSQL source sets `REPLICA IDENTITY FULL`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaIdentityMode {
-    /// On none.
+    /// The source changes no table.
     Keep,
-    /// On those whose updates and deletes it cannot capture otherwise.
+    /// It sets the identity on the tables whose updates and deletes it cannot capture otherwise.
     Auto,
-    /// On all that it captures.
+    /// It sets the identity on all tables that it captures.
     Full,
 }
 

@@ -48,7 +48,8 @@ const REMEMBERED_MAX: usize = 32;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Lineage {
-    /// The tables of the first check are those that the user has selected, so none of them waits.
+    /// Whether the source has read the catalog before. The tables of the first read are those that the user has
+    /// selected, so none of them waits for the user.
     has_begun: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     followed: Vec<Followed>,
@@ -97,7 +98,8 @@ pub struct ColumnFacts {
 struct Followed {
     /// The table that the options name.
     origin: TableName,
-    /// Its column list. If this is empty, `columns` are masked. Otherwise they are omitted.
+    /// The columns that the options list for `origin`. If this is empty, `columns` are masked. Otherwise they are
+    /// omitted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     listed: Vec<String>,
     table: TableName,
@@ -133,14 +135,14 @@ enum Kinship {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct FollowedColumn {
-    /// Its name when it was first withheld.
+    /// The name that the column had when it was first withheld.
     origin: String,
     name: String,
     #[serde(default, skip_serializing_if = "is_default")]
     number: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     is_dropped: bool,
-    /// It is computed from the column `origin`.
+    /// Whether the database computes this column from the column `origin`.
     #[serde(default, skip_serializing_if = "is_default")]
     is_generated: bool,
 }

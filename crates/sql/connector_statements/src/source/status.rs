@@ -42,16 +42,16 @@ pub struct SourceStatus {
     pub tables: Vec<SourceTable>,
     /// Everything before this upstream position is stored. It has the form that the upstream system uses.
     pub position: Option<String>,
-    /// The same in bytes of the upstream log, if that has such positions.
+    /// That position in bytes of the upstream log, if the log has such positions.
     pub lsn: u64,
-    /// The end of that log at the last check; 0 if it is unknown.
+    /// The end of the upstream log at the last check; 0 if it is unknown.
     pub server_lsn: u64,
     pub behind_records: Option<u64>,
     /// The age of the oldest change that is not stored yet.
     pub behind_ms: Option<u64>,
     /// Bytes of WAL that the database retains for the source.
     pub wal_retained_bytes: Option<u64>,
-    /// How much more WAL it retains before changes are lost, if it has a limit.
+    /// How much more WAL the database retains before changes are lost, if it has a limit.
     pub spare_bytes: Option<u64>,
     /// See also [`Self::all_omissions`].
     pub omissions: Vec<Omission>,
@@ -61,9 +61,9 @@ pub struct SourceStatus {
     pub holds_all: bool,
     /// The topics of the tables for which a query can have another answer than in the database.
     pub differences: Vec<(String, KnownDifference)>,
-    /// Each names a cause and a remedy.
+    /// Problems that do not stop the source. Each text names a cause and a remedy.
     pub warnings: Vec<String>,
-    /// The same for the SQL tables that cannot get the new names of their upstream tables.
+    /// Warnings about the SQL tables that cannot get the new names of their upstream tables.
     pub name_warnings: Vec<String>,
     /// The errors of this and of earlier runs of the source. They outlive a run, so the run itself does not set them.
     pub recent_errors: RecentErrors,
@@ -73,9 +73,9 @@ pub struct SourceStatus {
 pub struct SourceTable {
     pub name: TableName,
     pub topic: String,
-    /// While its rows are being copied.
+    /// Set while the rows of the table are being copied.
     pub copying: Option<CopyingRows>,
-    /// While it cannot be captured, and until it has caught up after a failure.
+    /// Set while the table cannot be captured, and until it has caught up after a failure.
     #[serde(default)]
     pub stop: Option<TableStop>,
 }

@@ -28,7 +28,7 @@ struct Claim {
     table: u32,
     plain: String,
     is_known: bool,
-    /// No character was replaced.
+    /// Whether the name of the topic needed no character replaced.
     is_exact: bool,
 }
 

@@ -65,7 +65,7 @@ fn accumulator(args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
 #[derive(Debug)]
 struct Counts {
     fraction: f64,
-    /// By the result of [`ordered`].
+    /// The number of rows for each rounded value. The key is the result of [`ordered`], so it sorts like the value.
     counts: BTreeMap<i64, i64>,
 }
 

@@ -1,4 +1,6 @@
-//! Evaluates the SQL/JSON path language: `jsonb_path_query` and its relatives, `@?` and `@@`.
+//! Evaluates the SQL/JSON path language, as in `jsonb_path_query(doc, '$.items[*] ? (@.price > 10)')`. It also serves
+//! the relatives of that function, and the operators `@?` and `@@`. `syntax` parses the path. Each step then passes the
+//! items that it finds to a callback for the next step, so a search can end at its first result.
 //!
 //! In lax mode, a step that expects an object or a scalar applies to the elements of an array, a step that expects an
 //! array accepts any value, and a missing member is not an error.

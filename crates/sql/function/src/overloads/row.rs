@@ -21,7 +21,8 @@ use super::Type;
 
 pub(crate) type Answer<T = Datum> = std::result::Result<T, SqlError>;
 pub(crate) type Body = fn(&Row<'_>) -> Answer;
-/// Signatures with their bodies. Several signatures of one body are separated by `;`.
+/// A list of functions, each as its signature and the closure that computes one row. Several signatures of one closure
+/// are separated by `;`.
 pub(crate) type FunctionTable = &'static [(&'static str, Body)];
 
 pub(super) struct Column {

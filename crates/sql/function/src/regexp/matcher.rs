@@ -1,5 +1,6 @@
-//! Matches as PostgreSQL does: the earliest match, and of those the longest, or the shortest if the pattern is not greedy.
-//! The match is then divided among the parts of the pattern from left to right.
+//! Matches a regular expression against a text as PostgreSQL does. It finds the earliest match, and of those the
+//! longest, or the shortest if the pattern is not greedy. So `a|ab` matches all of `ab`. The match is then divided
+//! among the parts of the pattern from left to right, which gives the groups. `regexp.rs` calls this for each row.
 //!
 //! The `regex` crate prefers the first alternative instead. It decides whether and where a match starts, and finds the
 //! whole match if the two rules agree. Otherwise, the matcher computes the set of positions at which each part can end.
@@ -30,13 +31,14 @@ pub(crate) struct Pattern {
     atoms: Vec<Atom>,
     groups: usize,
     ignores_case: bool,
-    /// Matches at least wherever the pattern does.
+    /// The pattern as the `regex` crate can run it. This filter matches at least wherever the real pattern does.
     filter: Regex,
     /// About the number of states of the filter. In the worst case, each byte of a text visits them all.
     states: usize,
-    /// The filter matches nowhere else.
+    /// Whether the filter matches only where the pattern does.
     is_regular: bool,
-    /// The filter also finds the same groups: there are no alternatives, and only single characters are repeated.
+    /// Whether the filter also finds the same groups. That holds if there are no alternatives, and only single
+    /// characters are repeated.
     is_simple: bool,
 }
 
@@ -127,7 +129,7 @@ impl Node {
         self.has(&|node| matches!(node, Self::Group(..) | Self::Reference(_)))
     }
 
-    /// The first part that has a preference decides.
+    /// Whether this node prefers the longest match. Its first part that has a preference decides.
     fn is_greedy(&self) -> Option<bool> {
         match self {
             Self::Either(_) => Some(true),

@@ -12,7 +12,7 @@ use super::CapturedType;
 const V4_BITS: u32 = 32;
 const V6_BITS: u32 = 128;
 
-/// It is displayed as an `inet`, which omits a mask that covers the whole address.
+/// A value of `inet` or `cidr`. It is displayed as an `inet`, which omits a mask that covers the whole address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Address {
     /// An IPv4 address is in the highest bits.
@@ -50,7 +50,7 @@ impl Address {
         (mask_bits <= width_bits).then_some(Self { bits, width_bits, mask_bits })
     }
 
-    /// 4 or 6.
+    /// The version of IP: 4 or 6.
     pub fn family(self) -> u32 {
         if self.width_bits == V4_BITS { 4 } else { 6 }
     }

@@ -12,12 +12,12 @@ use super::CapturedType;
 
 type Characters<'a> = Peekable<Chars<'a>>;
 
-/// The keys are distinct, and in PostgreSQL's order: by their length, and then by their bytes.
+/// A value of `hstore`. Its keys are distinct, and in PostgreSQL's order: by their length, and then by their bytes.
 #[derive(Clone, Debug)]
 pub struct Hstore(Vec<(String, Option<String>)>);
 
 impl Hstore {
-    /// Of equal keys, it keeps the first.
+    /// Sorts `pairs` into a value. Of equal keys, it keeps the first.
     pub fn new(mut pairs: Vec<(String, Option<String>)>) -> Self {
         pairs.sort_by(|(one, _), (other, _)| (one.len(), one).cmp(&(other.len(), other)));
         pairs.dedup_by(|later, earlier| later.0 == earlier.0);

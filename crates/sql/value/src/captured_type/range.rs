@@ -54,7 +54,8 @@ enum Position {
     Last,
 }
 
-/// A range of integers or dates always includes its lower bound and excludes its upper one, unless that is infinite.
+/// A value of a range type. A range of integers or dates always includes its lower bound and excludes its upper one,
+/// unless that is infinite.
 #[derive(Clone, Debug)]
 pub struct Range {
     subtype: Subtype,
@@ -62,7 +63,7 @@ pub struct Range {
     bounds: Option<Bounds>,
 }
 
-/// The lower and the upper one.
+/// The lower and the upper bound of a range.
 type Bounds = (Bound, Bound);
 
 impl Subtype {
@@ -276,7 +277,7 @@ impl Range {
         })
     }
 
-    /// False if one of them is empty.
+    /// Applies `test` to the bounds of both ranges. Returns false if one of the ranges is empty.
     fn test(&self, other: &Self, test: fn(&Bounds, &Bounds) -> bool) -> bool {
         self.bounds.as_ref().zip(other.bounds.as_ref()).is_some_and(|(own, other)| test(own, other))
     }

@@ -12,7 +12,7 @@ use daybook_types::is_space;
 use super::CapturedType;
 use crate::number::write_float4;
 
-/// It has at least one element, and all are finite.
+/// A value of `vector`. It has at least one element, and all are finite.
 #[derive(Clone, Debug)]
 pub struct Vector(Vec<f32>);
 
@@ -44,7 +44,7 @@ impl Vector {
         self.sum(other, |own, other| own * other)
     }
 
-    /// NaN if one of them has only zeros.
+    /// One minus the cosine of the angle between two vectors. It is NaN if one of them has only zeros.
     pub fn cosine_distance(&self, other: &Self) -> Result<f64, SqlError> {
         let similarity = self.inner_product(other)? / (self.inner_product(self)? * other.inner_product(other)?).sqrt();
         // A division can give a NaN with a sign, which Arrow would sort before all numbers.

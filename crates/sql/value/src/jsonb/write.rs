@@ -1,5 +1,6 @@
-//! Normalizes JSON like PostgreSQL's `jsonb`, so that equal values have equal text: one space after `:` and `,`, keys
-//! sorted by length and then by bytes, only the last of duplicate keys, and no exponents.
+//! Prints a parsed JSON value as the text that a `jsonb` column stores. The text is normalized as in PostgreSQL, so
+//! `{"b":1e2,"a":1}` becomes `{"a": 1, "b": 100}`: one space after `:` and `,`, keys sorted by length and then by
+//! bytes, only the last of duplicate keys, and no exponents.
 
 use std::borrow::Cow;
 use std::fmt;

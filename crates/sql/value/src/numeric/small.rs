@@ -1,4 +1,5 @@
-//! Arithmetic on the numbers whose digits fit in 128 bits, which needs no allocations.
+//! A fast path for arithmetic on `numeric` values whose digits fit in 128 bits. Unlike [`Numeric`], it needs no
+//! allocations.
 //!
 //! Nearly all prices, durations and averages are such numbers. Each operation returns `None` if its result does not fit or
 //! is an error. The caller then repeats it with [`Numeric`].

@@ -43,7 +43,7 @@ struct FollowedRule {
     /// For a condition, the captured tables without a condition that contain one of `ids` as a partition or a child.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     open_parents: BTreeSet<u32>,
-    /// The oldest is first.
+    /// The other names that the tables of the rule have or had. The oldest is first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     aliases: Vec<Alias>,
     /// For a condition, its columns in each table. Those of dropped tables remain until another table takes the rule.
@@ -69,7 +69,7 @@ impl DatabaseSource {
         self.spelled_row_filter(id, table, |_, name| quote_identifier(name))
     }
 
-    /// The same with `spell(number, present name)` in place of each column.
+    /// Like [`Self::row_filter`], with `spell(number, present name)` in place of each column.
     pub fn spelled_row_filter(
         &self,
         id: u32,

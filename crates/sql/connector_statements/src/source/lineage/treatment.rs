@@ -25,8 +25,8 @@ impl DatabaseSource {
         self.treatments_with_numbers(id, table, columns, &[])
     }
 
-    /// The same for the columns of an earlier time. Their `numbers` identify a listed column whose name of that time the
-    /// catalog has never shown.
+    /// Like [`Self::treatments`], for the columns that the table had at an earlier time. Their `numbers` identify a
+    /// listed column whose name of that time the catalog has never shown.
     pub fn treatments_with_numbers(
         &self,
         id: u32,

@@ -87,7 +87,7 @@ pub(super) fn parse(text: &str) -> Answer<Path> {
 struct Parser<'a> {
     rest: &'a str,
     parts: usize,
-    /// How many of each enclose the position.
+    /// How many filters enclose the present position. The next field counts the enclosing subscripts.
     filters: usize,
     subscripts: usize,
     unsupported: Option<&'static str>,
