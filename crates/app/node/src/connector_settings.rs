@@ -36,6 +36,11 @@ pub(crate) fn source_kinds() -> Vec<SourceKind> {
     daybook_connector_api::source::source_kinds(UPSTREAM_KINDS)
 }
 
+/// Whether the kind of sink with this name declares [`TargetKind::keeps_earlier_rows`].
+pub(crate) fn sink_keeps_earlier_rows(name: &str) -> bool {
+    TARGET_KINDS.iter().any(|kind| kind.keeps_earlier_rows && kind.names.contains(&name))
+}
+
 pub(crate) fn connection_kinds() -> Vec<ConnectionKind> {
     let of_sinks =
         TARGET_KINDS.iter().map(|kind| ConnectionKind { names: kind.names, options: kind.connection_options() });

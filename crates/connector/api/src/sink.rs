@@ -70,6 +70,9 @@ pub type SigningIn = BoxFuture<'static, Result<(), TargetError>>;
 pub struct TargetKind {
     /// The name and its synonyms, in lower case.
     pub names: &'static [&'static str],
+    /// Whether the target can still have a row after the sink has updated or deleted it, as a Kafka topic or a file does.
+    /// An erasure cannot clean such a target, so its report asks the user to remove the data there.
+    pub keeps_earlier_rows: bool,
     /// The options that a sink with a connection can give, besides [`TAKE_OVER_OPTION`]. One that decides what is written
     /// must be reflected in `targets`.
     pub options: &'static [&'static str],

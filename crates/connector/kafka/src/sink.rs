@@ -34,6 +34,7 @@ use self::session::Session;
 
 pub const KIND: TargetKind = TargetKind {
     names: &["kafka"],
+    keeps_earlier_rows: true,
     options: &[
         "topic",
         "partitions",

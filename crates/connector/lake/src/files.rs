@@ -29,6 +29,7 @@ use crate::{Result, scratch_failed, temporary_file};
 
 pub const KIND: TargetKind = TargetKind {
     names: &["files"],
+    keeps_earlier_rows: true,
     options: &["path", "format", "partition_by", "commit_interval", "overwrite"],
     address_options: &["endpoint", "region", "access_key_id", "azure_account"],
     secret_options: &[

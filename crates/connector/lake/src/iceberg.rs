@@ -48,6 +48,7 @@ const COMMIT_PARTITIONS_MAX: usize = 10_000;
 
 pub const KIND: TargetKind = TargetKind {
     names: &["iceberg"],
+    keeps_earlier_rows: true,
     options: &["table", "location", "partition_by", "commit_interval", "snapshot_retention", "overwrite"],
     address_options: &[
         "catalog",

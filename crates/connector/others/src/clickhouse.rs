@@ -28,6 +28,7 @@ use self::table::{DELETED, Table, VERSION};
 
 pub const KIND: TargetKind = TargetKind {
     names: &["clickhouse"],
+    keeps_earlier_rows: false,
     options: &["database", "table", "commit_interval", "overwrite"],
     address_options: &["url", "user"],
     secret_options: &["password"],

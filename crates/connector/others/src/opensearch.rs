@@ -33,6 +33,7 @@ use self::position::PositionDocument;
 
 pub const KIND: TargetKind = TargetKind {
     names: &["opensearch", "elasticsearch"],
+    keeps_earlier_rows: false,
     options: &["index", "refresh", "overwrite"],
     address_options: &["url", "user", "position_index"],
     secret_options: &["password", "api_key", "token"],

@@ -26,6 +26,7 @@ use self::slots::Slot;
 
 pub const KIND: TargetKind = TargetKind {
     names: &["redis", "valkey"],
+    keeps_earlier_rows: false,
     options: &["prefix", "stream", "stream_length_max", "format", "ttl", "overwrite"],
     address_options: &["url", "user"],
     secret_options: &["password"],

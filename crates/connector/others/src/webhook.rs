@@ -24,6 +24,7 @@ use self::sign_and_send::{Endpoint, Message};
 
 pub const KIND: TargetKind = TargetKind {
     names: &["webhook"],
+    keeps_earlier_rows: true,
     options: &["path", "concurrency", "timeout", "changes"],
     address_options: &["url"],
     secret_options: &["secret", "authorization"],

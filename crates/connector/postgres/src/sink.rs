@@ -41,6 +41,7 @@ use self::write::Encoded;
 
 pub const KIND: TargetKind = TargetKind {
     names: &["postgres", "postgresql"],
+    keeps_earlier_rows: false,
     options: &["table", "schema", "overwrite", "constraints", "allow_triggers"],
     address_options: &["connection", "auth", "region"],
     secret_options: &["password", "access_key_id", "secret_access_key", "session_token"],

@@ -55,6 +55,9 @@ pub struct ViewOptions {
     pub runs_views: bool,
     /// The ids of the views that are suspended because they ended the process, each with how it ended.
     pub suspended: BTreeMap<u64, String>,
+    /// Says for the name of a kind of sink, such as `kafka`, whether its target can still have a row after the sink has
+    /// updated or deleted it. The report of an erasure needs that. Each kind declares it in the connector layer.
+    pub sink_keeps_earlier_rows: fn(&str) -> bool,
 }
 
 impl Default for ViewOptions {
@@ -79,6 +82,7 @@ impl Default for ViewOptions {
             other_members: None,
             runs_views: true,
             suspended: BTreeMap::new(),
+            sink_keeps_earlier_rows: |_| false,
         }
     }
 }

@@ -122,6 +122,7 @@ async fn serve(
     let options = ViewOptions {
         other_members: Some(node.clone()),
         suspended: start.suspended_views,
+        sink_keeps_earlier_rows: crate::connector_settings::sink_keeps_earlier_rows,
         column_cache: open_column_cache(settings, &shard)?,
         ..view_options(settings, start.memory_bytes_max)
     };

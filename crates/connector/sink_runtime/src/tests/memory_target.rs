@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 pub const KINDS: &[TargetKind] = &[TargetKind {
     names: &["memory"],
+    keeps_earlier_rows: false,
     options: &["table", "interval", "format", "changes"],
     address_options: &["store"],
     secret_options: &[],

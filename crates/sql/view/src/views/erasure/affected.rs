@@ -26,6 +26,8 @@ pub(super) struct Survey {
     pub views: BTreeMap<String, SurveyedView>,
     /// The tables with keys, by their names. They apply erasures by themselves.
     pub tables: BTreeMap<String, SurveyedView>,
+    /// See [`crate::ViewOptions::sink_keeps_earlier_rows`].
+    pub sink_keeps_earlier_rows: fn(&str) -> bool,
 }
 
 pub(super) struct SurveyedView {
@@ -90,6 +92,7 @@ impl Views {
             catalog: self.shard().catalog(),
             views: BTreeMap::new(),
             tables: BTreeMap::new(),
+            sink_keeps_earlier_rows: self.inner.options.sink_keeps_earlier_rows,
         };
         for (definition, shared, dir) in tables {
             survey.tables.insert(definition.name.clone(), survey.judge_table(definition, shared, &dir));

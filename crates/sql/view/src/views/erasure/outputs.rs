@@ -21,8 +21,6 @@ use crate::sink_input::relations::{stored_inputs, view_of};
 const FOLLOW_UPS_MAX: usize = 100;
 /// Limits the search for topics that are computed from each other.
 const ANCESTORS_MAX: usize = 1000;
-/// The kinds of targets that still have a row after it was updated or deleted.
-const KINDS_WITH_HISTORY: [&str; 4] = ["files", "iceberg", "kafka", "webhook"];
 const TABLE_HAS_LEFT: &str =
     "the sink no longer has a table with this name; if its target still has that table, remove the data there";
 
@@ -184,7 +182,8 @@ impl Views {
                     Some(Some(_)) => written.abandoned(&format!("{name}.")),
                     _ => Some(TABLE_HAS_LEFT.to_owned()),
                 };
-                let handled = || last_handled(survey, sink, topics, &written).filter(|_| remains(sink, true).is_none());
+                let handled =
+                    || last_handled(survey, sink, topics, &written).filter(|_| remains(survey, sink, true).is_none());
                 found.extend(reason.map(|reason| AbandonedData {
                     location: format!("earlier data of sink {}, table {name}", sink.name),
                     topics: topics.clone(),
@@ -238,7 +237,7 @@ impl Views {
             let upserts = view.is_some() && !sink.requires_appends();
             let topic = sink.written_topic().filter(|_| upserts).and_then(find);
             let id = topic.as_ref().map_or(sink.id, |(topic, _)| topic.0);
-            let remains = remains(sink, upserts);
+            let remains = remains(survey, sink, upserts);
             Some(Output {
                 location: format!("sink {}", sink.name),
                 definition,
@@ -384,7 +383,7 @@ fn outputs_of_tables<'s>(survey: &'s Survey, definition: &'s CatalogItem) -> Vec
             view: Some(view),
             inputs: view.all_topics.clone(),
             topic: None,
-            remains: remains(sink, true),
+            remains: remains(survey, sink, true),
             table: Some(name),
         })
     };
@@ -405,10 +404,9 @@ fn last_handled(
     erasures_of(&survey.erasures, topics).find(|erasure| is_handled(erasure.id)).map(|erasure| erasure.lsn)
 }
 
-fn remains(sink: &SinkDefinition, upserts: bool) -> Option<String> {
+fn remains(survey: &Survey, sink: &SinkDefinition, upserts: bool) -> Option<String> {
     match sink.written_topic() {
-        _ if upserts => KINDS_WITH_HISTORY
-            .contains(&sink.kind.as_str())
+        _ if upserts => (survey.sink_keeps_earlier_rows)(&sink.kind)
             .then(|| "it gets the current rows, but can keep earlier ones; remove them there".to_owned()),
         // The topic is derived from the input of the sink, and is reported as a location of its own.
         Some(_) => None,
