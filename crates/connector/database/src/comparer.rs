@@ -33,7 +33,7 @@ pub(crate) use self::rows::{Change, Event};
 use self::sorter::{Sorter, SpillSpace};
 use self::table_rules::TableRules;
 pub(crate) use self::topic_rows::{TakesChanges, TopicRows, ValueDecoder};
-use crate::{CapturedTopics, ComparedTable, Destination, Operation, Record, RowTemplate, Step, StepWriter};
+use crate::{CaptureStep, CapturedTopics, ComparedTable, Destination, Operation, Record, RowTemplate, StepWriter};
 
 /// For the rows of all comparisons of a source.
 const MEMORY_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -100,7 +100,7 @@ impl Comparer {
 
     /// Removes the records of copies and the held changes from a step, and adds the differences of the comparisons that
     /// it finishes. The caller must write the step next.
-    pub async fn filter(&mut self, writer: &mut StepWriter, step: &mut Step) -> Result<(), CaptureError> {
+    pub async fn filter(&mut self, writer: &mut StepWriter, step: &mut CaptureStep) -> Result<(), CaptureError> {
         self.omit_changes_of_abandoned(step);
         let finished = self.update(writer, std::mem::take(&mut step.comparisons));
         // The events of held steps are visible at once, so a restart repeats them.
@@ -158,7 +158,7 @@ impl Comparer {
     }
 
     /// A comparison ends early if its table stops or is dropped. That step can still have changes that were to be held.
-    fn omit_changes_of_abandoned(&self, step: &mut Step) {
+    fn omit_changes_of_abandoned(&self, step: &mut CaptureStep) {
         if !self.comparisons.is_empty() {
             let listed = BTreeSet::from_iter(step.comparisons.iter().map(|table| table.topic.as_str()));
             step.records.retain(|record| {
@@ -168,7 +168,7 @@ impl Comparer {
     }
 
     /// Leaves the transaction of a step open if it `is_held`. Otherwise the step gets the progress of the earlier ones.
-    fn hold_progress(&mut self, step: &mut Step, is_held: bool) {
+    fn hold_progress(&mut self, step: &mut CaptureStep, is_held: bool) {
         if !step.progress.starts_with(b"\n") {
             self.held_progress.clear();
         }
@@ -338,7 +338,7 @@ impl Comparer {
     async fn finish(
         &mut self,
         writer: &mut StepWriter,
-        step: &mut Step,
+        step: &mut CaptureStep,
         topic: &str,
         table: ComparedTable,
     ) -> Result<(), CaptureError> {
@@ -413,7 +413,7 @@ impl Comparer {
     async fn publish(
         &mut self,
         writer: &mut StepWriter,
-        step: &mut Step,
+        step: &mut CaptureStep,
         topic: &str,
         template: &RowTemplate,
         output: &mut Sorter,
@@ -481,10 +481,10 @@ impl Comparison {
 }
 
 /// Moves the records of a step into the open transaction.
-async fn write_part(writer: &mut StepWriter, step: &mut Step) -> Result<(), CaptureError> {
+async fn write_part(writer: &mut StepWriter, step: &mut CaptureStep) -> Result<(), CaptureError> {
     let records = std::mem::take(&mut step.records);
     writer.context.count(records.len() as u64, 0);
-    writer.write(Step { records, is_open: true, ..Step::default() }).await.map(drop)
+    writer.write(CaptureStep { records, is_open: true, ..CaptureStep::default() }).await.map(drop)
 }
 
 async fn encoder(writer: &StepWriter, topic: &str, fields: &[NamedShape]) -> Result<RecordEncoder, CaptureError> {

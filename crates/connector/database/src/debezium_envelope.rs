@@ -8,7 +8,7 @@ use bytes::Bytes;
 use daybook_types::TableVersion;
 
 use crate::step::{Destination, Record};
-use crate::table::{Table, Value};
+use crate::table::{TableEncoding, Value};
 use crate::{Dialect, json_string};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub trait ChangeOrigin {
     fn transaction(&self) -> Option<(impl Display, u64, u64)>;
 
     /// Writes the fields of `source` that follow `db`, each after a comma.
-    fn write_source(&self, table: &Table, out: &mut Vec<u8>);
+    fn write_source(&self, table: &TableEncoding, out: &mut Vec<u8>);
 }
 
 /// Converts changes to records.
@@ -58,7 +58,7 @@ impl Envelope {
     /// The key is that of `after`, or of `before` if there is none.
     pub fn record(
         &self,
-        table: &Table,
+        table: &TableEncoding,
         operation: Operation,
         before: Option<&[Value<'_>]>,
         after: Option<&[Value<'_>]>,
@@ -72,7 +72,7 @@ impl Envelope {
     /// their envelope is formatted only once.
     pub fn copied_rows<'t, O: ChangeOrigin>(
         &self,
-        table: &'t Table,
+        table: &'t TableEncoding,
         origin: O,
     ) -> impl Fn(&[Value<'_>]) -> Record + use<'t, O> {
         let mut ending = Vec::new();
@@ -85,7 +85,7 @@ impl Envelope {
     }
 
     fn record_with(
-        table: &Table,
+        table: &TableEncoding,
         operation: Operation,
         before: Option<&[Value<'_>]>,
         after: Option<&[Value<'_>]>,
@@ -117,7 +117,7 @@ impl Envelope {
     }
 
     /// The value up to the end of the field `after`.
-    fn rows(table: &Table, before: Option<&[Value<'_>]>, after: Option<&[Value<'_>]>, out: &mut Vec<u8>) {
+    fn rows(table: &TableEncoding, before: Option<&[Value<'_>]>, after: Option<&[Value<'_>]>, out: &mut Vec<u8>) {
         out.extend_from_slice(table.value_schema.as_deref().unwrap_or_default());
         for (label, row, is_after) in [(&b"{\"before\":"[..], before, false), (b",\"after\":", after, true)] {
             out.extend_from_slice(label);
@@ -129,7 +129,13 @@ impl Envelope {
     }
 
     /// What follows the field `after`.
-    pub(crate) fn ending(&self, table: &Table, operation: Operation, origin: &impl ChangeOrigin, out: &mut Vec<u8>) {
+    pub(crate) fn ending(
+        &self,
+        table: &TableEncoding,
+        operation: Operation,
+        origin: &impl ChangeOrigin,
+        out: &mut Vec<u8>,
+    ) {
         out.push(b',');
         self.source(table, operation == Operation::Read, origin, out);
         let us = origin.committed_us();
@@ -163,7 +169,7 @@ impl Envelope {
     }
 
     /// The field `source`.
-    fn source(&self, table: &Table, is_copy: bool, origin: &impl ChangeOrigin, out: &mut Vec<u8>) {
+    fn source(&self, table: &TableEncoding, is_copy: bool, origin: &impl ChangeOrigin, out: &mut Vec<u8>) {
         let ms = origin.committed_us().div_euclid(1000);
         out.extend_from_slice(&self.head);
         put_number(out, ",\"ts_ms\":", ms);

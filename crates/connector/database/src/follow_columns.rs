@@ -24,7 +24,7 @@ use tracing::info;
 
 use crate::follow_tables::{UpstreamTables, note_same_table};
 use crate::rename_tables::rename_tables;
-use crate::{Changes, Step, StepWriter, tables_for_sinks};
+use crate::{CaptureStep, Changes, StepWriter, tables_for_sinks};
 
 /// A migration can alter all tables, and each entry makes every reader of the definitions read them again.
 const TABLES_PER_ENTRY_MAX: usize = 100;
@@ -89,7 +89,7 @@ impl<'a> ColumnFollower<'a> {
     }
 
     /// Returns the next step of the capture, and follows new definitions meanwhile. Not cancel-safe.
-    pub async fn next_step(&mut self, capture: &mut impl Changes) -> Result<Step, CaptureError> {
+    pub async fn next_step(&mut self, capture: &mut impl Changes) -> Result<CaptureStep, CaptureError> {
         let mut next = std::pin::pin!(capture.next());
         loop {
             tokio::select! {
@@ -112,7 +112,7 @@ impl<'a> ColumnFollower<'a> {
     pub async fn prepare(
         &mut self,
         capture: &mut impl Changes,
-        step: &Step,
+        step: &CaptureStep,
         has_new_versions: bool,
     ) -> Result<(), CaptureError> {
         if let Some(progress) = capture.take_column_change().or_else(|| has_new_versions.then(|| self.progress.clone()))

@@ -1,6 +1,6 @@
 //! What the sources of all databases share: rows as Debezium's records, masks, the outbox, and the way into the log.
 //!
-//! Invariant: the records, events and progress of a [`Step`] are written atomically, and only applied steps are
+//! Invariant: the records, events and progress of a [`CaptureStep`] are written atomically, and only applied steps are
 //! confirmed to the database. A crash at any point therefore loses nothing and duplicates nothing.
 //!
 //! - From a capture to the log: `step`, `write_changes`, `writer`; the stored progress of tables in `tracked_tables`
@@ -48,9 +48,9 @@ pub use lost_position::{Loss, LostPosition, Recovery};
 pub use outbox::{json_problem, outbox_event, outbox_message};
 pub use row_index::{Cells, IndexKey, RowIndex, RowSearch};
 pub use row_template::RowTemplate;
-pub use step::{CapturedTopics, Destination, Keeper, Mark, OutboxEvent, Record, Step};
+pub use step::{CaptureStep, CapturedTopics, Destination, Keeper, Mark, OutboxEvent, Record};
 pub use stopped_tables::{Obstacles, StoppedTables, can_stop_alone};
-pub use table::{Column, ColumnOf, Table, Value, fingerprint};
+pub use table::{Column, ColumnOf, TableEncoding, Value, fingerprint};
 pub use table_phase::{AfterStop, CopyPosition, Phase, TableEvent};
 pub use tables_for_sinks::own_sinks;
 pub use tracked_tables::{TableState, TrackedTables, read_progress};

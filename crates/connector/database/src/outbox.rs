@@ -9,10 +9,10 @@ use serde_json::value::RawValue;
 
 use crate::Shape;
 use crate::step::OutboxEvent;
-use crate::table::{Table, Value};
+use crate::table::{TableEncoding, Value};
 
 /// Converts an inserted row to an event.
-pub fn outbox_event(outbox: &Outbox, table: &Table, row: &[Value<'_>]) -> Result<OutboxEvent, CaptureError> {
+pub fn outbox_event(outbox: &Outbox, table: &TableEncoding, row: &[Value<'_>]) -> Result<OutboxEvent, CaptureError> {
     let find = |name: &str| table.columns.iter().position(|column| column.name == name);
     let cell = |name: &str| {
         let found = find(name).and_then(|at| Some((&table.columns[at].shape, *row.get(at)?)));

@@ -28,7 +28,7 @@ use xxhash_rust::xxh3::Xxh3;
 use self::chains::{Chains, Node};
 use crate::comparer::{Change, Event, TakesChanges, TopicRows, ValueDecoder};
 use crate::row_conversion::RowConversion;
-use crate::{Record, Shape, Table};
+use crate::{Record, Shape, TableEncoding};
 
 /// The columns of a foreign key, each with the collation by which it is compared.
 pub type IndexKey = Vec<(String, Option<Collation>)>;
@@ -97,7 +97,7 @@ impl RowIndex {
         mut self,
         context: &SourceContext,
         source: &DatabaseSource,
-        table: &Table,
+        table: &TableEncoding,
     ) -> Result<Option<Self>, CaptureError> {
         let topic = &*table.topic;
         let shard = ShardClient::from(context.shard().clone());

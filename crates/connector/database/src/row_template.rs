@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use crate::row_conversion::{Fields, json_object};
 use crate::table::MASK;
-use crate::{ChangeOrigin, Destination, Envelope, Operation, Record, Table, json_string};
+use crate::{ChangeOrigin, Destination, Envelope, Operation, Record, TableEncoding, json_string};
 
 /// What the records of one table at one position have in common.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub struct RowTemplate {
 }
 
 impl RowTemplate {
-    pub fn new(envelope: &Envelope, table: &Table, origin: &impl ChangeOrigin) -> Self {
+    pub fn new(envelope: &Envelope, table: &TableEncoding, origin: &impl ChangeOrigin) -> Self {
         let ending = |operation| {
             let mut ending = Vec::new();
             envelope.ending(table, operation, origin, &mut ending);

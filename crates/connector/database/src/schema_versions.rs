@@ -12,7 +12,7 @@ use daybook_connector_api::source::CaptureError;
 use daybook_handle::ShardClient;
 use daybook_types::{ColumnId, SchemaHistory, TableVersion, UpstreamColumns};
 
-use crate::{Record, Step, StepWriter};
+use crate::{CaptureStep, Record, StepWriter};
 
 #[derive(Default)]
 pub(crate) struct SchemaVersions {
@@ -30,7 +30,7 @@ struct Registered {
 
 impl SchemaVersions {
     /// Returns whether a topic has got another version or a missing value.
-    pub async fn assign(&mut self, writer: &mut StepWriter, step: &mut Step) -> Result<bool, CaptureError> {
+    pub async fn assign(&mut self, writer: &mut StepWriter, step: &mut CaptureStep) -> Result<bool, CaptureError> {
         // A topic can be deleted while its table is not captured.
         if step.topics.is_some() {
             self.last.clear();

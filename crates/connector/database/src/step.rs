@@ -12,7 +12,7 @@ use crate::ComparedTable;
 
 /// Records and events that must be stored atomically with their progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Step {
+pub struct CaptureStep {
     pub records: Vec<Record>,
     pub events: Vec<OutboxEvent>,
     /// Whether the events may have been stored long ago, as those of a copy.

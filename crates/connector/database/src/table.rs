@@ -43,7 +43,7 @@ pub struct ColumnOf {
 }
 
 #[derive(Debug)]
-pub struct Table {
+pub struct TableEncoding {
     pub oid: u32,
     pub name: TableName,
     pub topic: Arc<str>,
@@ -79,7 +79,7 @@ pub struct Column {
     pub is_masked: bool,
 }
 
-impl Table {
+impl TableEncoding {
     pub fn new(
         source: &DatabaseSource,
         dialect: &'static Dialect,

@@ -9,7 +9,7 @@ use crate::comparer::Comparer;
 use crate::follow_columns::ColumnFollower;
 use crate::schema_versions::SchemaVersions;
 use crate::writer::{PendingStep, check};
-use crate::{Keeper, Mark, Step, StepWriter};
+use crate::{CaptureStep, Keeper, Mark, StepWriter};
 
 /// Maximum number of steps proposed but not yet applied. Meanwhile, new changes accumulate into a larger step.
 const STEPS_IN_FLIGHT_MAX: usize = 4;
@@ -17,7 +17,7 @@ const STEPS_IN_FLIGHT_MAX: usize = 4;
 /// The copied rows and the changes of a database, in one ordered sequence.
 pub trait Changes: Send {
     /// Waits for the next step. It is not called again after it was cancelled.
-    fn next(&mut self) -> impl Future<Output = Result<Step, CaptureError>> + Send;
+    fn next(&mut self) -> impl Future<Output = Result<CaptureStep, CaptureError>> + Send;
 
     /// The handle for confirming stored steps.
     fn keeper(&self) -> Keeper;
@@ -26,7 +26,7 @@ pub trait Changes: Send {
     fn take_column_change(&mut self) -> Option<Bytes>;
 
     /// Reports that records of a topic were not written. The capture must stop its table, and then count this call in
-    /// [`Step::refusals_handled`].
+    /// [`CaptureStep::refusals_handled`].
     fn refuse(&mut self, topic: String, error: CaptureError);
 }
 

@@ -23,7 +23,7 @@ use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId, T
 
 use crate::outbox_duplicates::StoredEvents;
 use crate::refused_topics::RefusedTopics;
-use crate::{CapturedTopics, OutboxEvent, Record, Step};
+use crate::{CaptureStep, CapturedTopics, OutboxEvent, Record};
 
 /// Records are gathered into batches of about this size before compression. Kafka's consumers fetch more by default.
 const BATCH_BYTES: usize = 512 * 1024;
@@ -105,9 +105,18 @@ impl StepWriter {
 
     /// Proposes a step. Returns `None` if the step is already applied and did not advance the source. Steps are applied
     /// in the order of the calls; if one is refused, all later ones are refused too.
-    pub(crate) async fn write(&mut self, step: Step) -> Result<Option<PendingStep>, CaptureError> {
-        let Step { records, mut events, may_repeat, is_open, progress, topics, refusals_handled, first_topics, .. } =
-            step;
+    pub(crate) async fn write(&mut self, step: CaptureStep) -> Result<Option<PendingStep>, CaptureError> {
+        let CaptureStep {
+            records,
+            mut events,
+            may_repeat,
+            is_open,
+            progress,
+            topics,
+            refusals_handled,
+            first_topics,
+            ..
+        } = step;
         let first_topics = Vec::from_iter(first_topics.into_iter().map(|topic| (topic, true)));
         create_table_topics(self.context.shard(), &self.source, &first_topics).await?;
 

@@ -36,7 +36,7 @@ use self::deletes::Positions;
 use self::key_index::{KeyIndex, Location};
 use self::partition::{Partition, PartitionTerm};
 use self::snapshot::Change;
-use self::table::Table;
+use self::table::IcebergTable;
 use self::transform::Transform;
 use crate::blocking::{self, BlockingTarget, Requests};
 use crate::parquet_file::ParquetWriter;
@@ -101,7 +101,7 @@ fn targets(spec: &TargetSpec) -> Result<Vec<String>> {
 }
 
 struct Iceberg {
-    table: Table,
+    table: IcebergTable,
     partitioning: Vec<PartitionTerm>,
     snapshot_retention: Option<Duration>,
     /// For upserts, from the first write.
@@ -126,13 +126,13 @@ struct Pending {
 
 impl BlockingTarget for Iceberg {
     fn sign_in(spec: &TargetSpec, requests: &Requests) -> Result<()> {
-        Table::sign_in(spec, requests)
+        IcebergTable::sign_in(spec, requests)
     }
 
     fn connect(spec: TargetSpec, requests: Requests) -> Result<Self> {
         let snapshot_retention = spec.options.duration("snapshot_retention")?;
         let spool = Spool::new(&spec)?;
-        let table = Table::open(spec, requests)?;
+        let table = IcebergTable::open(spec, requests)?;
 
         let partitioning = table.metadata.partitioning()?;
         Ok(Self { table, partitioning, snapshot_retention, index: None, spool, pending: Pending::default() })

@@ -33,7 +33,7 @@ use crate::charset::Charsets;
 use crate::connection::Connection;
 use crate::gtid::GtidSet;
 use crate::output::Output;
-use crate::progress::Progress;
+use crate::progress::MySqlProgress;
 use crate::table_definitions::Catalog;
 use crate::xa::PreparedTransactions;
 use crate::{failover_check, server_settings};
@@ -65,7 +65,7 @@ pub(crate) struct Capture {
     copier: Copier,
     comparison_inputs: ComparisonInputs,
     stopped: StoppedTables,
-    progress: Progress,
+    progress: MySqlProgress,
     output: Output,
     monitor: Monitor,
     rounds: Rounds<FilePosition>,
@@ -93,7 +93,7 @@ struct Monitor {
 impl Capture {
     /// Connects to the server, and prepares to capture from the progress in `stored`, which is empty for a new source.
     pub async fn open(context: &SourceContext, stored: &[u8], output: Output) -> Result<Self, CaptureError> {
-        let mut progress = if stored.is_empty() { Progress::default() } else { Progress::read(stored)? };
+        let mut progress = if stored.is_empty() { MySqlProgress::default() } else { MySqlProgress::read(stored)? };
         let source = DatabaseSource::of(&context.source)?.with_lineage(progress.lineage.clone());
         let mut connection = Connection::open_preferring(&source, &progress.captured).await?;
         let server_warnings = server_settings::check(&mut connection, &Catalog::default()).await?;

@@ -14,7 +14,7 @@ use crate::binlog::Binlog;
 use crate::binlog::event::Content;
 use crate::connection::{Connection, Flavor, diverged, parse_gtids, purged};
 use crate::gtid::{Gtid, GtidSet};
-use crate::progress::Progress;
+use crate::progress::MySqlProgress;
 use crate::records::is_outbox;
 use crate::transaction_visibility::has_executed;
 
@@ -69,7 +69,7 @@ struct Server {
 pub(crate) async fn resume(
     connection: &mut Connection,
     source: &DatabaseSource,
-    progress: &mut Progress,
+    progress: &mut MySqlProgress,
 ) -> Result<(Binlog, bool), CaptureError> {
     progress.history.recovery.take_if(|recovery| recovery.warning().is_none());
     let mut lost = None;
@@ -189,7 +189,7 @@ impl Server {
 async fn find_loss(
     connection: &mut Connection,
     source: &DatabaseSource,
-    Progress { captured, history, .. }: &Progress,
+    MySqlProgress { captured, history, .. }: &MySqlProgress,
 ) -> Result<Option<(LostPosition, Server)>, CaptureError> {
     let has_numbers = has_executed(connection, captured).await?;
     let server = Server::read(connection, captured).await?;
@@ -237,7 +237,7 @@ async fn find_loss(
 
 fn recover(
     source: &DatabaseSource,
-    progress: &mut Progress,
+    progress: &mut MySqlProgress,
     lost: &LostPosition,
     start: GtidSet,
 ) -> Result<(), CaptureError> {
@@ -265,7 +265,7 @@ fn recover(
 async fn open(
     connection: &mut Connection,
     source: &DatabaseSource,
-    Progress { captured, reread_after, history, .. }: &mut Progress,
+    MySqlProgress { captured, reread_after, history, .. }: &mut MySqlProgress,
 ) -> Result<Binlog, CaptureError> {
     if history.last.is_none() {
         let server = Server::read(connection, captured).await?;

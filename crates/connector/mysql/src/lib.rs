@@ -50,7 +50,7 @@ use crate::capture::Capture;
 use crate::connection::Connection;
 use crate::foreign_keys::Cascades;
 pub use crate::kind::KIND;
-use crate::progress::Progress;
+use crate::progress::MySqlProgress;
 use crate::table_definitions::Catalog;
 
 /// The kind of source `MYSQL`.
@@ -98,7 +98,7 @@ impl Upstream for MySqlUpstream {
     async fn tables(&self, context: &SourceContext, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
         let source = DatabaseSource::of(&context.source)?.with_lineage(Lineage::of_progress(progress));
         let catalog = Catalog::read(&mut Connection::open(&source).await?, &source).await?;
-        let mut progress = if progress.is_empty() { Progress::default() } else { Progress::read(progress)? };
+        let mut progress = if progress.is_empty() { MySqlProgress::default() } else { MySqlProgress::read(progress)? };
         let facts = catalog.facts(&source, &progress);
         progress.lineage.observe(&source, &facts, false);
         let source = source.with_lineage(progress.lineage);

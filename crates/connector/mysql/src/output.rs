@@ -8,7 +8,8 @@ use bytes::Bytes;
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{DatabaseSource, Outbox};
 use daybook_database::{
-    CapturedTopics, Changes, ComparedTable, Keeper, Mark, Operation, OutboxEvent, Record, Step, Value, outbox_event,
+    CaptureStep, CapturedTopics, Changes, ComparedTable, Keeper, Mark, Operation, OutboxEvent, Record, Value,
+    outbox_event,
 };
 use daybook_types::UpstreamColumns;
 use tokio::sync::{mpsc, watch};
@@ -16,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::error;
 
-use crate::progress::Progress;
+use crate::progress::MySqlProgress;
 use crate::records::{RowFormat, RowOrigin};
 
 /// The approximate size of a step, chosen to suit one log entry.
@@ -64,7 +65,7 @@ pub(crate) fn channel() -> (Output, Steps) {
 pub(crate) struct Batch {
     pub records: Vec<Record>,
     pub events: Vec<OutboxEvent>,
-    /// See [`Step::may_repeat`].
+    /// See [`CaptureStep::may_repeat`].
     pub may_repeat: bool,
     bytes: usize,
 }
@@ -106,15 +107,15 @@ pub(crate) struct Output {
     pub ready: Batch,
     pub topics: Option<CapturedTopics>,
     pub has_column_change: bool,
-    /// See [`Step::first_topics`].
+    /// See [`CaptureStep::first_topics`].
     pub first_topics: Vec<String>,
-    /// See [`Step::described`].
+    /// See [`CaptureStep::described`].
     pub described: Vec<(Arc<str>, Arc<UpstreamColumns>)>,
     /// The comparisons that the next step finishes.
     pub finished: Vec<ComparedTable>,
     /// For the names of topics. `None` until the catalog is read.
     pub source: Option<DatabaseSource>,
-    sender: mpsc::Sender<(Step, Option<Bytes>)>,
+    sender: mpsc::Sender<(CaptureStep, Option<Bytes>)>,
     stored: watch::Receiver<Mark>,
     proposed: watch::Receiver<u64>,
     sent: u64,
@@ -135,7 +136,7 @@ impl Output {
     }
 
     /// Sends what is ready. This ends a transaction of which parts were sent.
-    pub async fn flush(&mut self, progress: &Progress) {
+    pub async fn flush(&mut self, progress: &MySqlProgress) {
         let Batch { records, events, may_repeat, .. } = std::mem::take(&mut self.ready);
         let topics = self.topics.take();
         let mut comparisons = self.comparisons(progress);
@@ -145,17 +146,21 @@ impl Output {
         let position = progress.captured.to_string();
         let progress = progress.write_for_step();
         let first_topics = std::mem::take(&mut self.first_topics);
-        let step = Step { records, events, may_repeat, progress, position, topics, ..Step::default() };
-        self.send(Step { first_topics, described, comparisons, ..step }, column_change).await;
+        let step = CaptureStep { records, events, may_repeat, progress, position, topics, ..CaptureStep::default() };
+        self.send(CaptureStep { first_topics, described, comparisons, ..step }, column_change).await;
     }
 
     /// Sends a part of a large transaction, after the transactions before it.
-    pub async fn send_part(&mut self, Batch { records, events, may_repeat, .. }: Batch, progress: &Progress) {
+    pub async fn send_part(&mut self, Batch { records, events, may_repeat, .. }: Batch, progress: &MySqlProgress) {
         if self.due().is_some() {
             self.flush(progress).await;
         }
         let comparisons = self.comparisons(progress);
-        self.send(Step { records, events, may_repeat, is_open: true, comparisons, ..Step::default() }, None).await;
+        self.send(
+            CaptureStep { records, events, may_repeat, is_open: true, comparisons, ..CaptureStep::default() },
+            None,
+        )
+        .await;
     }
 
     /// Waits until the last flush is in the log.
@@ -174,13 +179,13 @@ impl Output {
         (self.sent, self.stored.clone())
     }
 
-    fn comparisons(&self, progress: &Progress) -> Vec<ComparedTable> {
+    fn comparisons(&self, progress: &MySqlProgress) -> Vec<ComparedTable> {
         let listed = |source| progress.tables.listed_comparisons(source, |name| Some(name.clone()));
         self.source.as_ref().map(listed).unwrap_or_default()
     }
 
     /// After a change of columns, the writer needs the whole progress.
-    async fn send(&mut self, mut step: Step, column_change: Option<Bytes>) {
+    async fn send(&mut self, mut step: CaptureStep, column_change: Option<Bytes>) {
         self.sent += 1;
         step.mark.number = self.sent;
         step.refusals_handled = self.refusals_handled;
@@ -193,7 +198,7 @@ impl Output {
 pub(crate) struct Steps {
     /// The task that has the [`Output`]. It is cancelled when this is dropped.
     pub task: JoinSet<Result<Infallible, CaptureError>>,
-    receiver: mpsc::Receiver<(Step, Option<Bytes>)>,
+    receiver: mpsc::Receiver<(CaptureStep, Option<Bytes>)>,
     keeper: Keeper,
     column_change: Option<Bytes>,
     refuser: mpsc::UnboundedSender<(String, CaptureError)>,
@@ -203,7 +208,7 @@ pub(crate) struct Steps {
 }
 
 impl Changes for Steps {
-    async fn next(&mut self) -> Result<Step, CaptureError> {
+    async fn next(&mut self) -> Result<CaptureStep, CaptureError> {
         self.proposer.send_replace(self.taken);
         if let Some((step, column_change)) = self.receiver.recv().await {
             self.taken = step.mark.number;

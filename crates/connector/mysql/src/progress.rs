@@ -15,7 +15,7 @@ use crate::numbered_columns::NumberedColumns;
 type Tables = TrackedTables<TableName, TableProgress>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Progress {
+pub(crate) struct MySqlProgress {
     pub captured: GtidSet,
     #[serde(default, skip_serializing_if = "History::is_empty")]
     pub history: History,
@@ -58,7 +58,7 @@ pub(crate) struct PendingCopy {
     pub is_read: bool,
 }
 
-impl Progress {
+impl MySqlProgress {
     pub fn read(stored: &[u8]) -> Result<Self, CaptureError> {
         let progress = read_progress(stored, |progress: &mut Self| &mut progress.tables)?;
         Ok(Self { lineage: Lineage::of_progress(stored), ..progress })

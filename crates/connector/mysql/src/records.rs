@@ -7,8 +7,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use daybook_connector_statements::source::{DatabaseSource, TableName, Treatment};
 use daybook_database::{
-    ChangeOrigin, ColumnOf, Dialect, Envelope, Operation, Record, RowTemplate, Shape, Table, Value, fingerprint,
-    json_string, json_text, put,
+    ChangeOrigin, ColumnOf, Dialect, Envelope, Operation, Record, RowTemplate, Shape, TableEncoding, Value,
+    fingerprint, json_string, json_text, put,
 };
 
 use crate::binlog_bytes::{Input, Malformed};
@@ -46,7 +46,7 @@ const EARLIEST: &[u8] = b"-infinity";
 /// How the rows of a table are read and written.
 #[derive(Debug)]
 pub(crate) struct RowFormat {
-    pub table: Table,
+    pub table: TableEncoding,
     pub types: Vec<ColumnType>,
     envelope: Envelope,
     has_null_zero_dates: bool,
@@ -54,7 +54,7 @@ pub(crate) struct RowFormat {
 
 impl RowFormat {
     /// Creates the record format of a table. Each column has its name, whether it is part of the key, and its type.
-    /// `numbers` must have the names of the same time. For `least`, see [`Table::treated`].
+    /// `numbers` must have the names of the same time. For `least`, see [`TableEncoding::treated`].
     pub fn new(
         source: &DatabaseSource,
         name: TableName,
@@ -78,7 +78,7 @@ impl RowFormat {
         let (columns, types) = columns.unzip();
 
         let envelope = Envelope::new(&DIALECT, source.first_name(), &name.schema);
-        let table = Table::treated(source, &DIALECT, fingerprint(&name.to_string()), name, columns, least);
+        let table = TableEncoding::treated(source, &DIALECT, fingerprint(&name.to_string()), name, columns, least);
         let table = table.with_numbering(numbers.map_or(0, |numbers| numbers.numbering));
         Self { table, types, envelope, has_null_zero_dates: source.has_null_zero_dates }
     }
@@ -198,7 +198,7 @@ impl ChangeOrigin for &RowOrigin {
         Some((self.gtid.as_ref()?, self.order, self.table_order))
     }
 
-    fn write_source(&self, _table: &Table, out: &mut Vec<u8>) {
+    fn write_source(&self, _table: &TableEncoding, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.fields);
         out.extend_from_slice(itoa::Buffer::new().format(self.row).as_bytes());
         out.extend_from_slice(br#","thread":null,"query":null"#);

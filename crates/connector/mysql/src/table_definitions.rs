@@ -17,7 +17,7 @@ use crate::connection::{Connection, quote_table};
 use crate::foreign_keys::ForeignKey;
 use crate::generated_columns;
 use crate::numbered_columns::NumberedColumns;
-use crate::progress::Progress;
+use crate::progress::MySqlProgress;
 use crate::records::{RowFormat, is_outbox};
 use crate::statement::foreign_keys;
 use crate::types_and_values::ColumnType;
@@ -130,7 +130,7 @@ impl Catalog {
     }
 
     /// The tables as the lineage needs them.
-    pub fn facts(&self, source: &DatabaseSource, progress: &Progress) -> Vec<TableFacts> {
+    pub fn facts(&self, source: &DatabaseSource, progress: &MySqlProgress) -> Vec<TableFacts> {
         let facts = |TableOutline { name, columns, key }: &TableOutline| {
             let column = |name: &String| ColumnFacts {
                 name: name.clone(),

@@ -11,7 +11,7 @@ use crate::binlog_bytes::Input;
 use crate::charset::{ByteOrder, Charset, Widths};
 use crate::connection::{Flavor, urls};
 use crate::gtid::{Gtid, GtidSet, Origin};
-use crate::progress::Progress;
+use crate::progress::MySqlProgress;
 use crate::server_settings::check_required;
 use crate::statement::{AlteredColumns, Effect, Statement};
 
@@ -71,7 +71,7 @@ fn gtids_are_enabled_in_the_order_that_the_server_requires() {
 #[test]
 fn progress_keeps_its_stored_form() {
     let stored = r#"{"captured":"0-1-9,2-7-1","reread_after":"0-1-4","tables":[["d","t",{"n":{"g":7,"l":2,"c":[{"i":2,"n":"a","k":"id","d":{"t":"int","a":true}}]},"o":2,"a":0,"c":{"copying":{"has_begun":true,"after":["5"],"rows":5}}}]]}"#;
-    assert_eq!(Progress::read(stored.as_bytes()).unwrap().write(), stored);
+    assert_eq!(MySqlProgress::read(stored.as_bytes()).unwrap().write(), stored);
 }
 
 #[test]

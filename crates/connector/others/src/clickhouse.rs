@@ -24,7 +24,7 @@ use daybook_value::Cells;
 use sha2::{Digest, Sha256};
 
 use self::client::{Client, literal};
-use self::table::{DELETED, Table, VERSION};
+use self::table::{ClickHouseTable, DELETED, VERSION};
 
 pub const KIND: TargetKind = TargetKind {
     names: &["clickhouse"],
@@ -55,7 +55,7 @@ const STATEMENT_KEY_BYTES_MAX: usize = 100_000;
 struct ClickHouse {
     spec: TargetSpec,
     client: Client,
-    table: Table,
+    table: ClickHouseTable,
     commit_interval: Duration,
     epoch: Epoch,
     /// Encoded rows that are not yet sent.
@@ -169,7 +169,7 @@ impl ClickHouse {
         buffer_bytes_max: usize,
     ) -> Result<Box<dyn Target>, TargetError> {
         let commit_interval = spec.options.duration("commit_interval")?.unwrap_or(COMMIT_INTERVAL_DEFAULT);
-        let table = Table::prepare(&client, &spec).await?;
+        let table = ClickHouseTable::prepare(&client, &spec).await?;
 
         // An insert without rows checks the right to insert.
         client.insert(&table, &[]).await?;
@@ -228,7 +228,7 @@ impl ClickHouse {
 
     /// The digests of those `keys` that have a row. The condition uses the sorting key, so few granules are read.
     async fn stored_digests(&self, keys: &[(usize, BytesMut)]) -> Result<HashSet<String>, TargetError> {
-        let Table { name, key, key_structure, .. } = &self.table;
+        let ClickHouseTable { name, key, key_structure, .. } = &self.table;
         let mut query = format!("SELECT {} FROM {name} FINAL", self.key_digest());
         if !key.is_empty() {
             let bytes = String::from_iter(keys.iter().map(|(_, key)| hex(key)));
@@ -301,7 +301,7 @@ impl ClickHouse {
 
     /// Returns the stored position, or an empty text.
     async fn check_claim(&self) -> Result<String, TargetError> {
-        let Table { positions, target, uuid, .. } = &self.table;
+        let ClickHouseTable { positions, target, uuid, .. } = &self.table;
         let query = format!(
             "SELECT version, sink, if(uuid = {uuid}, position, '') FROM {positions} FINAL WHERE target = {target}"
         );
@@ -314,7 +314,7 @@ impl ClickHouse {
     }
 
     async fn store_position(&self, version: WriteVersion, position: &str) -> Result<(), TargetError> {
-        let Table { positions, target, uuid, .. } = &self.table;
+        let ClickHouseTable { positions, target, uuid, .. } = &self.table;
         let values = format!("{target}, {uuid}, {}, {}, {}", literal(&self.spec.owner()), version.0, literal(position));
         self.client
             .execute(format!("INSERT INTO {positions} (target, uuid, sink, version, position) VALUES ({values})"))

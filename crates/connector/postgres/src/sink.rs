@@ -36,7 +36,7 @@ use tokio::task::JoinSet;
 
 use self::migrate::Mark;
 use self::session::Session;
-use self::table::{Method, Table};
+use self::table::{Method, PreparedTable};
 use self::write::Encoded;
 
 pub const KIND: TargetKind = TargetKind {
@@ -54,7 +54,7 @@ pub const KIND: TargetKind = TargetKind {
 struct PostgresTarget {
     session: Arc<Mutex<Session>>,
     /// The same as those of the session.
-    tables: Arc<[Table]>,
+    tables: Arc<[PreparedTable]>,
     notices: Vec<String>,
     /// The task that has the session. Dropping the set ends it.
     writing: JoinSet<Result<RefusedRows, TargetError>>,
@@ -66,7 +66,7 @@ struct PostgresTarget {
     refilling: BTreeSet<usize>,
     /// The tables with rows since the last flush that are delayed, or may still be.
     possibly_delayed: BTreeSet<usize>,
-    /// Whether a [provisional](Table::is_provisional) table was loaded since the last commit.
+    /// Whether a [provisional](PreparedTable::is_provisional) table was loaded since the last commit.
     can_complete_migration: bool,
     /// The table that [`Contents`] reads.
     selected: usize,

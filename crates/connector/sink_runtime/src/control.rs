@@ -27,7 +27,7 @@ use crate::abilities::check_abilities;
 use crate::fault::Fault;
 use crate::lost_records::{HAS_LOST_RECORDS, is_passed};
 use crate::parking::Parked;
-use crate::progress::{Progress, Report, SinkLog, from_json};
+use crate::progress::{DeliveryProgress, Report, SinkLog, from_json};
 use crate::runner::{Environment, connect};
 use crate::upserts::VerifyRequest;
 use crate::{event_target, topic_target};
@@ -92,7 +92,7 @@ impl Sinks {
     fn status(&self, definition: &CatalogItem) -> Result<SinkStatus, SqlError> {
         let sink = definition.sink()?;
         let stored = self.shard().sink(definition.name.clone());
-        let progress: Progress = from_json(&stored.progress)?;
+        let progress: DeliveryProgress = from_json(&stored.progress)?;
         let report: Report = from_json(&stored.report)?;
 
         let holder = self.shard().lease_holder(definition.id);
@@ -168,7 +168,7 @@ impl Sinks {
         definition: &CatalogItem,
         sink: &SinkDefinition,
         stored: &StoredSink,
-        progress: &Progress,
+        progress: &DeliveryProgress,
         report: &Report,
     ) -> u64 {
         // If the first missing change is unknown, it is not older than the last commit.
@@ -187,7 +187,7 @@ impl Sinks {
         &self,
         sink: &SinkDefinition,
         stored: &StoredSink,
-        progress: &Progress,
+        progress: &DeliveryProgress,
     ) -> Option<Option<TimestampMs>> {
         let committed = progress.committed.as_ref()?;
         let Some(needed) = &stored.needed else {
@@ -342,7 +342,7 @@ impl SinkControl for Sinks {
             let log = self.log(name)?;
             let applied = self.shard().applied();
             let stored = log.stored();
-            let progress: Progress = from_json(&stored.progress)?;
+            let progress: DeliveryProgress = from_json(&stored.progress)?;
             if stored.restored_ends.is_none() && progress.committed.is_some_and(|committed| committed.lsn >= lsn) {
                 return Ok(());
             }

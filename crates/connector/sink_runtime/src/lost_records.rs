@@ -12,7 +12,7 @@ use daybook_sql_catalog::CatalogItem;
 use daybook_types::{Lsn, Offset, PartitionId};
 
 use crate::parking::LOST_RECORDS;
-use crate::progress::Progress;
+use crate::progress::DeliveryProgress;
 use crate::records::Chunk;
 
 pub(crate) const HAS_LOST_RECORDS: &str = "records were removed before the sink had read them, so the target can lack \
@@ -41,7 +41,7 @@ impl Start {
 
 /// The LSN since which a sink with these `offsets` has held all records of the partitions that it has not begun. `None`
 /// if it reads its topic a second time, because it has released the records that it had delivered.
-pub(crate) fn held_since(created: Lsn, reloads: u64, progress: &Progress, offsets: &[i64]) -> Option<Lsn> {
+pub(crate) fn held_since(created: Lsn, reloads: u64, progress: &DeliveryProgress, offsets: &[i64]) -> Option<Lsn> {
     (!offsets.is_empty() || reloads == 0 && progress.rows_written == 0).then_some(created)
 }
 
@@ -68,7 +68,12 @@ pub(crate) fn loss_in(chunk: &Chunk, partition: PartitionId, from: Offset, known
 }
 
 /// Whether retention, a request or compaction has passed the position of a sink that is not reading now.
-pub(crate) fn is_passed(shard: &ShardClient, sink: &CatalogItem, stored: &StoredSink, progress: &Progress) -> bool {
+pub(crate) fn is_passed(
+    shard: &ShardClient,
+    sink: &CatalogItem,
+    stored: &StoredSink,
+    progress: &DeliveryProgress,
+) -> bool {
     if progress.unreported_deletions(stored) > 0 {
         return true;
     }
@@ -96,7 +101,7 @@ pub(crate) fn is_passed(shard: &ShardClient, sink: &CatalogItem, stored: &Stored
     has_passed && shard.sink(sink.name.clone()).progress == stored.progress
 }
 
-impl Progress {
+impl DeliveryProgress {
     /// How many undelivered offsets were deleted with their topic since the sink last parked an entry for that.
     pub fn unreported_deletions(&self, stored: &StoredSink) -> u64 {
         stored.deleted_offsets.saturating_sub(self.deleted_offsets.unwrap_or(0))

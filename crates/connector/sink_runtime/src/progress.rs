@@ -41,7 +41,7 @@ pub(crate) struct SinkLog {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Progress {
+pub(crate) struct DeliveryProgress {
     /// The last epoch that may have written.
     pub epoch: Epoch,
     pub generation: u64,
@@ -105,10 +105,10 @@ pub(crate) struct Report {
     pub failed_at: Option<TimestampMs>,
     #[serde(default, skip_serializing_if = "RecentErrors::is_empty")]
     pub recent_errors: RecentErrors,
-    /// Erasures read this field by its name. It is not in [`Progress`], which every commit writes to the log.
+    /// Erasures read this field by its name. It is not in [`DeliveryProgress`], which every commit writes to the log.
     #[serde(default)]
     pub written: WrittenLocations,
-    /// An earlier progress of all tables. It is here for the same reason, and [`Progress::tables`] overrides it.
+    /// An earlier progress of all tables. It is here for the same reason, and [`DeliveryProgress::tables`] overrides it.
     #[serde(default, skip_serializing_if = "ProgressOfTables::is_empty")]
     pub tables: ProgressOfTables,
     /// For upserts, the tables whose target has recently lost rows, by their ids.
@@ -213,7 +213,7 @@ impl SinkLog {
     }
 }
 
-impl Progress {
+impl DeliveryProgress {
     /// Records that the target may get rows of `lsn`.
     pub fn note_sent(&mut self, lsn: Lsn) {
         if lsn > self.sent {

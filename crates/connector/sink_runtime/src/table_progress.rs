@@ -14,7 +14,7 @@ use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::Fault;
-use crate::progress::{Basis, Progress, Report, SinkLog, from_json};
+use crate::progress::{Basis, DeliveryProgress, Report, SinkLog, from_json};
 
 /// The id of the input of a sink that has only one.
 pub(crate) const ONLY_TABLE: &str = "";
@@ -96,7 +96,7 @@ impl LoadState {
 
 impl StoredTables {
     pub fn read(stored: &StoredSink) -> Result<Self, Fault> {
-        let Progress { tables: mut recent, basis, committed, .. } = from_json(&stored.progress)?;
+        let DeliveryProgress { tables: mut recent, basis, committed, .. } = from_json(&stored.progress)?;
         let Report { tables: settled, .. } = from_json(&stored.report)?;
 
         // The changelog of a view stores only these values.

@@ -20,7 +20,7 @@ use daybook_view::{LSN_HEADER, SinkFeed, SinkPlan, ViewHandle, create_output_top
 use serde::{Deserialize, Serialize};
 
 use crate::fault::Fault;
-use crate::progress::{Progress, SinkLog, from_json, to_json};
+use crate::progress::{DeliveryProgress, SinkLog, from_json, to_json};
 use crate::records::{self, NewRecord, stable_end};
 use crate::view_changelog::end_offsets;
 
@@ -457,7 +457,7 @@ impl Contents for TopicTarget {
         // If a key has moved to another partition, readers order its records by time, and the new row must be the later.
         let time = if self.log.of_view.is_some() { TimestampMs(self.scan.began.0 - 1) } else { self.log.shard.now() };
         // A changelog loads one LSN, which it has stored before.
-        let headers = self.headers(from_json::<Progress>(&self.log.stored().progress)?.sent, 0);
+        let headers = self.headers(from_json::<DeliveryProgress>(&self.log.stored().progress)?.sent, 0);
 
         for mut key in ids.iter().cloned() {
             let partition =

@@ -43,7 +43,7 @@ struct Upserts {
     writer: TargetWriter,
     shard: ShardClient,
     /// In the order of the connection's tables.
-    tables: Vec<Table>,
+    tables: Vec<InputTable>,
     /// Their indexes, in the order in which they are written.
     order: Vec<usize>,
     /// The tables whose load has not ended.
@@ -62,7 +62,7 @@ struct Upserts {
     saved_cursors: BTreeMap<String, Vec<u8>>,
 }
 
-struct Table {
+struct InputTable {
     view: KeyedView,
     captured: CapturedTopics,
     progress: watch::Receiver<Lsn>,
@@ -146,7 +146,7 @@ impl Upserts {
                 view.read_every_step();
             }
 
-            tables.push(Table {
+            tables.push(InputTable {
                 captured: CapturedTopics::of(&view, connection.tables.len() > 1),
                 progress: view.view.lsn(),
                 view,

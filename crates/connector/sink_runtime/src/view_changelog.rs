@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::fault::Fault;
-use crate::progress::{Basis, Progress, Report, from_json, to_json};
+use crate::progress::{Basis, DeliveryProgress, Report, from_json, to_json};
 use crate::records;
 
 const HEADER_VERSION: u8 = 2;
@@ -56,7 +56,7 @@ impl ViewChangelog {
                 stored.epoch = epoch_min.max(stored.epoch + 1);
             }
             SinkChange::Advance { progress, .. } => {
-                let Progress { committed, sent, .. } = from_json(&progress)?;
+                let DeliveryProgress { committed, sent, .. } = from_json(&progress)?;
                 self.shared_with_view.lock().held_after = committed.map_or(sent, |committed| committed.lsn);
                 self.stored.lock().progress = progress;
             }
@@ -93,17 +93,17 @@ impl ViewChangelog {
 
         let mut stored = self.stored.lock();
         let progress = match found {
-            Some(TopicPosition { salted_input, lsn, .. }) => Progress {
+            Some(TopicPosition { salted_input, lsn, .. }) => DeliveryProgress {
                 basis: Some(Basis { input: salted_input ^ self.salt(partitions), columns: 0, reloads: 0 }),
                 committed: Some(SinkPosition { sink, lsn, ..SinkPosition::default() }),
                 sent: lsn,
-                ..Progress::default()
+                ..DeliveryProgress::default()
             },
             // A new changelog begins where it was defined, so that it has the changes from before its first connection.
             None if end_offsets(cut) == 0 && stored.progress.is_empty() => {
-                Progress { sent: self.altered, ..Progress::default() }
+                DeliveryProgress { sent: self.altered, ..DeliveryProgress::default() }
             }
-            None => Progress { sent: barrier, ..Progress::default() },
+            None => DeliveryProgress { sent: barrier, ..DeliveryProgress::default() },
         };
         stored.progress = to_json(&progress);
         Ok(())
@@ -111,7 +111,7 @@ impl ViewChangelog {
 
     /// The header for the last record of a commit, after which the `partitions` have this sum of `end_offsets`.
     pub fn position_header(&self, lsn: Lsn, partitions: i32, end_offsets: i64) -> Result<RecordHeader, Fault> {
-        let progress: Progress = from_json(&self.stored.lock().progress)?;
+        let progress: DeliveryProgress = from_json(&self.stored.lock().progress)?;
         let input = progress.basis.expect("a sink stores its basis before it writes").input;
 
         let position = daybook_types::codec::encode(HEADER_VERSION, |out| {

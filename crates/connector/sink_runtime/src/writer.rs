@@ -27,7 +27,7 @@ use uuid::Uuid;
 pub(crate) use self::check_target::{CHECK_OPTION, CheckSchedule};
 use crate::fault::{Fault, check_owner_rights};
 use crate::parking::{Parked, Parking, RowId};
-use crate::progress::{Progress, SinkLog, to_json};
+use crate::progress::{DeliveryProgress, SinkLog, to_json};
 use crate::runner::Environment;
 use crate::stopped_tables::Omitted;
 use crate::table_progress::{LoadState, StoredTables};
@@ -73,7 +73,7 @@ pub(crate) struct ClaimedTable {
 
 pub(crate) struct TargetWriter {
     pub connection: Connection,
-    pub progress: Progress,
+    pub progress: DeliveryProgress,
     /// For upserts, the progress of each table as of its last commit.
     pub tables: StoredTables,
     pub parking: Parking,
@@ -84,7 +84,7 @@ pub(crate) struct TargetWriter {
     /// For appends, the first offset of each partition that no earlier connection can have sent.
     first_unsent: Vec<i64>,
     /// What the log has.
-    saved: Progress,
+    saved: DeliveryProgress,
     version: WriteVersion,
     uncommitted: Option<Uncommitted>,
     requests: Requests,

@@ -27,13 +27,13 @@ type Call<'a, T> = BoxFuture<'a, Result<T, TargetError>>;
 /// One target for each table of a sink.
 #[derive(Default)]
 pub struct SeparateTargets {
-    tables: Vec<Table>,
+    tables: Vec<TableTarget>,
     next_idle_table: usize,
     notices: Vec<String>,
     end_transaction: Option<Box<dyn Fn() -> Call<'static, ()> + Send>>,
 }
 
-struct Table {
+struct TableTarget {
     name: Option<SinkTableName>,
     target: Box<dyn Target>,
 }
@@ -59,7 +59,7 @@ impl SeparateTargets {
     {
         let mut calls = Vec::new();
         for spec in specs {
-            calls.push(Table::connect(spec, &connect)?);
+            calls.push(TableTarget::connect(spec, &connect)?);
         }
 
         // The first table connects alone, because it creates what all tables share, such as the table of positions.
@@ -77,10 +77,10 @@ impl SeparateTargets {
 
     /// The group of a sink with one table.
     pub fn of_one(target: Box<dyn Target>) -> Box<dyn TargetGroup> {
-        Box::new(Self::of(vec![Table { name: None, target }]))
+        Box::new(Self::of(vec![TableTarget { name: None, target }]))
     }
 
-    fn of(tables: Vec<Table>) -> Self {
+    fn of(tables: Vec<TableTarget>) -> Self {
         Self { tables, ..Self::default() }
     }
 }
@@ -171,7 +171,7 @@ impl TargetGroup for SeparateTargets {
     }
 }
 
-impl Table {
+impl TableTarget {
     fn connect<F>(mut spec: TargetSpec, connect: impl Fn(TargetSpec) -> F) -> Result<Call<'static, Self>, TargetError>
     where
         F: Future<Output = Result<Box<dyn Target>, TargetError>> + Send + 'static,

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::manifest::{int_map, record};
 use super::partition::Partition;
 use super::schema;
-use super::table::Table;
+use super::table::IcebergTable;
 use crate::parquet_file::{self, ParquetWriter};
 use crate::{Result, unreadable};
 
@@ -50,7 +50,12 @@ impl FileId {
 }
 
 impl DataFile {
-    pub(super) fn store(writer: ParquetWriter, table: &Table, url: String, partition: SpecPartition) -> Result<Self> {
+    pub(super) fn store(
+        writer: ParquetWriter,
+        table: &IcebergTable,
+        url: String,
+        partition: SpecPartition,
+    ) -> Result<Self> {
         let (bytes, metadata) = writer.store(&table.storage, &url)?;
         let rows = metadata.file_metadata().num_rows() as u64;
         let metrics = metrics(&metadata, &table.schema);
@@ -64,7 +69,7 @@ impl DataFile {
     /// All rows, including deleted ones. Each batch follows the position of its first row.
     pub(super) fn read(
         &self,
-        table: &Table,
+        table: &IcebergTable,
         columns: &SchemaRef,
     ) -> Result<impl Iterator<Item = Result<(u64, RecordBatch)>>> {
         let ids: Vec<_> = columns.fields().iter().filter_map(|field| schema::id_of(field)).collect();

@@ -15,7 +15,7 @@ use super::data_file::{Content, DataFile, FileId};
 use super::manifest::{int_map, record};
 use super::schema::with_id;
 use super::snapshot::Change;
-use super::table::Table;
+use super::table::IcebergTable;
 use crate::Result;
 use crate::parquet_file::ParquetWriter;
 
@@ -53,7 +53,7 @@ impl Positions {
             .flat_map(|(word, bits)| (0..64).filter(move |bit| bits & (1 << bit) != 0).map(move |bit| word * 64 + bit))
     }
 
-    fn add_file(&mut self, table: &Table, deletes: &DataFile, data: &DataFile) -> Result<()> {
+    fn add_file(&mut self, table: &IcebergTable, deletes: &DataFile, data: &DataFile) -> Result<()> {
         for batch in deletes.read(table, &SCHEMA)? {
             let (_, rows) = batch?;
             let pairs =
@@ -65,7 +65,7 @@ impl Positions {
 }
 
 /// The rows of `data` that are deleted in the current snapshot.
-pub(super) fn committed(table: &Table, data: &DataFile) -> Result<Positions> {
+pub(super) fn committed(table: &IcebergTable, data: &DataFile) -> Result<Positions> {
     let mut positions = Positions::default();
     for file in table.files.own_deletes(data).chain(table.files.shared_deletes(data)) {
         positions.add_file(table, file, data)?;
@@ -74,7 +74,11 @@ pub(super) fn committed(table: &Table, data: &DataFile) -> Result<Positions> {
 }
 
 /// Adds `deletes` to `change`. Their data files are in the table or in `change`.
-pub(super) fn write_files(table: &mut Table, deletes: HashMap<FileId, Positions>, change: &mut Change) -> Result<()> {
+pub(super) fn write_files(
+    table: &mut IcebergTable,
+    deletes: HashMap<FileId, Positions>,
+    change: &mut Change,
+) -> Result<()> {
     let urls: Vec<_> = iter::repeat_with(|| table.new_data_url()).take(deletes.len()).collect();
     let table = &*table;
     let touched = table.files.data.values().map(Arc::as_ref).chain(&change.added);
@@ -96,7 +100,7 @@ pub(super) fn write_files(table: &mut Table, deletes: HashMap<FileId, Positions>
     Ok(())
 }
 
-fn write_file(table: &Table, data: &DataFile, new: &Positions, url: &str) -> Result<DataFile> {
+fn write_file(table: &IcebergTable, data: &DataFile, new: &Positions, url: &str) -> Result<DataFile> {
     let mut all = new.clone();
     table.files.own_deletes(data).try_for_each(|earlier| all.add_file(table, earlier, data))?;
 

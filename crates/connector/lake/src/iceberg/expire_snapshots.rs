@@ -11,7 +11,7 @@ use serde_json::json;
 use super::manifest::{self, Manifest};
 use super::metadata::{Metadata, Snapshot};
 use super::snapshot::now_ms;
-use super::table::Table;
+use super::table::IcebergTable;
 use crate::Result;
 
 /// A round reads all manifests of the table, so snapshots expire in groups.
@@ -21,7 +21,7 @@ const ROUND_SNAPSHOTS_MAX: usize = 128;
 const RETENTION_DEFAULT: Duration = Duration::from_secs(24 * 3600);
 
 /// `option` is the sink's `snapshot_retention`.
-pub(super) fn expire_snapshots(table: &mut Table, option: Option<Duration>) -> Result<()> {
+pub(super) fn expire_snapshots(table: &mut IcebergTable, option: Option<Duration>) -> Result<()> {
     if table.storage.is_maintained_by_service() {
         return Ok(());
     }
@@ -94,7 +94,7 @@ fn ends(metadata: &Metadata) -> impl Iterator<Item = &Snapshot> {
 }
 
 fn manifests<'a>(
-    table: &Table,
+    table: &IcebergTable,
     snapshots: impl IntoIterator<Item = &'a Snapshot>,
 ) -> Result<HashMap<String, Manifest>> {
     let mut manifests = HashMap::new();

@@ -5,12 +5,12 @@ use std::collections::HashSet;
 use super::data_file::DataFile;
 use super::deletes;
 use super::key_index::KeyIndex;
-use super::table::Table;
+use super::table::IcebergTable;
 use crate::parquet_file::ParquetWriter;
 use crate::{Result, columns};
 
 /// Copies the committed rows with the encoded keys `wanted` to new files, one for each file that has any.
-pub(super) fn copy(table: &mut Table, index: &KeyIndex, mut wanted: HashSet<Vec<u8>>) -> Result<Vec<DataFile>> {
+pub(super) fn copy(table: &mut IcebergTable, index: &KeyIndex, mut wanted: HashSet<Vec<u8>>) -> Result<Vec<DataFile>> {
     let mut copies = Vec::new();
     for data in Vec::from_iter(table.files.data.values().cloned()) {
         if wanted.is_empty() {
@@ -27,7 +27,7 @@ pub(super) fn copy(table: &mut Table, index: &KeyIndex, mut wanted: HashSet<Vec<
 
 /// Removes the keys that `data` has from `wanted`, and returns their rows, if there are any.
 fn take_rows(
-    table: &Table,
+    table: &IcebergTable,
     index: &KeyIndex,
     data: &DataFile,
     wanted: &mut HashSet<Vec<u8>>,

@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::data_file::{DataFile, FileId};
-use super::table::Table;
+use super::table::IcebergTable;
 use super::{deletes, schema};
 use crate::{Result, scratch_failed};
 
@@ -51,7 +51,7 @@ pub(super) struct KeyIndex {
 }
 
 impl KeyIndex {
-    pub(super) fn open(table: &Table) -> Result<Self> {
+    pub(super) fn open(table: &IcebergTable) -> Result<Self> {
         let spec = &table.spec;
         let fields = spec.key.iter().filter_map(|&at| table.schema.field_with_name(spec.schema.field(at).name()).ok());
         let columns = Arc::new(Schema::new(Vec::from_iter(fields.map(|field| field.clone().with_nullable(true)))));
@@ -87,7 +87,7 @@ impl KeyIndex {
     }
 
     /// Adapts the index to the current snapshot. The keys of the files `written` are already in it.
-    pub(super) fn follow(&mut self, table: &Table, written: &HashSet<FileId>) -> Result<()> {
+    pub(super) fn follow(&mut self, table: &IcebergTable, written: &HashSet<FileId>) -> Result<()> {
         let removed: Vec<_> = self.indexed.extract_if(|id| !table.files.data.contains_key(id)).collect();
         self.change(|batch| removed.iter().try_for_each(|id| batch.remove(&self.marks, &id.0.to_be_bytes())))?;
 
@@ -152,7 +152,7 @@ impl KeyIndex {
         })
     }
 
-    fn add_file(&self, table: &Table, data: &DataFile) -> Result<()> {
+    fn add_file(&self, table: &IcebergTable, data: &DataFile) -> Result<()> {
         let file = data.id();
         let deleted = deletes::committed(table, data)?;
         for rows in data.read(table, &self.columns)? {

@@ -9,7 +9,7 @@ use super::data_file::{DataFile, FileId};
 use super::deletes;
 use super::key_index::{KeyIndex, Location};
 use super::snapshot::Change;
-use super::table::Table;
+use super::table::IcebergTable;
 use crate::parquet_file::ParquetWriter;
 use crate::{Result, columns};
 
@@ -23,7 +23,7 @@ const DELETED_ROWS_MIN: u64 = 1000;
 const ROUND_BYTES_MAX: u64 = 256 << 20;
 const ROUND_FILES_MAX: usize = 2048;
 
-pub(super) fn merge_files(table: &mut Table, index: Option<&mut KeyIndex>) -> Result<()> {
+pub(super) fn merge_files(table: &mut IcebergTable, index: Option<&mut KeyIndex>) -> Result<()> {
     let own = table.files.data.values().filter(|file| table.metadata.owns(&file.url));
     let groups =
         plan(own.map(|file| (Arc::clone(file), table.files.own_deletes(file).map(|deletes| deletes.rows).sum())));
@@ -82,7 +82,12 @@ pub(super) fn plan(files: impl Iterator<Item = (Arc<DataFile>, u64)>) -> Vec<Vec
 }
 
 /// Returns `None` if all rows are deleted.
-fn rewrite(table: &Table, index: Option<&KeyIndex>, group: &[Arc<DataFile>], url: String) -> Result<Option<DataFile>> {
+fn rewrite(
+    table: &IcebergTable,
+    index: Option<&KeyIndex>,
+    group: &[Arc<DataFile>],
+    url: String,
+) -> Result<Option<DataFile>> {
     let mut writer = ParquetWriter::new(&table.schema, &table.spec.scratch_directory)?;
     let mut next = Location { file: FileId::of(&url), position: 0 };
 

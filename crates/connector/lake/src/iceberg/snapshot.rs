@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::data_file::{Content, DataFile, FileId};
 use super::manifest::{self, Entry, Group, Manifest, Status};
 use super::metadata::Snapshot;
-use super::table::Table;
+use super::table::IcebergTable;
 use crate::Result;
 
 /// Limits the memory and the work of removing one file.
@@ -28,13 +28,13 @@ pub(super) struct Change {
 }
 
 struct ManifestWriter<'a> {
-    table: &'a Table,
+    table: &'a IcebergTable,
     snapshot: &'a Snapshot,
     open: BTreeMap<Group, Vec<Entry>>,
     finished: Vec<Manifest>,
 }
 
-pub(super) fn write(table: &Table, mut change: Change) -> Result<Snapshot> {
+pub(super) fn write(table: &IcebergTable, mut change: Change) -> Result<Snapshot> {
     if change.keeps_rows {
         change.removed.extend(table.files.dangling_deletes().map(DataFile::id));
     }
@@ -124,7 +124,7 @@ impl ManifestWriter<'_> {
 }
 
 /// Some readers answer `count(*)` from the totals.
-fn summary(table: &Table, change: &Change) -> BTreeMap<String, String> {
+fn summary(table: &IcebergTable, change: &Change) -> BTreeMap<String, String> {
     let added = Vec::from_iter(&change.added);
     let (removed, mut total): (Vec<_>, Vec<_>) =
         table.files.all().partition(|file| change.removed.contains(&file.id()));

@@ -28,7 +28,7 @@ const STATE_PROPERTY: &str = "daybook.state";
 /// In the summary of each snapshot of a sink. Empty if there is no position.
 pub(super) const POSITION_PROPERTY: &str = "daybook.position";
 
-pub(super) struct Table {
+pub(super) struct IcebergTable {
     pub spec: TargetSpec,
     catalog: Catalog,
     pub metadata: Metadata,
@@ -62,7 +62,7 @@ pub(super) struct IcebergState {
     pub was_emptied: bool,
 }
 
-impl Table {
+impl IcebergTable {
     pub(super) fn open(spec: TargetSpec, requests: Requests) -> Result<Self> {
         let mut catalog = Catalog::connect(&spec, &requests)?;
         let loaded = create_and_alter_table::prepare(&mut catalog, &spec, &requests)?;

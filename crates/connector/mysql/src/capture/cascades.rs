@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{ComparisonReason, KnownDifference, SnapshotMode, TableName};
-use daybook_database::{Cells, IndexKey, Record, RowIndex, RowSearch, Table, Value};
+use daybook_database::{Cells, IndexKey, Record, RowIndex, RowSearch, TableEncoding, Value};
 use tracing::{info, warn};
 
 use super::Capture;
@@ -377,7 +377,7 @@ impl Firing {
 /// `after` is `None` for a deletion. InnoDB compares bytes here, so a key that only changes its case fires too.
 fn firings_of(
     plan: &Cascades,
-    parent: &Table,
+    parent: &TableEncoding,
     before: &[Value<'_>],
     after: Option<&[Value<'_>]>,
     depth: usize,
@@ -408,14 +408,14 @@ fn firings_of(
     plan.of_parent(&parent.name).iter().filter_map(fire).collect()
 }
 
-fn value_of<'a>(table: &Table, row: &[Value<'a>], name: &str) -> Option<&'a [u8]> {
+fn value_of<'a>(table: &TableEncoding, row: &[Value<'a>], name: &str) -> Option<&'a [u8]> {
     match row.get(table.columns.iter().position(|column| column.name == name)?)? {
         Value::Text(text) => Some(*text),
         _ => None,
     }
 }
 
-fn values_of<'a>(table: &Table, row: &'a Cells) -> Vec<Value<'a>> {
+fn values_of<'a>(table: &TableEncoding, row: &'a Cells) -> Vec<Value<'a>> {
     table.columns.iter().map(|column| row.get(&column.name).map_or(Value::Null, |text| Value::Text(text))).collect()
 }
 

@@ -5,7 +5,7 @@
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{NameChange, SnapshotMode, TableName, Treatment};
-use daybook_database::{Obstacles, Table};
+use daybook_database::{Obstacles, TableEncoding};
 use tokio::time::Instant;
 
 use super::Capture;
@@ -91,7 +91,7 @@ impl Capture {
     }
 
     /// For a table whose changes cannot be published as the binlog describes them.
-    pub(super) fn omit_withheld(&mut self, table: &Table) -> Result<(), CaptureError> {
+    pub(super) fn omit_withheld(&mut self, table: &TableEncoding) -> Result<(), CaptureError> {
         if self.catalog.tables.contains_key(&table.name) || is_outbox(&self.source, &table.name) {
             return Err(table.withheld_error());
         }

@@ -7,7 +7,7 @@ use daybook_lake::http_url;
 use reqwest::{RequestBuilder, StatusCode, Url};
 use serde::de::DeserializeOwned;
 
-use super::table::Table;
+use super::table::ClickHouseTable;
 
 /// These override the user's profile: an answer must mean that all columns of all rows are stored.
 const SETTINGS: [(&str, &str); 4] = [
@@ -54,7 +54,7 @@ impl Client {
     }
 
     /// Returns the server's message if a row violates a constraint.
-    pub(super) async fn insert(&self, table: &Table, rows: &[u8]) -> Result<Option<String>, TargetError> {
+    pub(super) async fn insert(&self, table: &ClickHouseTable, rows: &[u8]) -> Result<Option<String>, TargetError> {
         let request = self.request().query(&[("query", &table.insert)]).body([&table.header[..], rows].concat());
         match send(request).await? {
             (_, text) if text.starts_with(VIOLATED_CONSTRAINT) => Ok(Some(format!("{:.500}", text.trim()))),

@@ -30,7 +30,7 @@ const POSITIONS_CLAUSES: &str = "(target String, uuid String, sink String, versi
     ENGINE = ReplacingMergeTree(version) ORDER BY target";
 
 /// Names are quoted.
-pub(super) struct Table {
+pub(super) struct ClickHouseTable {
     pub name: String,
     pub key: Vec<String>,
     /// The names and types of those columns.
@@ -87,7 +87,7 @@ pub(super) fn names_in(spec: &TargetSpec) -> (&str, &str) {
     (spec.options.get("database").unwrap_or("default"), spec.options.get("table").unwrap_or(&spec.name))
 }
 
-impl Table {
+impl ClickHouseTable {
     pub(super) async fn prepare(client: &Client, spec: &TargetSpec) -> Result<Self, TargetError> {
         let (database, table) = names_in(spec);
         if table == POSITIONS {

@@ -7,7 +7,7 @@ use daybook_connector_api::sink::{SinkMode, TargetError, TargetSpec};
 use super::catalog::{Action, ForeignKey, Trigger};
 use super::connection::{BEGIN, Connection, ask_owner, field};
 use super::names::quoted;
-use super::table::Table;
+use super::table::PreparedTable;
 
 const NAMED_PROBLEMS_MAX: usize = 50;
 const GRANT: &str = "GRANT SET ON PARAMETER session_replication_role TO the sink's user";
@@ -58,7 +58,7 @@ impl Enforcement {
     }
 
     /// Fails if the target could change or delete rows by itself, so that a table would differ from its input.
-    pub fn check(self, tables: &[Table]) -> Result<(), TargetError> {
+    pub fn check(self, tables: &[PreparedTable]) -> Result<(), TargetError> {
         let mut problems = BTreeSet::new();
         let mut first_table = None;
         for table in tables.iter().filter(|table| table.spec.mode == SinkMode::Upsert) {
@@ -78,7 +78,7 @@ impl Enforcement {
         Err(TargetError::Invalid(lines.join("\n")).of_table(first_table))
     }
 
-    pub fn notices(self, tables: &[Table]) -> Vec<String> {
+    pub fn notices(self, tables: &[PreparedTable]) -> Vec<String> {
         let mut notices = Vec::new();
         if tables.iter().any(|table| table.definition.has_triggers) {
             notices.push(String::from(if self.is_replica {
@@ -102,7 +102,7 @@ impl Enforcement {
 }
 
 /// The foreign keys, rules and triggers that could change the rows of `table`, each with its remedy.
-fn problems_of(table: &Table) -> Result<Vec<String>, TargetError> {
+fn problems_of(table: &PreparedTable) -> Result<Vec<String>, TargetError> {
     let definition = &table.definition;
     let mut problems = Vec::new();
     for ForeignKey { name, child, .. } in definition.foreign_keys.iter().filter(|key| changes_rows(key, table)) {
@@ -130,7 +130,7 @@ fn problems_of(table: &Table) -> Result<Vec<String>, TargetError> {
     Ok(problems)
 }
 
-fn changes_rows(foreign_key: &ForeignKey, table: &Table) -> bool {
+fn changes_rows(foreign_key: &ForeignKey, table: &PreparedTable) -> bool {
     // The sink never updates a key, except for its spelling.
     let refers_to_key = foreign_key.parent_columns.is_subset(&table.key_names());
     let changes_on_update = match foreign_key.on_update {

@@ -9,7 +9,7 @@ use futures::SinkExt;
 
 use super::connection::{Connection, with_timeout};
 use super::names::list;
-use super::table::{Column, Method, Table};
+use super::table::{Column, Method, PreparedTable};
 
 /// The signature, no flags and no extension ("Binary Format" in PostgreSQL's reference of `COPY`).
 const HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
@@ -21,7 +21,7 @@ const MESSAGE_BYTES: usize = 64 << 10;
 const TYPES_WITHOUT_BINARY: [&str; 4] = ["\"char\"", "int2vector", "oidvector", "pg_node_tree"];
 
 /// The messages that contain the rows.
-pub(super) fn encode(table: &Table, batch: &SinkBatch) -> Option<Vec<Bytes>> {
+pub(super) fn encode(table: &PreparedTable, batch: &SinkBatch) -> Option<Vec<Bytes>> {
     let columns = Vec::from_iter(table.written_columns());
     let is_possible = table.definition.accepts_copy && columns.iter().all(|column| has_binary_form(column));
     if batch.rows.num_rows() < ROWS_MIN || !is_possible || !only_adds_rows(table, batch) {
@@ -60,7 +60,11 @@ pub(super) fn encode(table: &Table, batch: &SinkBatch) -> Option<Vec<Bytes>> {
 }
 
 /// Returns false, and has written nothing, if a row makes it fail.
-pub(super) async fn send(connection: &Connection, table: &Table, messages: Vec<Bytes>) -> Result<bool, TargetError> {
+pub(super) async fn send(
+    connection: &Connection,
+    table: &PreparedTable,
+    messages: Vec<Bytes>,
+) -> Result<bool, TargetError> {
     let columns = list(table.written_columns().map(|column| &column.quoted));
     let statement = format!("COPY {} ({columns}) FROM STDIN (FORMAT binary)", table.name);
     let copy = async {
@@ -79,7 +83,7 @@ pub(super) async fn send(connection: &Connection, table: &Table, messages: Vec<B
 }
 
 /// In a table with a key, the index must also notice a row that another client has inserted.
-fn only_adds_rows(table: &Table, batch: &SinkBatch) -> bool {
+fn only_adds_rows(table: &PreparedTable, batch: &SinkBatch) -> bool {
     let are_new = !batch.is_new.contains(&false) && !batch.deletes.contains(&true);
     match table.method {
         Method::Append => true,

@@ -17,7 +17,7 @@ use super::connection::{
     Attempt, Connection, STATEMENT_TIMEOUT, ask_owner, depends_on_other_rows, field, is_duplicate, message,
 };
 use super::rows::TextRows;
-use super::table::Table;
+use super::table::PreparedTable;
 use super::write::not_removed;
 
 /// Each pass can write rows that depend on those of the one before. The rows that then remain are refused.
@@ -46,7 +46,7 @@ struct Flush<'a> {
 }
 
 struct Failure<'a> {
-    table: &'a Table,
+    table: &'a PreparedTable,
     copies: usize,
     /// The beginning of its key.
     id: String,
@@ -66,7 +66,7 @@ impl Delayed {
     pub async fn add(
         &mut self,
         connection: &Connection,
-        table: &Table,
+        table: &PreparedTable,
         rows: &mut TextRows,
         batch: Option<&SinkBatch>,
     ) -> Result<(), TargetError> {
@@ -87,7 +87,11 @@ impl Delayed {
         rows.write(connection, &statements::add(table, ordinals.start), false).await
     }
 
-    pub async fn write(mut self, connection: &Connection, tables: &[Table]) -> Result<Vec<RefusedRows>, TargetError> {
+    pub async fn write(
+        mut self,
+        connection: &Connection,
+        tables: &[PreparedTable],
+    ) -> Result<Vec<RefusedRows>, TargetError> {
         let tables = Vec::from_iter(self.tables.iter().map(|number| &tables[*number]));
         if tables.is_empty() {
             return Ok(Vec::new());
@@ -106,7 +110,7 @@ impl Delayed {
 }
 
 impl<'a> Flush<'a> {
-    async fn run(&mut self, tables: &[&'a Table]) -> Result<(), TargetError> {
+    async fn run(&mut self, tables: &[&'a PreparedTable]) -> Result<(), TargetError> {
         let mut reduce = Vec::from_iter((self.all.end >= ANALYZED_ROWS_MIN).then(statements::analyze));
         reduce.extend(tables.iter().map(|table| statements::keep_last_changes(table)));
         self.attempt(&reduce.join(";")).await?.map_err(|error| TargetError::Invalid(message(&error)))?;
@@ -128,7 +132,7 @@ impl<'a> Flush<'a> {
     }
 
     /// Halves the rows of `table` until each part succeeds or has one row. Returns whether any row has left.
-    async fn write_parts(&mut self, table: &'a Table) -> Result<bool, TargetError> {
+    async fn write_parts(&mut self, table: &'a PreparedTable) -> Result<bool, TargetError> {
         let mut has_progress = false;
         let mut parts = vec![self.all.clone()];
         while let Some(part) = parts.pop() {
@@ -150,7 +154,7 @@ impl<'a> Flush<'a> {
     }
 
     /// Writes all rows of `tables` that have these ordinals, or none.
-    async fn write(&mut self, tables: &[&Table], ordinals: Range<i64>) -> Attempt<()> {
+    async fn write(&mut self, tables: &[&PreparedTable], ordinals: Range<i64>) -> Attempt<()> {
         if let Err(error) = self.attempt(&statements::write(tables, &ordinals, false)).await? {
             let may_exchange = is_duplicate(&error) && ordinals.end - ordinals.start > 1;
             if !may_exchange || self.attempt(&statements::write(tables, &ordinals, true)).await?.is_err() {
@@ -166,7 +170,7 @@ impl<'a> Flush<'a> {
 
     async fn note_failure(
         &mut self,
-        table: &'a Table,
+        table: &'a PreparedTable,
         ordinal: i64,
         reason: String,
         is_final: bool,

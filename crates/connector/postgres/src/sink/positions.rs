@@ -8,7 +8,7 @@ use futures::future::try_join_all;
 use super::catalog::SHAPE;
 use super::connection::{Connection, ask_owner, field};
 use super::names::{TableName, list, literal, quoted};
-use super::table::Table;
+use super::table::PreparedTable;
 
 const COLUMNS: &str = "table_name text PRIMARY KEY, sink text NOT NULL, epoch bigint NOT NULL, position text NOT NULL";
 
@@ -65,7 +65,11 @@ pub(super) fn rename(old: &TableName, new: &TableName) -> String {
 }
 
 /// Stores `epoch` for all tables, and returns their positions. It must run in a transaction.
-pub(super) async fn claim(connection: &Connection, tables: &[Table], epoch: Epoch) -> Result<Vec<String>, TargetError> {
+pub(super) async fn claim(
+    connection: &Connection,
+    tables: &[PreparedTable],
+    epoch: Epoch,
+) -> Result<Vec<String>, TargetError> {
     // A frozen writer would keep its locks. `xmax` is the transaction that has the lock of a row.
     for (positions, tables) in by_schema(tables) {
         let terminate = format!(
@@ -79,7 +83,7 @@ pub(super) async fn claim(connection: &Connection, tables: &[Table], epoch: Epoc
     try_join_all(tables.iter().map(|table| claim_table(connection, table, epoch))).await
 }
 
-async fn claim_table(connection: &Connection, table: &Table, epoch: Epoch) -> Result<String, TargetError> {
+async fn claim_table(connection: &Connection, table: &PreparedTable, epoch: Epoch) -> Result<String, TargetError> {
     let claim = format!(
         "INSERT INTO {} AS p (table_name, sink, epoch, position) VALUES ($1, $2, {}, '')
          ON CONFLICT (table_name) DO UPDATE SET sink = $2, epoch = greatest(p.epoch, excluded.epoch)
@@ -96,7 +100,7 @@ async fn claim_table(connection: &Connection, table: &Table, epoch: Epoch) -> Re
 /// by the numbers of the tables. `locking` ends the query.
 pub(super) async fn check(
     connection: &Connection,
-    tables: &[&Table],
+    tables: &[&PreparedTable],
     epoch: Epoch,
     texts: &[String],
     locking: &str,
@@ -133,7 +137,7 @@ pub(super) async fn check(
 }
 
 /// Groups tables by the table that has their positions.
-fn by_schema<'a>(tables: impl IntoIterator<Item = &'a Table>) -> BTreeMap<String, Vec<&'a Table>> {
+fn by_schema<'a>(tables: impl IntoIterator<Item = &'a PreparedTable>) -> BTreeMap<String, Vec<&'a PreparedTable>> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for table in tables {
         groups.entry(table.name.positions()).or_default().push(table);

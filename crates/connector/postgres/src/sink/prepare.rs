@@ -14,7 +14,7 @@ use super::constraints::Enforcement;
 use super::migrate::{Migration, rename_tables};
 use super::names::TableName;
 use super::rows::TextRows;
-use super::table::{Method, Table};
+use super::table::{Method, PreparedTable};
 use super::types::input_columns;
 use super::{positions, statements};
 
@@ -22,7 +22,7 @@ pub(super) async fn prepare(
     connection: &Connection,
     specs: &[TargetSpec],
     enforcement: Enforcement,
-) -> Result<Vec<Table>, TargetError> {
+) -> Result<Vec<PreparedTable>, TargetError> {
     let names = pipeline(specs, specs.iter().map(|spec| TableName::resolve(connection, spec)).collect()).await?;
     let inputs = input_columns(connection, specs).await?;
     let version = connection.one("SELECT current_setting('server_version_num')::int >= 150000", &[]).await?;
@@ -58,7 +58,7 @@ pub(super) async fn prepare(
     for (at, definition) in Definition::read_all(connection, &names, enforcement).await?.into_iter().enumerate() {
         let definition =
             definition.ok_or_else(|| TargetError::Unavailable(format!("{} was just dropped", names[at])))?;
-        let table = Table::new(at, &specs[at], &names[at], &inputs[at], definition, are_provisional[at]);
+        let table = PreparedTable::new(at, &specs[at], &names[at], &inputs[at], definition, are_provisional[at]);
         tables.push(table.map_err(of_table(&specs[at]))?);
     }
     enforcement.check(&tables)?;
@@ -100,7 +100,7 @@ async fn create_or_check_owner(migration: &Migration<'_>, exists: bool) -> Resul
 }
 
 /// A table includes the rows of its descendants, so their writes would duplicate or delete each other's rows.
-fn refuse_overlap(tables: &[Table]) -> Result<(), TargetError> {
+fn refuse_overlap(tables: &[PreparedTable]) -> Result<(), TargetError> {
     let names = BTreeMap::from_iter(tables.iter().map(|table| (table.definition.oid, &table.name)));
     for table in tables {
         if let Some(ancestor) = table.definition.ancestors.iter().find_map(|oid| names.get(oid)) {
@@ -113,7 +113,7 @@ fn refuse_overlap(tables: &[Table]) -> Result<(), TargetError> {
     Ok(())
 }
 
-fn find_parents(tables: &mut [Table]) {
+fn find_parents(tables: &mut [PreparedTable]) {
     let mut numbers = BTreeMap::new();
     for table in tables.iter() {
         numbers.extend(table.definition.tree.iter().map(|oid| (*oid, table.number)));
@@ -125,7 +125,7 @@ fn find_parents(tables: &mut [Table]) {
     }
 }
 
-async fn check_rights(connection: &Connection, table: &Table) -> Result<(), TargetError> {
+async fn check_rights(connection: &Connection, table: &PreparedTable) -> Result<(), TargetError> {
     let no_rows = TextRows::new(table);
     no_rows.explain(connection, &statements::write(table)).await?;
     if table.method != Method::Append {

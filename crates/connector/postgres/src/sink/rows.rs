@@ -10,7 +10,7 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Error, Row};
 
 use super::connection::{Connection, depends_on_other_rows, failure, field, message, with_timeout};
-use super::table::{Column, Table};
+use super::table::{Column, PreparedTable};
 
 /// Some rows of a batch, as the parameters of [`super::statements::parameters`].
 #[derive(Default)]
@@ -43,11 +43,11 @@ struct Outcome {
 }
 
 impl TextRows {
-    pub fn new(table: &Table) -> Self {
+    pub fn new(table: &PreparedTable) -> Self {
         Self { width: table.columns.len(), ..Self::default() }
     }
 
-    pub fn of(table: &Table, batch: &SinkBatch, rows: &[usize]) -> Result<Self, TargetError> {
+    pub fn of(table: &PreparedTable, batch: &SinkBatch, rows: &[usize]) -> Result<Self, TargetError> {
         let mut all = Self::of_columns(table, batch, rows, &Vec::from_iter(&table.columns))?;
         for row in &mut all.rows {
             row.copies = batch.counts.get(row.row).copied().filter(|_| table.spec.is_multiset).unwrap_or(1);
@@ -56,12 +56,12 @@ impl TextRows {
     }
 
     /// Converts the key columns of the selected rows to text. The other columns are NULL.
-    pub fn of_keys(table: &Table, batch: &SinkBatch, rows: &[usize]) -> Result<Self, TargetError> {
+    pub fn of_keys(table: &PreparedTable, batch: &SinkBatch, rows: &[usize]) -> Result<Self, TargetError> {
         Self::of_columns(table, batch, rows, &Vec::from_iter(table.key()))
     }
 
     /// The keys that a scan has returned.
-    pub fn of_ids(table: &Table, ids: &[Bytes]) -> Result<Self, TargetError> {
+    pub fn of_ids(table: &PreparedTable, ids: &[Bytes]) -> Result<Self, TargetError> {
         let mut all = Self::new(table);
         for (row, id) in ids.iter().enumerate() {
             let texts: Vec<Option<String>> = serde_json::from_slice(id).map_err(TargetError::invalid)?;
@@ -170,7 +170,12 @@ impl TextRows {
         connection.client.query_typed(statement, &parameters).await
     }
 
-    fn of_columns(table: &Table, batch: &SinkBatch, rows: &[usize], columns: &[&Column]) -> Result<Self, TargetError> {
+    fn of_columns(
+        table: &PreparedTable,
+        batch: &SinkBatch,
+        rows: &[usize],
+        columns: &[&Column],
+    ) -> Result<Self, TargetError> {
         let mut all = Self::new(table);
         if rows.is_empty() {
             return Ok(all);

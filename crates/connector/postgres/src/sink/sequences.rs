@@ -9,13 +9,13 @@ use daybook_connector_api::sink::{TableCounters, TargetError};
 
 use super::connection::{Connection, ask_owner, field};
 use super::names::quoted;
-use super::table::Table;
+use super::table::PreparedTable;
 use crate::column_sequences::sequences_of;
 
 /// Returns a notice for each sequence that the user must advance, and one for all others.
 pub(super) async fn advance(
     connection: &Connection,
-    tables: &[Table],
+    tables: &[PreparedTable],
     counters: &TableCounters,
 ) -> Result<Vec<String>, TargetError> {
     let mut notices = Vec::new();

@@ -16,7 +16,7 @@ use super::delayed::Delayed;
 use super::names::list;
 use super::positions;
 use super::prepare::prepare;
-use super::table::Table;
+use super::table::PreparedTable;
 use super::write::{Encoded, LockedTableWriter};
 
 /// An idle sink checks this many tables at a time, in rotation.
@@ -25,7 +25,7 @@ const IDLE_TABLES_MAX: usize = 64;
 pub(super) struct Session {
     pub connection: Connection,
     pub enforcement: Enforcement,
-    pub tables: Arc<[Table]>,
+    pub tables: Arc<[PreparedTable]>,
     pub delayed: Delayed,
     transaction: Transaction,
     next_idle_table: usize,
@@ -161,7 +161,7 @@ impl Session {
         Ok(())
     }
 
-    async fn check(&self, tables: &[Table]) -> Result<(), TargetError> {
+    async fn check(&self, tables: &[PreparedTable]) -> Result<(), TargetError> {
         let Transaction { epoch, positions, .. } = &self.transaction;
         positions::check(&self.connection, &Vec::from_iter(tables), *epoch, positions, "").await
     }
@@ -169,7 +169,7 @@ impl Session {
 
 impl Transaction {
     /// Begins if necessary. After the lock, the definitions of the tables cannot change until the commit.
-    async fn lock(&mut self, connection: &Connection, mut tables: Vec<&Table>) -> Result<(), TargetError> {
+    async fn lock(&mut self, connection: &Connection, mut tables: Vec<&PreparedTable>) -> Result<(), TargetError> {
         tables.retain(|table| self.locked_tables.insert(table.number));
         if tables.is_empty() {
             return Ok(());

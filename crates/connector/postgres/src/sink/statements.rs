@@ -4,7 +4,7 @@
 //! row, and the number of its `copies`, which is 0 for a delete.
 
 use super::names::{joined, list, literal, quoted};
-use super::table::{Column, Method, Table};
+use super::table::{Column, Method, PreparedTable};
 
 /// Combines changes of any tables into one statement. PostgreSQL checks foreign keys and deferrable constraints at its end.
 #[derive(Default)]
@@ -15,23 +15,23 @@ pub(super) struct Combined {
 }
 
 /// The rows `u` from the parameters that [`super::rows::TextRows`] sends.
-pub(super) fn parameters(table: &Table) -> String {
+pub(super) fn parameters(table: &PreparedTable) -> String {
     let arrays = list((1..=table.columns.len() + 2).map(|number| format!("unnest(${number})")));
     let names = list(table.columns.iter().map(|column| format!("c{}", column.at)));
     format!("ROWS FROM ({arrays}) u({names}, ordinal, copies)")
 }
 
-pub(super) fn insert(table: &Table) -> String {
+pub(super) fn insert(table: &PreparedTable) -> String {
     insert_where(table, &parameters(table), "true")
 }
 
-pub(super) fn write(table: &Table) -> String {
+pub(super) fn write(table: &PreparedTable) -> String {
     let mut statement = Combined::default();
     statement.write(table, &parameters(table));
     statement.finish()
 }
 
-pub(super) fn delete(table: &Table) -> String {
+pub(super) fn delete(table: &PreparedTable) -> String {
     let mut statement = Combined::default();
     statement.delete(table, &parameters(table));
     statement.finish()
@@ -41,7 +41,7 @@ impl Combined {
     /// Adds the steps that delete `rows` from the table. When a key changes from 1.0 to 1.00, the new row can be
     /// written before the old key is deleted. So a row is deleted only by its own spelling. That does not apply to 0
     /// and -0, which are one key for the runtime.
-    pub fn delete(&mut self, table: &Table, rows: &str) {
+    pub fn delete(&mut self, table: &PreparedTable, rows: &str) {
         let is_float = |column: &Column| ["real", "double precision"].contains(&column.own_type.name.as_str());
         let spelled = Vec::from_iter(table.key().filter(|column| !column.has_one_spelling() && !is_float(column)));
         if spelled.is_empty() || table.spec.is_multiset {
@@ -52,7 +52,7 @@ impl Combined {
     }
 
     /// Runs after the preceding deletes.
-    pub fn write(&mut self, table: &Table, rows: &str) {
+    pub fn write(&mut self, table: &PreparedTable, rows: &str) {
         // An update of a key that cannot differ would only take a stronger lock.
         let is_fixed = |column: &Column| table.spec.key.contains(&column.at) && column.has_one_spelling();
         let changing = table.written_columns().filter(|column| !is_fixed(column));
@@ -89,7 +89,7 @@ impl Combined {
 
     /// Like [`Self::write`], but deletes all old rows first, so that the rows can exchange unique values. The inserts still
     /// see the old rows, and take from them the columns that the input lacks.
-    pub fn replace(&mut self, table: &Table, rows: &str) {
+    pub fn replace(&mut self, table: &PreparedTable, rows: &str) {
         self.delete_where(table, rows, "true");
         let ready = self.after_deletes();
 
@@ -111,14 +111,14 @@ impl Combined {
         if self.steps.is_empty() { last } else { format!("WITH {} {last}", list(earlier)) }
     }
 
-    fn delete_where(&mut self, table: &Table, rows: &str, condition: &str) {
+    fn delete_where(&mut self, table: &PreparedTable, rows: &str, condition: &str) {
         for found in matches(table, rows) {
             self.deletes.push(self.steps.len());
             self.steps.push(format!("DELETE FROM {} t USING {rows} WHERE {found} AND {condition}", table.name));
         }
     }
 
-    fn insert_missing(&mut self, table: &Table, rows: &str, ready: &str) {
+    fn insert_missing(&mut self, table: &PreparedTable, rows: &str, ready: &str) {
         let is_missing = |found| format!("NOT EXISTS (SELECT FROM {} t WHERE {found})", table.name);
         let missing = all(matches(table, rows).into_iter().map(is_missing));
         self.steps.push(insert_where(table, rows, &format!("{ready} AND {missing}")));
@@ -131,16 +131,16 @@ impl Combined {
 }
 
 /// Returns the `reason` for each row that the table's types would round or truncate. `None` if they cannot.
-pub(super) fn changed_rows(table: &Table) -> Option<String> {
+pub(super) fn changed_rows(table: &PreparedTable) -> Option<String> {
     changed(table, table.columns.iter())
 }
 
-pub(super) fn changed_keys(table: &Table) -> Option<String> {
+pub(super) fn changed_keys(table: &PreparedTable) -> Option<String> {
     changed(table, table.key())
 }
 
 /// Returns the `id` and `digest` of each key of the table.
-pub(super) fn scan(table: &Table) -> String {
+pub(super) fn scan(table: &PreparedTable) -> String {
     let id = id(table, stored);
     let row = row_text(table.written_columns().map(stored));
     if table.method == Method::OnConflict {
@@ -150,13 +150,13 @@ pub(super) fn scan(table: &Table) -> String {
 }
 
 /// Returns the same for the given rows.
-pub(super) fn expected(table: &Table) -> String {
+pub(super) fn expected(table: &PreparedTable) -> String {
     let row = row_text(table.written_columns().map(cast));
     format!("SELECT ordinal, {}, {} FROM {}", id(table, cast), digest(&row, "copies"), parameters(table))
 }
 
 /// Returns the `id` that the table has for each given key.
-pub(super) fn ids(table: &Table) -> String {
+pub(super) fn ids(table: &PreparedTable) -> String {
     let rows = parameters(table);
     if table.spec.is_multiset {
         return format!("SELECT ordinal, {} FROM {rows}", id(table, cast));
@@ -170,7 +170,7 @@ pub(super) fn ids(table: &Table) -> String {
 ///
 /// The rows of a multiset are compared as texts, because a type such as json has no equality. Some columns are also compared
 /// directly, so that an index can be used.
-pub(super) fn matches(table: &Table, rows: &str) -> Vec<String> {
+pub(super) fn matches(table: &PreparedTable, rows: &str) -> Vec<String> {
     let is_multiset = table.spec.is_multiset;
     let compared = Vec::from_iter(table.key().filter(|column| !is_multiset || column.has_one_spelling()));
     let text = is_multiset.then(|| same_text(&Vec::from_iter(table.key())));
@@ -197,7 +197,7 @@ pub(super) fn same_text(columns: &[&Column]) -> String {
 }
 
 /// The key as a JSON array of texts.
-pub(super) fn id(table: &Table, value: fn(&Column) -> String) -> String {
+pub(super) fn id(table: &PreparedTable, value: fn(&Column) -> String) -> String {
     let texts = table.key().map(|column| format!("{}::text COLLATE \"C\"", value(column)));
     format!("to_json(ARRAY[{}]::text[])::text AS id", list(texts))
 }
@@ -211,7 +211,7 @@ fn stored(column: &Column) -> String {
     format!("t.{}", column.quoted)
 }
 
-fn insert_where(table: &Table, rows: &str, condition: &str) -> String {
+fn insert_where(table: &PreparedTable, rows: &str, condition: &str) -> String {
     let columns = list(table.written_columns().map(|column| &column.quoted));
     let values = list(table.written_columns().map(cast));
     let copies = if table.spec.is_multiset { ", generate_series(1, u.copies)" } else { "" };
@@ -222,7 +222,7 @@ fn insert_where(table: &Table, rows: &str, condition: &str) -> String {
 }
 
 /// A value is unchanged if it is equal after a conversion to the table's type and back.
-fn changed<'a>(table: &Table, columns: impl Iterator<Item = &'a Column>) -> Option<String> {
+fn changed<'a>(table: &PreparedTable, columns: impl Iterator<Item = &'a Column>) -> Option<String> {
     let cases = String::from_iter(columns.filter(|column| column.is_converted()).map(|column| {
         // The type json has no equality.
         let compared = match column.own_type.name.as_str() {

@@ -11,7 +11,7 @@ use super::types::{ColumnType, InputColumn};
 /// Equal values of these types are identical, unlike 1.0 and 1.00.
 const CANONICAL_TYPES: [&str; 7] = ["smallint", "integer", "bigint", "text", "character varying", "uuid", "date"];
 
-pub(super) struct Table {
+pub(super) struct PreparedTable {
     /// Its index among the tables of the sink.
     pub number: usize,
     pub spec: TargetSpec,
@@ -48,7 +48,7 @@ pub(super) enum Method {
     DeleteAndInsert,
 }
 
-impl Table {
+impl PreparedTable {
     pub fn new(
         number: usize,
         spec: &TargetSpec,

@@ -6,7 +6,7 @@ use daybook_connector_api::sink::{RefusedRow, SinkBatch, TargetError};
 use super::connection::Connection;
 use super::delayed::Delayed;
 use super::rows::TextRows;
-use super::table::{Method, Table};
+use super::table::{Method, PreparedTable};
 use super::{copy, statements};
 
 /// A larger batch is divided, because its encoded copies are in memory too.
@@ -30,7 +30,7 @@ pub(super) struct Changes {
 /// The table is locked in an open transaction.
 pub(super) struct LockedTableWriter<'a> {
     pub connection: &'a Connection,
-    pub table: &'a Table,
+    pub table: &'a PreparedTable,
     pub delayed: &'a mut Delayed,
 }
 
@@ -41,7 +41,7 @@ pub(super) fn rows_per_statement(batch: &SinkBatch) -> usize {
 }
 
 impl Encoded {
-    pub fn new(table: &Table, batch: &SinkBatch) -> Result<Self, TargetError> {
+    pub fn new(table: &PreparedTable, batch: &SinkBatch) -> Result<Self, TargetError> {
         match copy::encode(table, batch) {
             Some(data) => Ok(Self::Copy(data)),
             None => Ok(Self::Text(Box::new(Changes::new(table, batch)?))),
@@ -50,7 +50,7 @@ impl Encoded {
 }
 
 impl Changes {
-    fn new(table: &Table, batch: &SinkBatch) -> Result<Self, TargetError> {
+    fn new(table: &PreparedTable, batch: &SinkBatch) -> Result<Self, TargetError> {
         let (deleted, kept): (Vec<_>, Vec<_>) = (0..batch.rows.num_rows()).partition(|row| batch.deletes[*row]);
         let (added, written): (Vec<_>, Vec<_>) =
             kept.into_iter().partition(|row| table.spec.is_multiset && batch.is_new[*row]);
@@ -114,7 +114,7 @@ impl LockedTableWriter<'_> {
     async fn apply(
         &mut self,
         rows: &mut TextRows,
-        statement: fn(&Table) -> String,
+        statement: fn(&PreparedTable) -> String,
         batch: Option<&SinkBatch>,
     ) -> Result<(), TargetError> {
         if !rows.is_empty() && !self.delays_all() {
@@ -133,7 +133,7 @@ impl LockedTableWriter<'_> {
     }
 }
 
-pub(super) fn not_removed(table: &Table, id: &str, reason: &str) -> TargetError {
+pub(super) fn not_removed(table: &PreparedTable, id: &str, reason: &str) -> TargetError {
     let name = &table.name;
     TargetError::Invalid(format!("the row {id:.200} of {name} is not in the input, but cannot be deleted: {reason}"))
 }

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_connector_statements::source::{ComparisonReason, DatabaseSource, SnapshotMode, TableName};
 use daybook_database::{
-    ComparisonInputs, CopyPosition, Destination, Envelope, Mark, Operation, OutboxEvent, Record, Step, StoppedTables,
-    Table, TableEvent, Value, outbox_event, outbox_message, tombstone,
+    CaptureStep, ComparisonInputs, CopyPosition, Destination, Envelope, Mark, Operation, OutboxEvent, Record,
+    StoppedTables, TableEncoding, TableEvent, Value, outbox_event, outbox_message, tombstone,
 };
 use pg_walstream::{LogicalReplicationMessage, TupleData};
 use tracing::error;
@@ -33,7 +33,7 @@ use crate::source::connection::Connection;
 use crate::source::copy_query::{MustSee, fence};
 use crate::source::copy_with_changes::{ChangeDecision, Copying, Seen};
 use crate::source::dialect::{ChangePosition, TransactionPosition, lsn_text};
-use crate::source::progress::{Progress, TableProgress};
+use crate::source::progress::{PostgresProgress, TableProgress};
 use crate::source::replication_stream::Message;
 use crate::source::value_to_json::Types;
 
@@ -48,7 +48,7 @@ pub(crate) struct Assembly {
     pub envelope: Envelope,
     pub connection: Connection,
     pub types: Types,
-    pub progress: Progress,
+    pub progress: PostgresProgress,
     /// The captured tables, as last read from the catalog.
     pub tables: BTreeMap<u32, CatalogTable>,
     /// Whether the change stream has described a table differently since then.
@@ -58,7 +58,7 @@ pub(crate) struct Assembly {
     /// The tables whose files may have changed before the changes that are not emitted yet.
     unchecked: BTreeSet<u32>,
     pub comparison_inputs: ComparisonInputs,
-    /// See [`Step::is_awaited`].
+    /// See [`CaptureStep::is_awaited`].
     is_awaited: bool,
     pub stopped: StoppedTables,
     withholding: Withholding,
@@ -68,7 +68,7 @@ pub(crate) struct Assembly {
     pub refusals: Vec<(String, CaptureError)>,
     pub refusals_handled: u64,
     /// Tables as the change stream described them; `None` if the table is not captured.
-    described: HashMap<u32, Option<Arc<Table>>>,
+    described: HashMap<u32, Option<Arc<TableEncoding>>>,
     children: children::Children,
     migrations: migrations::Migrations,
     generated: GeneratedValues,
@@ -107,7 +107,12 @@ struct Transaction {
 }
 
 impl Assembly {
-    pub fn new(source: Arc<DatabaseSource>, envelope: Envelope, connection: Connection, progress: Progress) -> Self {
+    pub fn new(
+        source: Arc<DatabaseSource>,
+        envelope: Envelope,
+        connection: Connection,
+        progress: PostgresProgress,
+    ) -> Self {
         Self {
             source,
             envelope,
@@ -153,7 +158,7 @@ impl Assembly {
     }
 
     /// The whole transactions that are waiting, as a step. Check [`Self::is_catalog_current`] first.
-    pub fn flush(&mut self) -> Result<Option<Step>, CaptureError> {
+    pub fn flush(&mut self) -> Result<Option<CaptureStep>, CaptureError> {
         let ends_open_steps = self.is_partly_out && self.is_between();
         if self.whole.is_empty() && !ends_open_steps {
             return Ok(None);
@@ -166,16 +171,16 @@ impl Assembly {
     }
 
     /// A step that contains only progress, if there was any since the last step.
-    pub fn beat(&mut self) -> Option<Step> {
+    pub fn beat(&mut self) -> Option<CaptureStep> {
         (self.has_moved && self.whole.is_empty() && self.is_between()).then(|| self.step(Gathered::default(), false))
     }
 
     /// A step of records that were copied, or of a part of them.
-    pub fn copied(&mut self, records: Vec<Record>, events: Vec<OutboxEvent>, is_open: bool) -> Step {
-        Step { may_repeat: true, ..self.step(Gathered { records, events, ..Gathered::default() }, is_open) }
+    pub fn copied(&mut self, records: Vec<Record>, events: Vec<OutboxEvent>, is_open: bool) -> CaptureStep {
+        CaptureStep { may_repeat: true, ..self.step(Gathered { records, events, ..Gathered::default() }, is_open) }
     }
 
-    fn step(&mut self, gathered: Gathered, is_open: bool) -> Step {
+    fn step(&mut self, gathered: Gathered, is_open: bool) -> CaptureStep {
         let may_repeat = self.progress.history.repeats_before.is_some_and(|end| self.last.lsn < end);
         self.last = Mark { number: self.last.number + 1, lsn: if is_open { self.last.lsn } else { self.progress.lsn } };
         let Gathered { records, events, unfinished, .. } = gathered;
@@ -183,7 +188,7 @@ impl Assembly {
         if !is_open {
             self.has_moved = false;
         }
-        Step {
+        CaptureStep {
             records,
             events,
             may_repeat,
@@ -225,7 +230,7 @@ impl Assembly {
     }
 
     /// Processes a message. Returns a step when enough data has accumulated.
-    pub fn take(&mut self, message: Message) -> Result<Option<Step>, CaptureError> {
+    pub fn take(&mut self, message: Message) -> Result<Option<CaptureStep>, CaptureError> {
         use LogicalReplicationMessage as M;
         let (lsn, mut change) = match message {
             Message::Alive { lsn } => {
@@ -293,7 +298,7 @@ impl Assembly {
         Ok(Some(self.step(part, true)))
     }
 
-    fn commit(&mut self, end_lsn: u64) -> Result<Option<Step>, CaptureError> {
+    fn commit(&mut self, end_lsn: u64) -> Result<Option<CaptureStep>, CaptureError> {
         if let Some(transaction) = self.open.take() {
             for (oid, fingerprint) in transaction.fingerprints {
                 self.progress.tables.entry(oid).or_default().described = fingerprint;
@@ -423,7 +428,7 @@ impl Assembly {
         self.gone(&table, &old_values(&table, old, is_whole), lsn)
     }
 
-    fn gone(&mut self, table: &Arc<Table>, row: &[Value<'_>], lsn: u64) -> Result<(), CaptureError> {
+    fn gone(&mut self, table: &Arc<TableEncoding>, row: &[Value<'_>], lsn: u64) -> Result<(), CaptureError> {
         let before = self.part.records.len();
         self.change(table, Operation::Delete, Some(row), None, lsn)?;
         let emitted = self.part.records.get(before).filter(|record| self.source.tombstones && record.key.is_some());
@@ -485,7 +490,7 @@ impl Assembly {
 
     fn change(
         &mut self,
-        table: &Arc<Table>,
+        table: &Arc<TableEncoding>,
         operation: Operation,
         before: Option<&[Value<'_>]>,
         after: Option<&[Value<'_>]>,
@@ -520,7 +525,7 @@ impl Assembly {
     }
 
     /// Whether a change must be emitted here because the copy of its table does not include it.
-    fn is_ours(&mut self, table: &Table, row: &[Value<'_>]) -> Result<bool, CaptureError> {
+    fn is_ours(&mut self, table: &TableEncoding, row: &[Value<'_>]) -> Result<bool, CaptureError> {
         let (Some(open), Some(progress)) = (&self.open, self.progress.tables.get(&table.oid)) else { return Ok(true) };
         let xid = open.xid;
         let Some(copying) = progress.phase.copy() else { return Ok(!progress.phase.is_stopped()) };
@@ -552,7 +557,7 @@ impl Assembly {
 }
 
 impl Assembly {
-    fn table(&self, oid: u32) -> Option<Arc<Table>> {
+    fn table(&self, oid: u32) -> Option<Arc<TableEncoding>> {
         self.described.get(&oid)?.clone().filter(|table| !table.is_withheld && !self.is_stopped(oid))
     }
 

@@ -12,7 +12,7 @@ use daybook_connector_api::source::SourceContext;
 use daybook_connector_statements::source::{
     ComparisonReason, CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceStatus, quote_identifier,
 };
-use daybook_database::{Changes, ComparisonInputs, Envelope, Keeper, Mark, Phase, Step};
+use daybook_database::{CaptureStep, Changes, ComparisonInputs, Envelope, Keeper, Mark, Phase};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
@@ -25,7 +25,7 @@ use crate::source::connection::{Connection, Purpose};
 use crate::source::copy_workers::Copier;
 use crate::source::dialect::DIALECT;
 use crate::source::error::from_server;
-use crate::source::progress::{Progress, TableProgress};
+use crate::source::progress::{PostgresProgress, TableProgress};
 use crate::source::replication_stream::{Confirmation, Feed};
 use crate::source::transaction_visibility::Snapshot;
 use crate::source::{
@@ -56,7 +56,7 @@ pub struct Capture {
     confirmation: Confirmation,
     /// The first step must be stored before the slot is created.
     is_new: bool,
-    ready: VecDeque<Step>,
+    ready: VecDeque<CaptureStep>,
     turn_ends: Instant,
     /// Complete transactions are held until this time, to be combined with later ones.
     gathers_until: Instant,
@@ -78,7 +78,7 @@ impl Capture {
         status: watch::Sender<SourceStatus>,
         context: Option<SourceContext>,
     ) -> Result<Self, CaptureError> {
-        let mut progress = Progress::read(progress)?;
+        let mut progress = PostgresProgress::read(progress)?;
         let is_new = progress.system.is_empty();
         let (source, mut queries, mut replication) = failover_check::connect(source, &progress)?;
         failover_check::resume(&source, &mut progress, &mut queries, &mut replication)?;
@@ -142,7 +142,7 @@ impl Changes for Capture {
         self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON);
     }
 
-    async fn next(&mut self) -> Result<Step, CaptureError> {
+    async fn next(&mut self) -> Result<CaptureStep, CaptureError> {
         loop {
             if let Some(step) = self.ready.pop_front() {
                 return Ok(step);
@@ -239,7 +239,7 @@ impl Capture {
     }
 
     /// Queues steps of copied rows. Returns `false` if there are none.
-    fn copied(&mut self, steps: Vec<Step>) -> bool {
+    fn copied(&mut self, steps: Vec<CaptureStep>) -> bool {
         let has_copied = !steps.is_empty();
         if let Some(last) = steps.last() {
             self.last_copied = last.mark.number;
@@ -282,7 +282,7 @@ impl Capture {
         let is_copied = |table: &&CatalogTable| source.takes(&table.name) && !self.assembly.is_stopped(table.oid);
         let keyed = tables.values().filter(is_copied).filter(|table| !table.key().is_empty());
         let first_topics = keyed.map(|table| source.topic_of(&table.name)).collect();
-        self.ready.push_back(Step { first_topics, ..made });
+        self.ready.push_back(CaptureStep { first_topics, ..made });
         let replication = Connection::open(&self.source, Purpose::Replication)?;
         self.stream(replication)
     }

@@ -1,7 +1,7 @@
 //! Reads a table's rows: the next ones after a key, or all of a table without one.
 
 use daybook_connector_statements::source::quote_identifier;
-use daybook_database::{Table, Value};
+use daybook_database::{TableEncoding, Value};
 use pg_walstream::{PgResult, parse_lsn};
 
 use crate::source::CaptureError;
@@ -203,7 +203,7 @@ pub(crate) fn becomes_visible(connection: &mut Connection, xid: u32) -> Result<b
 pub(crate) fn omitted_values(
     connection: &mut Connection,
     present: &CatalogTable,
-    table: &Table,
+    table: &TableEncoding,
     new: &[Value<'_>],
 ) -> Result<Option<Vec<Option<String>>>, CaptureError> {
     let mut absent = Vec::new();

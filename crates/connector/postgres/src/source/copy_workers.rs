@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_connector_statements::source::DatabaseSource;
-use daybook_database::{Destination, Operation, Record, Step, Value, outbox_event};
+use daybook_database::{CaptureStep, Destination, Operation, Record, Value, outbox_event};
 use tokio::time::Instant;
 
 use crate::source::CaptureError;
@@ -69,7 +69,7 @@ impl Copier {
     }
 
     /// Reads the next rows of as many tables as there are workers.
-    pub async fn turn(&mut self, assembly: &mut Assembly) -> Result<Vec<Step>, CaptureError> {
+    pub async fn turn(&mut self, assembly: &mut Assembly) -> Result<Vec<CaptureStep>, CaptureError> {
         if let Some((oid, whole)) = self.whole.take() {
             return self.resume(assembly, oid, whole).await;
         }
@@ -164,7 +164,7 @@ impl Copier {
         assembly: &mut Assembly,
         oid: u32,
         whole: WholeTable,
-    ) -> Result<Vec<Step>, CaptureError> {
+    ) -> Result<Vec<CaptureStep>, CaptureError> {
         let fetched = blocking(move || {
             let mut whole = whole;
             let rows = whole.fetch()?;
@@ -194,7 +194,7 @@ impl Copier {
         of_catalog: &CatalogTable,
         rows: &Rows,
         is_whole: bool,
-    ) -> Result<Vec<Step>, CaptureError> {
+    ) -> Result<Vec<CaptureStep>, CaptureError> {
         let types = of_catalog.columns.iter().map(|column| column.type_oid);
         assembly.types.learn(&mut assembly.connection, types)?;
         let table = crate::source::table::of_catalog(&assembly.source, &assembly.types, &assembly.progress, of_catalog);

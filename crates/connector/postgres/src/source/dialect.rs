@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use daybook_database::{ChangeOrigin, Dialect, Table, json_string, put_number};
+use daybook_database::{ChangeOrigin, Dialect, TableEncoding, json_string, put_number};
 
 use crate::source::value_to_json::{decoded_hex, write_value};
 
@@ -60,7 +60,7 @@ impl ChangeOrigin for ChangePosition {
         Some((fmt::from_fn(move |f| write!(f, "{xid}:{}", self.commit_lsn)), order, table_order))
     }
 
-    fn write_source(&self, table: &Table, out: &mut Vec<u8>) {
+    fn write_source(&self, table: &TableEncoding, out: &mut Vec<u8>) {
         put_number(out, r#","sequence":"[\""#, self.commit_lsn);
         put_number(out, r#"\",\""#, self.lsn);
         put_number(out, r#"\"]","ts_us":"#, self.committed_us);

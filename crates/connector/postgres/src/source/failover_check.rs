@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::source::connection::{Connection, Purpose, literal};
 use crate::source::dialect::lsn_text;
 use crate::source::error::{ServerError, from_server};
-use crate::source::progress::Progress;
+use crate::source::progress::PostgresProgress;
 use crate::source::{CaptureError, publication, slot};
 
 const UNDEFINED_FILE: &str = "58P01";
@@ -65,7 +65,7 @@ struct Server {
 /// Opens the connections for queries and for replication. Also returns the source, which now connects only to that server.
 pub(crate) fn connect(
     source: &DatabaseSource,
-    progress: &Progress,
+    progress: &PostgresProgress,
 ) -> Result<(DatabaseSource, Connection, Connection), CaptureError> {
     // A former primary that was started again accepts writes too, but on an older timeline.
     let replication = Connection::open_preferring(source, Purpose::Replication, |connection| {
@@ -83,7 +83,7 @@ pub(crate) fn connect(
 /// Makes `progress` valid for this server, or fails. If it then has no slot, the caller creates one.
 pub(crate) fn resume(
     source: &DatabaseSource,
-    progress: &mut Progress,
+    progress: &mut PostgresProgress,
     queries: &mut Connection,
     replication: &mut Connection,
 ) -> Result<(), CaptureError> {
@@ -146,7 +146,7 @@ pub(crate) fn after_error(source: &DatabaseSource, error: CaptureError) -> Captu
 /// Makes `progress` name the database of this connection, which no capture may have seen yet.
 pub(crate) fn identify(
     source: &DatabaseSource,
-    progress: &mut Progress,
+    progress: &mut PostgresProgress,
     queries: &mut Connection,
 ) -> Result<(), CaptureError> {
     let found = queries.query(
@@ -236,7 +236,7 @@ impl Server {
     }
 }
 
-fn other_database(progress: &Progress, server: &Server) -> LostPosition {
+fn other_database(progress: &PostgresProgress, server: &Server) -> LostPosition {
     let difference = match progress.system == server.system {
         true => format!("its oid is {} instead of {}", server.database, progress.history.database),
         false => format!("its system identifier is {} instead of {}", server.system, progress.system),
@@ -247,7 +247,7 @@ fn other_database(progress: &Progress, server: &Server) -> LostPosition {
 /// If the server has left the timeline after the last captured transaction, this moves the position back to that point.
 fn find_loss(
     source: &DatabaseSource,
-    progress: &mut Progress,
+    progress: &mut PostgresProgress,
     server: &Server,
     queries: &mut Connection,
     replication: &mut Connection,
@@ -303,7 +303,7 @@ fn find_loss(
 
 fn recover(
     source: &DatabaseSource,
-    progress: &mut Progress,
+    progress: &mut PostgresProgress,
     lost: LostPosition,
     queries: &mut Connection,
 ) -> Result<(), CaptureError> {
@@ -366,7 +366,7 @@ fn switch_point(file: &str, timeline: u32) -> Option<u64> {
 }
 
 /// Copied rows can include transactions that the stream has not reached. All of them are before the result.
-fn copied_upto(progress: &Progress) -> u64 {
+fn copied_upto(progress: &PostgresProgress) -> u64 {
     let pieces = progress.tables.values().filter_map(|table| table.phase.copy()).flat_map(|copy| &copy.pieces);
     pieces.filter_map(|piece| Some(piece.seen.as_ref()?.lsn)).max().unwrap_or_default()
 }

@@ -20,7 +20,7 @@ use crate::source::numeric_and_array_types::Extent;
 use crate::source::transaction_visibility::Snapshot;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Progress {
+pub(crate) struct PostgresProgress {
     /// The database cluster's identifier.
     pub system: String,
     /// Whether the slot was created. While this is false, an existing slot belongs to this source and has not been read
@@ -105,7 +105,7 @@ fn is_zero(number: &u32) -> bool {
     *number == 0
 }
 
-impl Progress {
+impl PostgresProgress {
     /// Decodes stored progress. The input is empty before the first step.
     pub fn read(kept: &Bytes) -> Result<Self, CaptureError> {
         let progress = read_progress(kept, |progress: &mut Self| &mut progress.tables)?;

@@ -17,7 +17,7 @@ use crate::source::connection::{Connection, literal};
 use crate::source::error::ServerError;
 use crate::source::inheritance::{Family, TABLE_OID, take_families, with_children};
 use crate::source::locks::{self, Access};
-use crate::source::progress::Progress;
+use crate::source::progress::PostgresProgress;
 
 /// The longest name that PostgreSQL keeps, in bytes.
 const NAME_BYTES_MAX: usize = 63;
@@ -86,7 +86,7 @@ pub(crate) fn is_outbox(source: &DatabaseSource, table: &CatalogTable) -> bool {
 pub(crate) fn keep_up(
     connection: &mut Connection,
     source: &DatabaseSource,
-    progress: &Progress,
+    progress: &PostgresProgress,
     catalog: BTreeMap<u32, CatalogTable>,
 ) -> Result<CapturedTables, CaptureError> {
     let wanted = |table: &CatalogTable| source.takes(&table.name) || is_outbox(source, table);
@@ -192,7 +192,7 @@ pub(crate) fn try_filter(
     connection.query("BEGIN")?;
     connection.query(locks::LIMIT_WAIT)?;
 
-    let mut trial = Own { connection, source, progress: &Progress::default() };
+    let mut trial = Own { connection, source, progress: &PostgresProgress::default() };
     let created = trial.change(&format!("CREATE PUBLICATION \"{TRIAL}\" WITH (publish_via_partition_root = true)"));
     let added = created.and_then(|()| trial.add(TRIAL, table));
     connection.query("ROLLBACK").and(added)
@@ -202,7 +202,7 @@ pub(crate) fn try_filter(
 fn read_restrictions(
     connection: &mut Connection,
     source: &DatabaseSource,
-    progress: &Progress,
+    progress: &PostgresProgress,
     entries: &BTreeMap<u32, u32>,
     tables: &mut BTreeMap<u32, CatalogTable>,
 ) -> Result<Obstacles, CaptureError> {
@@ -262,7 +262,7 @@ fn read_restrictions(
 /// The text of a row filter. PostgreSQL locks the table to print it, so a locked table keeps the text of its entry.
 fn published_filter(
     connection: &mut Connection,
-    progress: &Progress,
+    progress: &PostgresProgress,
     table: &CatalogTable,
     entry: u32,
 ) -> Result<Option<String>, CaptureError> {
@@ -341,7 +341,7 @@ fn entries(connection: &mut Connection, publications: &[String]) -> Result<Vec<E
 struct Own<'a> {
     connection: &'a mut Connection,
     source: &'a DatabaseSource,
-    progress: &'a Progress,
+    progress: &'a PostgresProgress,
 }
 
 impl Own<'_> {

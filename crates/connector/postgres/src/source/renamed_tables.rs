@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 
 use daybook_connector_statements::source::{DatabaseSource, SnapshotMode, TableMoves, TableName};
 
-use crate::source::progress::Progress;
+use crate::source::progress::PostgresProgress;
 use crate::source::table_facts::GrantedTables;
 
-/// How many tables [`Progress::departed`] keeps.
+/// How many tables [`PostgresProgress::departed`] keeps.
 const DEPARTED_MAX: usize = 32;
 
-impl Progress {
+impl PostgresProgress {
     /// Takes the names that the tables have in `catalog`. Marks those that get another topic.
     pub fn follow_names(&mut self, source: &DatabaseSource, catalog: &GrantedTables) {
         let present = |oid: &u32| catalog.get(oid).map(|table| &table.facts.name);

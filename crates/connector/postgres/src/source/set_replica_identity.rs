@@ -9,7 +9,7 @@ use crate::source::catalog::{CatalogTable, Identity};
 use crate::source::connection::{Connection, literal};
 use crate::source::error::ServerError;
 use crate::source::locks::{self, Access};
-use crate::source::progress::Progress;
+use crate::source::progress::PostgresProgress;
 use crate::source::replica_identity::wants_only_inserts;
 use crate::source::{CaptureError, publication};
 
@@ -21,7 +21,7 @@ const WITH_COLUMN_LIST: &str = "SELECT coalesce(pg_catalog.pg_partition_root(r.p
 pub(crate) fn apply(
     connection: &mut Connection,
     source: &DatabaseSource,
-    progress: &Progress,
+    progress: &PostgresProgress,
     catalog: &mut BTreeMap<u32, CatalogTable>,
 ) -> Result<Vec<String>, CaptureError> {
     let (oids, mut warnings) = choose(connection, source, progress, catalog)?;
@@ -40,7 +40,7 @@ pub(crate) fn apply(
 pub(crate) fn assume(
     connection: &mut Connection,
     source: &DatabaseSource,
-    progress: &Progress,
+    progress: &PostgresProgress,
     catalog: &mut BTreeMap<u32, CatalogTable>,
 ) -> Result<Vec<String>, CaptureError> {
     let (oids, warnings) = choose(connection, source, progress, catalog)?;
@@ -55,7 +55,7 @@ pub(crate) fn assume(
 fn choose(
     connection: &mut Connection,
     source: &DatabaseSource,
-    progress: &Progress,
+    progress: &PostgresProgress,
     catalog: &BTreeMap<u32, CatalogTable>,
 ) -> Result<(BTreeSet<u32>, Vec<String>), CaptureError> {
     let mut wanted = BTreeSet::new();
@@ -104,7 +104,7 @@ fn choose(
 fn needs_full(
     connection: &mut Connection,
     source: &DatabaseSource,
-    progress: &Progress,
+    progress: &PostgresProgress,
     parent: &CatalogTable,
     table: &CatalogTable,
 ) -> Result<bool, CaptureError> {

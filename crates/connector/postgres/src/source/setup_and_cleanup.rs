@@ -12,7 +12,7 @@ use daybook_database::Shape;
 use crate::source::CaptureError;
 use crate::source::catalog::{self, CatalogTable};
 use crate::source::connection::{Connection, Purpose, literal};
-use crate::source::progress::Progress;
+use crate::source::progress::PostgresProgress;
 use crate::source::replica_identity::wants_only_inserts;
 use crate::source::value_to_json::Types;
 use crate::source::{
@@ -44,7 +44,7 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
         tables.values().try_for_each(|table| generated_columns::check_options(source, table))?;
         return Err(error.into());
     }
-    let unaltered = set_replica_identity::assume(connection, source, &Progress::default(), &mut tables)?;
+    let unaltered = set_replica_identity::assume(connection, source, &PostgresProgress::default(), &mut tables)?;
     let mut warnings: Vec<String> = if source.owns_publication {
         tables.retain(|_, table| source.takes(&table.name) || publication::is_outbox(source, table));
         tables
@@ -53,7 +53,7 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
             .filter_map(|table| table.identity_warning(source))
             .collect()
     } else {
-        let published = publication::keep_up(connection, source, &Progress::default(), tables)?;
+        let published = publication::keep_up(connection, source, &PostgresProgress::default(), tables)?;
         if let Some((_, error)) = published.obstacles.into_iter().find(|(name, _)| is_new || source.names(name)) {
             return Err(error);
         }
@@ -84,7 +84,7 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
 
 /// A source that has not run yet does not know which tables it will skip.
 fn with_skipped_tables(connection: &mut Connection, source: &DatabaseSource) -> Result<DatabaseSource, CaptureError> {
-    let mut progress = Progress { lineage: source.lineage.clone(), ..Progress::default() };
+    let mut progress = PostgresProgress { lineage: source.lineage.clone(), ..PostgresProgress::default() };
     if !progress.lineage.has_begun() {
         table_facts::skip_tables(&table_facts::read(connection, source, None)?, source, &mut progress);
     }
@@ -157,10 +157,13 @@ fn check_server(connection: &mut Connection, source: &DatabaseSource) -> Result<
 
 /// The tables that the source captures, with SQL types that hold the values captured up to `progress`.
 pub fn upstream_tables(source: &DatabaseSource, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
-    tables_at(source, Progress::read(progress)?)
+    tables_at(source, PostgresProgress::read(progress)?)
 }
 
-pub(crate) fn tables_at(source: &DatabaseSource, mut progress: Progress) -> Result<Vec<UpstreamTable>, CaptureError> {
+pub(crate) fn tables_at(
+    source: &DatabaseSource,
+    mut progress: PostgresProgress,
+) -> Result<Vec<UpstreamTable>, CaptureError> {
     let connection = &mut Connection::open(source, Purpose::Queries)?;
     failover_check::identify(source, &mut progress, connection)?;
     let Selected { source, catalog, omissions } = Selected::read(connection, source, &mut progress)?;
@@ -241,7 +244,7 @@ impl Selected {
     pub fn read(
         connection: &mut Connection,
         source: &DatabaseSource,
-        progress: &mut Progress,
+        progress: &mut PostgresProgress,
     ) -> Result<Self, CaptureError> {
         let mut catalog = catalog::tables(connection)?;
         let (source, all) = table_facts::observed(connection, source, progress, &mut catalog)?;
@@ -294,7 +297,7 @@ fn add_to_preview(tables: &mut Vec<UpstreamTable>, omissions: Vec<Omission>) {
 fn new_missing_values(
     source: &DatabaseSource,
     types: &Types,
-    progress: &mut Progress,
+    progress: &mut PostgresProgress,
     table: &CatalogTable,
 ) -> Vec<(u32, String)> {
     let known = progress.tables.get_mut(&table.oid).and_then(|progress| progress.known.as_mut());

@@ -3,16 +3,21 @@
 use std::collections::BTreeMap;
 
 use daybook_connector_statements::source::{DatabaseSource, Treatment};
-use daybook_database::{Column, ColumnOf, Shape, Table, Value};
+use daybook_database::{Column, ColumnOf, Shape, TableEncoding, Value};
 
 use crate::source::catalog::CatalogTable;
 use crate::source::dialect::DIALECT;
 use crate::source::numeric_and_array_types::Extent;
-use crate::source::progress::Progress;
+use crate::source::progress::PostgresProgress;
 use crate::source::value_to_json::Types;
 
 /// Builds the table from its catalog definition.
-pub(crate) fn of_catalog(source: &DatabaseSource, types: &Types, progress: &Progress, table: &CatalogTable) -> Table {
+pub(crate) fn of_catalog(
+    source: &DatabaseSource,
+    types: &Types,
+    progress: &PostgresProgress,
+    table: &CatalogTable,
+) -> TableEncoding {
     let known = progress.known(table.oid);
     let key: Vec<&str> = table.key().iter().map(|column| column.name.as_str()).collect();
     let column = |column: &crate::source::catalog::CatalogColumn| ColumnOf {
@@ -29,7 +34,7 @@ pub(crate) fn of_catalog(source: &DatabaseSource, types: &Types, progress: &Prog
     // The lineage can have newer names than `table`.
     let by_number = table.columns.iter().map(|column| source.lineage.treatment_by_number(table.oid, column.number));
     let columns = table.columns.iter().map(column).collect();
-    Table::treated(source, &DIALECT, table.oid, table.name.clone(), columns, &Vec::from_iter(by_number))
+    TableEncoding::treated(source, &DIALECT, table.oid, table.name.clone(), columns, &Vec::from_iter(by_number))
         .with_numbering(progress.numbering(table.oid))
 }
 
@@ -66,7 +71,7 @@ pub(crate) fn treatment_of(column: &Column) -> Treatment {
 
 /// The extents of the columns with the values of a row added. `None` if that changes none.
 pub(crate) fn measure(
-    table: &Table,
+    table: &TableEncoding,
     row: &[Value<'_>],
     extents: &BTreeMap<u32, Extent>,
 ) -> Option<BTreeMap<u32, Extent>> {

@@ -13,7 +13,7 @@ use crate::source::CaptureError;
 use crate::source::catalog::{CatalogTable, column_versions};
 use crate::source::connection::{Connection, literal};
 use crate::source::inheritance::TABLE_OID;
-use crate::source::progress::Progress;
+use crate::source::progress::PostgresProgress;
 use crate::source::publication::sql_name;
 
 /// A table or a partition, and what the user of the source may select from it.
@@ -83,7 +83,11 @@ pub(crate) fn read(
 }
 
 /// The tables as the lineage needs them.
-pub(crate) fn for_source(tables: &GrantedTables, source: &DatabaseSource, progress: &Progress) -> Vec<TableFacts> {
+pub(crate) fn for_source(
+    tables: &GrantedTables,
+    source: &DatabaseSource,
+    progress: &PostgresProgress,
+) -> Vec<TableFacts> {
     let facts = |table: &GrantedTable| TableFacts {
         is_selected: table.can_be_captured && source.takes(&table.facts.name),
         is_known: progress.tables.contains_key(&table.facts.id),
@@ -93,7 +97,7 @@ pub(crate) fn for_source(tables: &GrantedTables, source: &DatabaseSource, progre
 }
 
 /// Notes in the lineage of `progress` which of the new tables belong to an extension or a sink.
-pub(crate) fn skip_tables(tables: &GrantedTables, source: &DatabaseSource, progress: &mut Progress) {
+pub(crate) fn skip_tables(tables: &GrantedTables, source: &DatabaseSource, progress: &mut PostgresProgress) {
     let new = tables.values().filter(|table| table.can_be_captured && !progress.tables.contains_key(&table.facts.id));
     let skipped = new.filter_map(|table| Some((table.facts.name.clone(), table.creator(source)?))).collect();
     progress.lineage.skip_tables(&source.own_sinks, skipped);
@@ -104,7 +108,7 @@ pub(crate) fn skip_tables(tables: &GrantedTables, source: &DatabaseSource, progr
 pub(crate) fn observed(
     connection: &mut Connection,
     source: &DatabaseSource,
-    progress: &mut Progress,
+    progress: &mut PostgresProgress,
     catalog: &mut BTreeMap<u32, CatalogTable>,
 ) -> Result<(DatabaseSource, GrantedTables), CaptureError> {
     let tables = read(connection, source, None)?;

@@ -9,7 +9,7 @@ use daybook_database::{ComparisonInputs, StepWriter, own_sinks};
 use crate::source::connection::{Connection, Purpose};
 use crate::source::dialect::lsn_text;
 use crate::source::error::ServerError;
-use crate::source::progress::Progress;
+use crate::source::progress::PostgresProgress;
 use crate::source::setup_and_cleanup::{Selected, tables_at};
 use crate::source::{Capture, catalog, drop_upstream, examine, failover_check, sequences, slot};
 
@@ -43,7 +43,7 @@ impl Upstream for PostgresUpstream {
     }
 
     async fn tables(&self, context: &SourceContext, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
-        let mut progress = Progress::read(progress)?;
+        let mut progress = PostgresProgress::read(progress)?;
         progress.history.restores = progress.history.restores.max(self.restores);
         tables_at(&with_sinks(DatabaseSource::of(&context.source)?, context), progress)
     }
@@ -58,7 +58,7 @@ impl Upstream for PostgresUpstream {
 
     async fn observe(&self, context: &SourceContext) -> Result<(), CaptureError> {
         let source = context.database()?;
-        let mut progress = Progress::read(&context.shard().source_progress(&source.name).body)?;
+        let mut progress = PostgresProgress::read(&context.shard().source_progress(&source.name).body)?;
         if !progress.has_slot {
             return Ok(());
         }

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::{FAILED_PAUSE, Runner, id_of};
 use crate::fault::Fault;
-use crate::progress::{Progress, from_json};
+use crate::progress::{DeliveryProgress, from_json};
 use crate::table_progress::StoredTables;
 use crate::writer::Connection;
 
@@ -58,7 +58,7 @@ impl Runner {
             return Ok(Vec::new());
         }
 
-        let progress: Progress = from_json(&self.log.stored().progress)?;
+        let progress: DeliveryProgress = from_json(&self.log.stored().progress)?;
         let is_recovered = |topic: &TopicId| *topic == CLOCK_TOPIC || captured(&self.log.shard, *topic).is_some();
         let has_lost_writes = |table: &usize| {
             let is_ahead = connection.tables[*table].found.as_ref().is_some_and(|found| progress.is_behind(found));

@@ -6,7 +6,7 @@ use daybook_connector_api::sink::{Epoch, Origin, ParkedAppend, SinkPosition, Wri
 use daybook_types::{Lsn, Offset, PartitionIndex, TimestampMs};
 
 use crate::parking::{Parked, Parking};
-use crate::progress::Progress;
+use crate::progress::DeliveryProgress;
 use crate::table_progress::{LoadState, TableProgress};
 
 fn at(step: u64) -> SinkPosition {
@@ -19,8 +19,8 @@ fn at(step: u64) -> SinkPosition {
     }
 }
 
-fn progress() -> Progress {
-    Progress { generation: 1, committed: Some(at(5)), sent: Lsn(6), ..Progress::default() }
+fn progress() -> DeliveryProgress {
+    DeliveryProgress { generation: 1, committed: Some(at(5)), sent: Lsn(6), ..DeliveryProgress::default() }
 }
 
 #[test]

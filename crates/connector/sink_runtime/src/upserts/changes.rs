@@ -6,7 +6,7 @@ use daybook_connector_api::sink::TargetError;
 use daybook_types::Lsn;
 use daybook_view::{ChangedKeys, LaterKeys, RowKey};
 
-use super::{Table, Upserts, VIEW_INTERVAL, basis_of, when_readable};
+use super::{InputTable, Upserts, VIEW_INTERVAL, basis_of, when_readable};
 use crate::fault::Fault;
 use crate::incomplete_tables::check_complete;
 
@@ -42,7 +42,7 @@ impl Upserts {
         }
 
         loop {
-            let is_changed = Vec::from_iter(self.tables.iter().map(Table::can_have_changed));
+            let is_changed = Vec::from_iter(self.tables.iter().map(InputTable::can_have_changed));
             let changed = self.tables.iter().zip(&is_changed).filter(|(_, is_changed)| **is_changed);
             let changed = Vec::from_iter(changed.map(|(table, _)| &table.view));
             changed.iter().for_each(|view| view.request(lsn));
@@ -166,7 +166,7 @@ impl Upserts {
     }
 }
 
-impl Table {
+impl InputTable {
     fn can_have_changed(&self) -> bool {
         self.sent_up_to.is_some_and(|lsn| !self.view.is_unchanged_after(lsn))
     }

@@ -167,7 +167,7 @@ impl Upserts {
             return Ok(true);
         }
 
-        let super::Table { check, sent_up_to, .. } = &self.tables[table];
+        let super::InputTable { check, sent_up_to, .. } = &self.tables[table];
         let can_look_up = !check.is_impossible && check.unstored.len() < UNSTORED_KEYS_MAX;
         let Some(lsn) = sent_up_to.filter(|_| can_look_up) else { return Ok(false) };
         // If the input cannot be read now, the rounds report that.
@@ -191,7 +191,7 @@ impl Upserts {
     /// Advances the cursor, and omits the keys that the target is known to lack.
     fn next_keys(&mut self, table: usize, lsn: Lsn) -> Result<Vec<RowKey>, Fault> {
         let rows_max = KEYS_MAX.min(self.writer.batch_rows_max());
-        let super::Table { view, check, .. } = &mut self.tables[table];
+        let super::InputTable { view, check, .. } = &mut self.tables[table];
         let mut batches = view.scan(lsn, &check.cursor, rows_max)?.batches;
         let Some(scanned) = batches.next().transpose()? else {
             check.cursor.clear();

@@ -17,7 +17,7 @@ use daybook_connector_statements::sink::SinkState;
 use daybook_view::{ResumableRows, RowKey, RowKeys, ScannedRows, SnapshotError};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Table, Upserts, basis_of, when_readable};
+use super::{InputTable, Upserts, basis_of, when_readable};
 use crate::fault::Fault;
 use crate::incomplete_tables::are_complete;
 use crate::table_progress::{LoadState, ONLY_TABLE};
@@ -195,7 +195,7 @@ impl Upserts {
 
     /// Begins with the changes after the creation of the sink, or after the first copy of a captured table.
     async fn skip_load(&mut self, table: usize) -> Result<(), Fault> {
-        let Table { view, captured, .. } = &self.tables[table];
+        let InputTable { view, captured, .. } = &self.tables[table];
         let mut lsn = self.writer.connection.log.created;
         if !captured.were_copied_at(&self.shard, lsn) {
             lsn = self.shard.applied();
@@ -288,7 +288,7 @@ impl Upserts {
     }
 }
 
-impl Table {
+impl InputTable {
     /// Keeps the scan of a running load from sending these keys.
     pub(super) fn note_sent<'k>(&mut self, keys: impl IntoIterator<Item = &'k RowKey>) {
         let Some(Load { sent_keys, .. }) = &mut self.load else { return };

@@ -7,7 +7,7 @@ use daybook_connector_api::sink::{SinkBatch, TargetError};
 use daybook_types::Lsn;
 use daybook_view::{ChangedKeys, KeyRows, RowKey};
 
-use super::{Table, Upserts, when_readable};
+use super::{InputTable, Upserts, when_readable};
 use crate::fault::Fault;
 use crate::parking::RowId;
 use crate::target_rows::{Comparison, expected_rows};
@@ -46,7 +46,7 @@ impl Upserts {
 
     /// Sends rows that the scan of a load has returned, unless the target has them or their keys were sent as changes.
     pub(super) async fn send_scanned(&mut self, table: usize, rows: &RecordBatch) -> Result<(), Fault> {
-        let Table { view, load, sent_up_to, .. } = &self.tables[table];
+        let InputTable { view, load, sent_up_to, .. } = &self.tables[table];
         let (load, lsn) = load.as_ref().zip(*sent_up_to).expect("only a running load scans");
         let keys = &self.writer.connection.tables[table].keys;
         let unsent = load.unsent_rows(rows, keys)?;
@@ -73,7 +73,7 @@ impl Upserts {
 
     /// The rows at `lsn` of the first `keys`.
     pub(super) async fn look_up(&mut self, table: usize, keys: &[RowKey], lsn: Lsn) -> Result<KeyRows, Fault> {
-        let Table { view, later_keys, .. } = &mut self.tables[table];
+        let InputTable { view, later_keys, .. } = &mut self.tables[table];
         when_readable(&view.view, || view.rows(lsn, &keys[..keys.len().min(LOOKUP_KEYS_MAX)], later_keys)).await
     }
 
@@ -115,7 +115,7 @@ impl Upserts {
 
             let mut first = 0;
             while first < keys.len() {
-                let Table { view, later_keys, .. } = &mut self.tables[table];
+                let InputTable { view, later_keys, .. } = &mut self.tables[table];
                 let keys = &keys[first..keys.len().min(first + LOOKUP_KEYS_MAX)];
                 let found = when_readable(&view.view, || view.rows_of_step(&step, keys, later_keys)).await?;
 

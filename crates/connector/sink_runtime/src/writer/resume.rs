@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{CheckSchedule, Connection, Input, Requests, TargetWriter};
 use crate::fault::Fault;
 use crate::parking::{Parked, Parking, RowId};
-use crate::progress::{Basis, Progress, from_json};
+use crate::progress::{Basis, DeliveryProgress, from_json};
 use crate::records::stable_end;
 use crate::table_progress::{LoadState, StoredTables};
 
@@ -127,7 +127,7 @@ impl TargetWriter {
 
     pub(super) fn new(connection: Connection, stored: &StoredSink, input: Input) -> Result<Self, Fault> {
         // A target that has lost commits, or is a new one, may be empty. The sink handles that by its position.
-        let mut progress: Progress = from_json(&stored.progress)?;
+        let mut progress: DeliveryProgress = from_json(&stored.progress)?;
         let found = connection.tables.first().and_then(|table| table.found.as_ref()).map(|found| found.version);
         progress.has_appended &= found >= progress.committed.as_ref().map(|committed| committed.version);
 
@@ -141,7 +141,7 @@ impl TargetWriter {
             tables: if input.is_upserts() { StoredTables::read(stored)? } else { StoredTables::default() },
             position: SinkPosition::default(),
             input,
-            saved: Progress::default(),
+            saved: DeliveryProgress::default(),
             uncommitted: None,
             requests: Requests { seen: Lsn(0), flush: stored.flush_requested, parked_edited: stored.parked_edited },
             round_started: Instant::now(),

@@ -12,7 +12,7 @@ use arrow::ipc::writer::StreamWriter;
 use daybook_connector_api::sink::{SinkBatch, TargetError, WriteVersion};
 use daybook_types::Lsn;
 
-use crate::sink::table::Table;
+use crate::sink::table::PreparedTable;
 
 #[derive(Default)]
 pub(super) struct Batches {
@@ -34,7 +34,7 @@ struct Entry {
 }
 
 impl Batches {
-    pub fn add(&mut self, table: &Table, ordinals: Range<i64>, batch: &SinkBatch) -> Result<(), TargetError> {
+    pub fn add(&mut self, table: &PreparedTable, ordinals: Range<i64>, batch: &SinkBatch) -> Result<(), TargetError> {
         let offset = self.append(table, &batch.rows).map_err(failure)?;
         let SinkBatch { generation, lsn, version, .. } = *batch;
         self.entries.push(Entry { ordinals, offset, generation, lsn, version });
@@ -42,7 +42,12 @@ impl Batches {
     }
 
     /// A batch with only this row. `None` if the row did not come from a batch.
-    pub fn row(&mut self, table: &Table, ordinal: i64, copies: usize) -> Result<Option<SinkBatch>, TargetError> {
+    pub fn row(
+        &mut self,
+        table: &PreparedTable,
+        ordinal: i64,
+        copies: usize,
+    ) -> Result<Option<SinkBatch>, TargetError> {
         let at = self.entries.partition_point(|entry| entry.ordinals.end <= ordinal);
         let found = self.entries.get(at).filter(|entry| entry.ordinals.contains(&ordinal));
         let Some(Entry { ordinals, offset, generation, lsn, version }) = found.cloned() else { return Ok(None) };
@@ -61,7 +66,7 @@ impl Batches {
         }))
     }
 
-    fn append(&mut self, table: &Table, rows: &RecordBatch) -> Result<u64, Box<dyn Error>> {
+    fn append(&mut self, table: &PreparedTable, rows: &RecordBatch) -> Result<u64, Box<dyn Error>> {
         let file = match &mut self.file {
             Some(file) => file,
             missing => {

@@ -6,14 +6,14 @@ use std::ops::Range;
 use crate::sink::catalog::{Action, UniqueIndex};
 use crate::sink::names::list;
 use crate::sink::statements::{Combined, cast, id, matches, parameters, same_text};
-use crate::sink::table::{Column, Method, Table};
+use crate::sink::table::{Column, Method, PreparedTable};
 
 pub(super) const DELAYED: &str = "pg_temp.daybook_delayed";
 /// It outlives the transaction, because a new table for each one would fill PostgreSQL's catalog with dead rows.
 pub(super) const CREATE: &str = "CREATE TEMPORARY TABLE IF NOT EXISTS daybook_delayed
     (input int, ordinal bigint, copies bigint, cells text[], PRIMARY KEY (input, ordinal)) ON COMMIT DELETE ROWS";
 
-pub(super) fn add(table: &Table, first_ordinal: i64) -> String {
+pub(super) fn add(table: &PreparedTable, first_ordinal: i64) -> String {
     let cells = list(table.columns.iter().map(text));
     let rows = parameters(table);
     format!(
@@ -27,7 +27,7 @@ pub(super) fn analyze() -> String {
 }
 
 /// Keeps the last change of each key. If several spellings of a key remain and one of them has a row, it keeps only that.
-pub(super) fn keep_last_changes(table: &Table) -> String {
+pub(super) fn keep_last_changes(table: &PreparedTable) -> String {
     let all = rows(table, &(0..i64::MAX), "true");
     let discard = |value: fn(&Column) -> String, order: &str, condition: &str| {
         let key = list(table.key().map(value).chain(["u.input".into()]));
@@ -48,7 +48,7 @@ pub(super) fn keep_last_changes(table: &Table) -> String {
 /// Writes these rows and removes them from the temporary table.
 ///
 /// PostgreSQL checks a unique index after each row. With `exchanges`, the rows therefore give up their old values first.
-pub(super) fn write(tables: &[&Table], ordinals: &Range<i64>, exchanges: bool) -> String {
+pub(super) fn write(tables: &[&PreparedTable], ordinals: &Range<i64>, exchanges: bool) -> String {
     let mut statements = Vec::new();
     let mut combined = Combined::default();
     for table in tables {
@@ -76,22 +76,22 @@ pub(super) fn write(tables: &[&Table], ordinals: &Range<i64>, exchanges: bool) -
 }
 
 /// Returns the smallest range with the same rows, or NULL.
-pub(super) fn bounds(table: &Table, ordinals: &Range<i64>) -> String {
+pub(super) fn bounds(table: &PreparedTable, ordinals: &Range<i64>) -> String {
     format!("SELECT min(ordinal), max(ordinal) + 1 FROM {}", selection(table, ordinals))
 }
 
 /// Returns `copies` and the beginning of `id`.
-pub(super) fn describe(table: &Table, ordinals: &Range<i64>) -> String {
+pub(super) fn describe(table: &PreparedTable, ordinals: &Range<i64>) -> String {
     let rows = rows(table, ordinals, "true");
     format!("SELECT copies, left(id, 200) AS id FROM (SELECT copies, {} FROM {rows}) described", id(table, text))
 }
 
-pub(super) fn forget(table: &Table, ordinals: &Range<i64>) -> String {
+pub(super) fn forget(table: &PreparedTable, ordinals: &Range<i64>) -> String {
     format!("DELETE FROM {}", selection(table, ordinals))
 }
 
 /// Gives the rows whose values in `index` change a value that no row has or gets. No other transaction sees it.
-fn set_unused_values(table: &Table, index: &UniqueIndex, rows: &str) -> Vec<String> {
+fn set_unused_values(table: &PreparedTable, index: &UniqueIndex, rows: &str) -> Vec<String> {
     let indexed = Vec::from_iter(table.written_columns().filter(|column| index.columns.contains(&column.stored.name)));
     let assignment = indexed.iter().find_map(|column| {
         unused_value(table, index, column, rows).map(|value| format!("{} = {value}", column.quoted))
@@ -102,7 +102,7 @@ fn set_unused_values(table: &Table, index: &UniqueIndex, rows: &str) -> Vec<Stri
     matches(table, rows).iter().map(|found| format!("{update} AND {found}")).collect()
 }
 
-fn unused_value(table: &Table, index: &UniqueIndex, column: &Column, rows: &str) -> Option<String> {
+fn unused_value(table: &PreparedTable, index: &UniqueIndex, column: &Column, rows: &str) -> Option<String> {
     let name = &column.stored.name;
     let foreign_keys = &table.definition.foreign_keys;
     if table.spec.key.contains(&column.at) || column.stored.refuses_updates {
@@ -135,7 +135,7 @@ fn unused_value(table: &Table, index: &UniqueIndex, column: &Column, rows: &str)
 }
 
 /// The rows `u`. `OFFSET 0` keeps the planner from casting the cells of other rows.
-fn rows(table: &Table, ordinals: &Range<i64>, condition: &str) -> String {
+fn rows(table: &PreparedTable, ordinals: &Range<i64>, condition: &str) -> String {
     let cells = list(table.columns.iter().map(|column| format!("cells[{}] AS c{}", column.at + 1, column.at)));
     format!(
         "(SELECT {cells}, ctid AS address, input, ordinal, copies FROM {} AND {condition} OFFSET 0) u",
@@ -143,7 +143,7 @@ fn rows(table: &Table, ordinals: &Range<i64>, condition: &str) -> String {
     )
 }
 
-fn selection(table: &Table, ordinals: &Range<i64>) -> String {
+fn selection(table: &PreparedTable, ordinals: &Range<i64>) -> String {
     format!("{DELAYED} WHERE input = {} AND ordinal >= {} AND ordinal < {}", table.number, ordinals.start, ordinals.end)
 }
 

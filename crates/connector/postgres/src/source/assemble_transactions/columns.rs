@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use daybook_connector_statements::source::TableName;
-use daybook_database::{CapturedTopics, Destination, Record, Shape, Table, Value};
+use daybook_database::{CapturedTopics, Destination, Record, Shape, TableEncoding, Value};
 use pg_walstream::ColumnInfo;
 use serde_json::json;
 
@@ -64,7 +64,7 @@ impl Assembly {
     }
 
     /// Notes the size of the values in a row that is emitted.
-    pub fn measure(&mut self, table: &Table, row: &[Value<'_>]) {
+    pub fn measure(&mut self, table: &TableEncoding, row: &[Value<'_>]) {
         let has_arrays = table.columns.iter().any(|column| matches!(column.shape, Shape::Array { .. }));
         if has_arrays
             && let Some(progress) = self.progress.tables.get(&table.oid)
@@ -83,7 +83,7 @@ impl Assembly {
     }
 
     /// PostgreSQL does not announce a new label of an enum. Views need its order before they get the first row that has it.
-    pub(super) fn notice_labels(&mut self, table: &Table, row: &[Value<'_>]) {
+    pub(super) fn notice_labels(&mut self, table: &TableEncoding, row: &[Value<'_>]) {
         for (column, value) in table.columns.iter().zip(row) {
             if let Value::Text(text) = value {
                 self.has_column_change |= self.types.notice_label(column.type_oid, text);
@@ -92,7 +92,7 @@ impl Assembly {
     }
 
     /// The column description of a copied table, unless it was already emitted.
-    pub fn describe_copied(&mut self, table: &Table, lsn: u64) -> Option<Record> {
+    pub fn describe_copied(&mut self, table: &TableEncoding, lsn: u64) -> Option<Record> {
         let fingerprint = table.fingerprint();
         let progress = self.progress.tables.get_mut(&table.oid)?;
         let is_known = std::mem::replace(&mut progress.described, fingerprint) == fingerprint;
@@ -132,7 +132,7 @@ impl Assembly {
     }
 
     /// Describes the current columns of a table, as a record for the source's own topic.
-    fn description(&self, table: &Table, lsn: u64) -> Record {
+    fn description(&self, table: &TableEncoding, lsn: u64) -> Record {
         let time_ms = self.open.as_ref().map_or(0, |open| open.committed_us / 1000);
         let column = |column: &daybook_database::Column| json!({ "name": column.name, "type": self.types.name(column.type_oid), "key": column.is_key });
         let columns: Vec<_> = table.columns.iter().map(column).collect();

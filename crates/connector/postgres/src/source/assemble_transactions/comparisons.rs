@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use daybook_connector_statements::source::SnapshotMode;
-use daybook_database::{Destination, RowTemplate, Step, Table, Value};
+use daybook_database::{CaptureStep, Destination, RowTemplate, TableEncoding, Value};
 use tracing::warn;
 
 use super::Assembly;
@@ -67,7 +67,7 @@ impl Assembly {
 
     /// A step that finishes the comparisons whose copies equal their tables. Call it after the catalog was read and the
     /// whole transactions were emitted.
-    pub fn finish_comparisons(&mut self) -> Result<Option<Step>, CaptureError> {
+    pub fn finish_comparisons(&mut self) -> Result<Option<CaptureStep>, CaptureError> {
         let progress = &self.progress;
         if progress.tables.compared().any(|(_, phase)| !phase.has_rows_to_read() && !phase.can_finish_comparison()) {
             // An idle database sends the end of its WAL only after a commit has flushed it.
@@ -107,7 +107,7 @@ impl Assembly {
     /// Where a change of a row goes. `None` if a copy publishes it.
     pub(super) fn destination(
         &mut self,
-        table: &Table,
+        table: &TableEncoding,
         row: &[Value<'_>],
     ) -> Result<Option<Destination>, CaptureError> {
         if self.tables.get(&table.oid).is_some_and(|known| known.is_partitioned || !known.children.is_empty()) {

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use daybook_connector_statements::source::{ComparisonReason, Treatment};
-use daybook_database::{ColumnOf, Destination, Operation, Record, Shape, Table, Value};
+use daybook_database::{ColumnOf, Destination, Operation, Record, Shape, TableEncoding, Value};
 use daybook_types::SchemaType;
 
 use super::Assembly;
@@ -36,8 +36,8 @@ pub(super) struct GeneratedValues {
 /// How the rows of the stream become rows with generated columns.
 #[derive(Debug)]
 pub(super) struct Layout {
-    streamed: Arc<Table>,
-    table: Arc<Table>,
+    streamed: Arc<TableEncoding>,
+    table: Arc<TableEncoding>,
     /// For each column of `table`.
     origins: Vec<Origin>,
 }
@@ -62,7 +62,7 @@ struct ComputedColumn {
 pub(super) struct UnfinishedRecord {
     /// Its position among the gathered records.
     pub index: usize,
-    table: Arc<Table>,
+    table: Arc<TableEncoding>,
     operation: Operation,
     before: Option<Vec<Cell>>,
     after: Option<Vec<Cell>>,
@@ -122,12 +122,15 @@ impl Assembly {
     }
 
     /// The table as its records have it.
-    pub(super) fn with_generated_columns(&mut self, streamed: &Arc<Table>) -> Result<Arc<Table>, CaptureError> {
+    pub(super) fn with_generated_columns(
+        &mut self,
+        streamed: &Arc<TableEncoding>,
+    ) -> Result<Arc<TableEncoding>, CaptureError> {
         Ok(self.layout(streamed)?.map_or_else(|| Arc::clone(streamed), |layout| Arc::clone(&layout.table)))
     }
 
     /// `None` if the table has no captured generated columns.
-    pub(super) fn layout(&mut self, streamed: &Arc<Table>) -> Result<Option<Arc<Layout>>, CaptureError> {
+    pub(super) fn layout(&mut self, streamed: &Arc<TableEncoding>) -> Result<Option<Arc<Layout>>, CaptureError> {
         let oid = streamed.oid;
         let Some(definitions) = self.generated.definitions.get(&oid) else { return Ok(None) };
         if let Some(known) = self.generated.layouts.get(&oid).filter(|known| Arc::ptr_eq(&known.streamed, streamed)) {
@@ -155,7 +158,7 @@ impl Assembly {
         let treatments = Vec::from_iter(columns.iter().map(|(_, treatment, _)| *treatment));
         let (columns, origins): (Vec<_>, Vec<_>) =
             columns.into_iter().map(|(column, _, origin)| (column, origin)).unzip();
-        let table = Table::treated(&self.source, &DIALECT, oid, streamed.name.clone(), columns, &treatments)
+        let table = TableEncoding::treated(&self.source, &DIALECT, oid, streamed.name.clone(), columns, &treatments)
             .with_numbering(streamed.upstream.numbering);
         let layout = Arc::new(Layout { streamed: Arc::clone(streamed), table: Arc::new(table), origins });
         self.generated.layouts.insert(oid, Arc::clone(&layout));
@@ -333,7 +336,7 @@ impl ComputedColumn {
 ///
 /// `None` if the stream has the column itself, or withholds an input. Also `None` if the rows are older than the column. The
 /// table is then compared, because the column is new.
-fn input_positions(definition: &GeneratedDefinition, streamed: &Table) -> Option<Vec<usize>> {
+fn input_positions(definition: &GeneratedDefinition, streamed: &TableEncoding) -> Option<Vec<usize>> {
     let CatalogColumn { name, number, .. } = &definition.column;
     if streamed.columns.iter().any(|column| column.number == *number || column.name == *name) {
         return None;

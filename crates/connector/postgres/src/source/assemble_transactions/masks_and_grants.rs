@@ -6,19 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_connector_statements::source::{ComparisonReason, DatabaseSource, SnapshotMode, TableName, Treatment};
-use daybook_database::{ColumnOf, Obstacles, Table, fingerprint};
+use daybook_database::{ColumnOf, Obstacles, TableEncoding, fingerprint};
 
 use super::Assembly;
 use crate::source::catalog::CatalogTable;
 use crate::source::copy_query::becomes_visible;
 use crate::source::dialect::DIALECT;
 use crate::source::inheritance::TABLE_OID;
-use crate::source::progress::Progress;
+use crate::source::progress::PostgresProgress;
 use crate::source::table::definition_of;
 use crate::source::table_facts::{self, GrantedTable, GrantedTables};
 use crate::source::{CaptureError, slot};
 
-/// How many dropped tables [`Progress::limited`] keeps.
+/// How many dropped tables [`PostgresProgress::limited`] keeps.
 const DROPPED_LIMITED_MAX: usize = 256;
 
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct Withholding {
 }
 
 impl Withholding {
-    pub fn new(progress: &Progress) -> Self {
+    pub fn new(progress: &PostgresProgress) -> Self {
         Self { tables: GrantedTables::new(), checked: progress.tables.keys().copied().collect(), release_lsn: None }
     }
 
@@ -142,7 +142,7 @@ impl Assembly {
     }
 
     /// The table with the columns that it had at the position of the change stream.
-    pub(super) fn logged_table(&self, oid: u32, name: TableName, columns: Vec<ColumnOf>) -> Table {
+    pub(super) fn logged_table(&self, oid: u32, name: TableName, columns: Vec<ColumnOf>) -> TableEncoding {
         let names = Vec::from_iter(columns.iter().map(|column| column.name.as_str()));
         let treatments = match self.withholding.tables.get(&oid) {
             Some(table) => {
@@ -158,12 +158,12 @@ impl Assembly {
             None if self.was_granted(oid) => Vec::new(),
             None => vec![Treatment::Omit; names.len()],
         };
-        Table::treated(&self.source, &DIALECT, oid, name, columns, &treatments)
+        TableEncoding::treated(&self.source, &DIALECT, oid, name, columns, &treatments)
             .with_numbering(self.progress.numbering(oid))
     }
 
     /// Stops a captured table whose changes cannot be published as the stream describes them.
-    pub(super) fn stop_if_withheld(&mut self, table: &Table) -> Result<(), CaptureError> {
+    pub(super) fn stop_if_withheld(&mut self, table: &TableEncoding) -> Result<(), CaptureError> {
         let is_running = self.tables.contains_key(&table.oid) && !self.is_stopped(table.oid);
         let Some(current) = self.withholding.tables.get(&table.oid).filter(|_| table.is_withheld && is_running) else {
             return Ok(());

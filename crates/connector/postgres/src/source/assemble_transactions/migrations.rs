@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use daybook_connector_statements::source::{ComparisonReason, SnapshotMode, TableName, Treatment};
-use daybook_database::{Column, ColumnOf, Table, Value};
+use daybook_database::{Column, ColumnOf, TableEncoding, Value};
 use daybook_types::UpstreamColumns;
 use pg_walstream::ColumnInfo;
 use tracing::warn;
@@ -97,7 +97,7 @@ impl Assembly {
     }
 
     /// Turns a description of the stream into a table with numbered columns, and notes whether it is doubtful.
-    pub(super) fn numbered_table(&mut self, oid: u32, relation: Relation) -> Result<Table, CaptureError> {
+    pub(super) fn numbered_table(&mut self, oid: u32, relation: Relation) -> Result<TableEncoding, CaptureError> {
         let is_visible = self.wait_for_catalog(oid)?;
         let present = self.present_table(oid)?;
         let commit_lsn = self.open.as_ref().map_or(0, |open| open.commit_lsn);
@@ -141,7 +141,7 @@ impl Assembly {
     }
 
     /// The table for a change of the open transaction. `None` if the change is not captured, or a copy will include it.
-    pub(super) fn changed_table(&mut self, oid: u32, lsn: u64) -> Result<Option<Arc<Table>>, CaptureError> {
+    pub(super) fn changed_table(&mut self, oid: u32, lsn: u64) -> Result<Option<Arc<TableEncoding>>, CaptureError> {
         let (Some((relation, retry_after)), Some(open)) = (self.migrations.doubts.get(&oid), &self.open) else {
             return Ok(self.table(oid));
         };
@@ -338,7 +338,7 @@ fn marks_key(identity: Identity) -> bool {
 }
 
 /// Whether a streamed table has the present key, and the present type and treatment of each column that still exists.
-fn fits(streamed: &Table, known: &KnownTable, treatments: &BTreeMap<u32, Treatment>) -> bool {
+fn fits(streamed: &TableEncoding, known: &KnownTable, treatments: &BTreeMap<u32, Treatment>) -> bool {
     let is_as_now = |column: &Column| {
         let treatment = table::treatment_of(column);
         let has_type = |now: &KnownColumn| have_same_text(now.type_oid, column.type_oid);

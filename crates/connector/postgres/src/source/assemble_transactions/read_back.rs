@@ -4,7 +4,7 @@
 //! but a new key has none. So the source reads them from the table. If it cannot do that at once, it compares the table.
 
 use daybook_connector_statements::source::ComparisonReason;
-use daybook_database::{Table, Value};
+use daybook_database::{TableEncoding, Value};
 
 use super::Assembly;
 use crate::source::CaptureError;
@@ -12,7 +12,11 @@ use crate::source::copy_query::{becomes_visible, omitted_values};
 
 impl Assembly {
     /// The values that are absent from `new`, in their order. Empty if a later change or a copy replaces the row.
-    pub(super) fn read_back(&mut self, table: &Table, new: &[Value<'_>]) -> Result<Vec<Option<String>>, CaptureError> {
+    pub(super) fn read_back(
+        &mut self,
+        table: &TableEncoding,
+        new: &[Value<'_>],
+    ) -> Result<Vec<Option<String>>, CaptureError> {
         let oid = table.oid;
         let is_needed =
             new.contains(&Value::Absent) && self.open.as_ref().is_some_and(|open| !self.is_left_to_copy(oid, open.xid));

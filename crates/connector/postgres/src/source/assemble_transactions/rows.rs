@@ -1,6 +1,6 @@
 //! The values of a streamed row, and the piece of a copy that it belongs to.
 
-use daybook_database::{Column, CopyPosition, Table, Value};
+use daybook_database::{Column, CopyPosition, TableEncoding, Value};
 use pg_walstream::{ColumnData, TupleData};
 
 use crate::source::CaptureError;
@@ -13,7 +13,7 @@ use crate::source::copy_with_changes::Copying;
 pub(super) fn piece(
     connection: &mut Connection,
     of_catalog: &CatalogTable,
-    table: &Table,
+    table: &TableEncoding,
     copying: &Copying,
     row: &[Value<'_>],
 ) -> Result<Option<usize>, CaptureError> {
@@ -45,7 +45,7 @@ fn value(column: &ColumnData) -> Value<'_> {
 }
 
 /// For an old row PostgreSQL often sends only the key. The other columns are then unknown, not NULL.
-pub(super) fn old_values<'t>(table: &Table, tuple: &'t TupleData, is_whole: bool) -> Vec<Value<'t>> {
+pub(super) fn old_values<'t>(table: &TableEncoding, tuple: &'t TupleData, is_whole: bool) -> Vec<Value<'t>> {
     let columns = table.columns.iter().zip(values(tuple));
     columns.map(|(column, value)| if is_whole || column.is_key { value } else { Value::Absent }).collect()
 }
