@@ -1,7 +1,26 @@
-//! Keeps the second copy of a table beside its topic, and publishes the difference at one LSN (decision 192).
+//! Repairs the topic of a captured table: compares it with a second copy of the table, and publishes the difference.
 //!
-//! Invariant: a difference is written in the transaction of the step that finishes its comparison. A restart before that
-//! begins the copy again, so the temporary files need not survive a crash.
+//! Some changes are not in the log of a database, such as `DROP PARTITION`. The source must then read the table again.
+//! If it wrote that copy to the topic, views would see a half-empty table, and sinks would send every row again.
+//!
+//! The *capture*, which reads the database, passes its output on in *steps*. [`Comparer::filter`] sees each step before
+//! it is written to the log:
+//!
+//! 1. When a step first lists a table as being compared, a *comparison* begins.
+//! 2. The rows of the second copy, and the changes that it lacks, go to temporary files instead of the topic.
+//! 3. Meanwhile, the records of the topic are read into other files.
+//! 4. When the copy equals the table, both sides are merged by key. The rows that differ are added to the step, so they
+//!    become visible at one LSN.
+//!
+//! For example, the topic has the keys 1, 2 and 3, and a dropped partition had key 1. The difference is one deletion.
+//!
+//! If the rows in the topic are out of date, the comparison *holds* the changes of its table: only the copy gets them.
+//! Applying them to the old rows would give a state that the database never had. If a view or a sink combines that
+//! table with another one, the records of all tables stay in an open transaction until the comparison ends. A
+//! comparison that a user has requested holds nothing.
+//!
+//! Invariant: a difference is written in the transaction of the step that finishes its comparison. A restart before
+//! that begins the copy again, so the temporary files need not survive a crash.
 //!
 //! Invariant: while a comparison holds changes back, no record reaches its topic.
 
@@ -35,7 +54,7 @@ use self::table_rules::TableRules;
 pub(crate) use self::topic_rows::{TakesChanges, TopicRows, ValueDecoder};
 use crate::{CaptureStep, CapturedTopics, ComparedTable, Destination, Operation, Record, RowTemplate, StepWriter};
 
-/// For the rows of all comparisons of a source.
+/// The memory for the rows of all comparisons of a source. Further rows go to a temporary file.
 const MEMORY_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The approximate size of each part of a difference, chosen to suit one log entry.
 const PART_BYTES: usize = 1024 * 1024;
@@ -47,16 +66,18 @@ const UNREADABLE: &str = "its topic has records in another format";
 const MISPLACED: &str = "its topic has got more partitions";
 
 pub(crate) struct Comparer {
-    /// By topic.
+    /// The running comparisons, by the names of their topics.
     comparisons: BTreeMap<String, Comparison>,
     /// Whether the records of all tables stay invisible until the held tables are published.
     holds_all: bool,
-    /// The topics as the capture has last listed them, and as they were passed on.
+    /// Which topics have all their rows: `listed` as the capture has last reported it, and `passed` as it goes to the
+    /// log. They differ for the topics that are being compared.
     listed: Option<CapturedTopics>,
     passed: Option<CapturedTopics>,
     /// Whether `passed` is not yet part of a step that ends a transaction.
     has_new_topics: bool,
-    /// The progress of the held steps. That of a later step can be only an addition to it.
+    /// The progress of the steps that are held in the open transaction. It must be kept, because the progress of a
+    /// later step can contain only what has changed since.
     held_progress: Vec<u8>,
     /// While published differences are not stored yet: their replies, each with its topic.
     unanswered: Option<Vec<(ComparisonReply, String, TableDifference)>>,
@@ -202,7 +223,8 @@ impl Comparer {
                 self.begin(writer, topic, table);
             }
 
-            // The others have already advanced without a table that was stopped, and its attempts must not delay them.
+            // A table that was stopped is incomplete. The other tables have already advanced without it, so they do not
+            // wait for its comparison.
             newly_held.retain(|topic| self.comparisons[*topic].is_complete);
             self.holds_all |= !newly_held.is_empty() && self.is_combined(source, &newly_held);
             self.report_held(writer);

@@ -1,4 +1,22 @@
-//! Converts the steps of a capture into log commands.
+//! Writes the output of a database source to the log, so that a crash neither loses nor repeats a change.
+//!
+//! The *capture*, which reads the database, produces *steps*. A step has records, events of an outbox, and the
+//! *progress*, which says where the capture continues after them. [`StepWriter`] encodes the records, groups them into
+//! batches for their partitions, and proposes them together with the progress, as one numbered command. Apply accepts
+//! only the next number, so after one refused step it refuses all later ones.
+//!
+//! An upstream transaction can be too large for one entry. Suppose that it arrives as three steps, of which the first
+//! two are *open*:
+//!
+//! 1. The records of the open steps are appended to a Kafka transaction, so readers of committed data do not see them.
+//! 2. The last step commits that transaction and stores the progress, in one command.
+//! 3. After a crash in between, [`StepWriter::open`] aborts the transaction, and the capture reads all three parts
+//!    again.
+//!
+//! Events cannot wait in a transaction. They are visible at once, and their ids identify them if they are read again.
+//!
+//! If a record cannot be written, for example because its schema is refused, the writer omits all records of that topic
+//! until the capture has stopped the table. The other tables continue. See `refused_topics`.
 
 use std::borrow::Cow;
 use std::collections::btree_map::Entry;
@@ -41,7 +59,7 @@ pub struct StepWriter {
     step: u64,
     /// The progress of the last step that was not open.
     progress: Bytes,
-    /// The topics of that step, and those that were last proposed.
+    /// Which topics have all their rows: as of that step, and as last proposed to the log.
     topics: Option<CapturedTopics>,
     proposed_topics: Option<CapturedTopics>,
     pub(crate) refused: RefusedTopics,
@@ -50,11 +68,12 @@ pub struct StepWriter {
     producer: TransactionalProducer,
     /// The next sequence number of the producer in each partition.
     sequences: HashMap<PartitionId, i32>,
-    /// Whether a transaction is partly written.
+    /// Whether the last step was open, so that an upstream transaction is partly written.
     is_open: bool,
-    /// Whether that has put records into a transaction of the log.
+    /// Whether the open steps have put records into a transaction of the log.
     has_parts: bool,
-    /// Whether this writer has ended such a transaction. An earlier writer may have stored events of the first.
+    /// Whether this writer has completed an upstream transaction with several steps. Until then, it checks the events
+    /// of such a transaction for duplicates, because an earlier writer may have stored some of them.
     has_ended_parts: bool,
     stored_events: StoredEvents,
     /// Topics to which this writer has written records.
@@ -251,7 +270,8 @@ impl StepWriter {
         }
     }
 
-    /// See [`can_stop_alone`](crate::can_stop_alone).
+    /// Whether the records of `topic` may be omitted, because a comparison can replace them later. See
+    /// [`can_stop_alone`](crate::can_stop_alone).
     fn can_omit(&self, topic: &str) -> bool {
         let source = &self.source;
         source.snapshot == SnapshotMode::Initial

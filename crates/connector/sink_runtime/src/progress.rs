@@ -1,4 +1,15 @@
-//! What the log stores about a sink (`docs/formats/sinks.md`), and where a new connection continues.
+//! What the log stores about a sink, and how the sink reads and changes it (`docs/formats/sinks.md`).
+//!
+//! There are two JSON values. [`DeliveryProgress`] says how far the sink is, and is written with every commit.
+//! [`Report`] has the state that users see, and everything that is large or changes rarely. [`SinkLog`] proposes the
+//! commands that store them.
+//!
+//! The progress uses these terms:
+//!
+//! - An *epoch* numbers the connections of a sink. The target refuses writers with an older epoch.
+//! - A *load* sends all rows of a table again. It is needed when the [`Basis`] of the table changes.
+//! - A *generation* increases with each load, and after a restore, when LSNs and offsets can be used again.
+//! - A *parked* row is one that the target has refused, and that waits for a retry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +32,8 @@ use crate::fault::Fault;
 use crate::table_progress::ProgressOfTables;
 use crate::view_changelog::ViewChangelog;
 
-/// The options that say where the rows are, in the kinds of targets that an erasure can clean.
+/// The options that say where the rows are, in the kinds of targets that an erasure can clean. If one of them changes,
+/// the sink no longer updates the earlier location, and erasures report it. The log stores a hash of these values.
 const LOCATION_OPTIONS: [&str; 7] = ["connection", "database", "index", "prefix", "stream", "table", "url"];
 
 /// A sink retries every few seconds. If nothing else changes, the log gets the count of the repeats only this often.
@@ -86,7 +98,7 @@ pub(crate) struct DeliveryProgress {
     pub has_appended: bool,
 }
 
-/// If this changes, all rows are sent again.
+/// Identifies what the rows in a target were computed from. If it changes, all rows are sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Basis {
     /// Identifies the view's result and its format, or the topic.
@@ -108,7 +120,8 @@ pub(crate) struct Report {
     /// Erasures read this field by its name. It is not in [`DeliveryProgress`], which every commit writes to the log.
     #[serde(default)]
     pub written: WrittenLocations,
-    /// An earlier progress of all tables. It is here for the same reason, and [`DeliveryProgress::tables`] overrides it.
+    /// An earlier progress of all tables. It is too large for every commit, and [`DeliveryProgress::tables`] overrides
+    /// it.
     #[serde(default, skip_serializing_if = "ProgressOfTables::is_empty")]
     pub tables: ProgressOfTables,
     /// For upserts, the tables whose target has recently lost rows, by their ids.
@@ -124,7 +137,7 @@ pub(crate) struct Report {
 pub(crate) struct Losses {
     pub count: u32,
     pub last: TimestampMs,
-    /// They count only until the next `RELOAD`.
+    /// The number of reloads of the sink at that time. Losses count only until the next `RELOAD`.
     pub reloads: u64,
 }
 
@@ -275,7 +288,8 @@ impl DeliveryProgress {
         parked.latest.into_iter().filter(|row| is_lost(row.origin)).collect()
     }
 
-    /// The epoch makes the number higher than those of lost entries.
+    /// Begins a new generation. Its number is at least the epoch, so it exceeds those in entries that a restore has
+    /// lost.
     pub fn begin_generation(&mut self, epoch: Epoch) {
         self.generation = (self.generation + 1).max(epoch.0.into());
         self.committed = None;

@@ -1,4 +1,19 @@
-//! Runs one sink: plans it, connects and claims its target, and starts again after every fault.
+//! Runs one sink on the member that holds its lease, and connects again after every fault.
+//!
+//! The supervisor creates a [`Runner`] for each version of the sink's definition. One attempt has these steps:
+//!
+//! 1. Check the rights of the sink's owner, resolve its secrets, and plan how each table is read (`planning`).
+//! 2. Wait until the inputs can be read. For example, a source may still be copying a table.
+//! 3. Connect to the target, which creates or alters its tables.
+//! 4. Take a new *epoch* from the log, and *claim* the target with it. The target then refuses all lower epochs, so a
+//!    former leader cannot write any more.
+//! 5. Pass the connection to `upserts`, `append_records` or `append_growing_result`, which return only with a fault.
+//!
+//! The fault decides what follows. After an outage, the sink is shown as retrying, and pauses briefly. After an error
+//! that a user must correct, it is shown as failed, and retries slowly. If one of several tables fails repeatedly, the
+//! next attempt omits it. If the target has a higher epoch, the next attempt asks the log for one above that.
+//!
+//! [`Environment`] has what all sinks of a node share, and tells the supervisor which definitions to run.
 
 mod after_restore;
 mod planning;
@@ -66,7 +81,7 @@ pub(crate) struct Runner {
     pub sink: SinkDefinition,
     pub definition: DefinitionId,
     pub versions: DefinitionVersions,
-    /// Fenced to one lease.
+    /// Stores the state of the sink. The log refuses its commands once this member has lost the lease.
     pub log: SinkLog,
     pub requests: mpsc::Receiver<VerifyRequest>,
     stopped: StoppedTables,
@@ -125,7 +140,7 @@ impl Connectors for Environment {
         runner.run()
     }
 
-    /// What cannot be removed now is tried again at the next change.
+    /// Removes the local directories of dropped sinks. After a failure, the next change of the definitions tries again.
     fn clean_up(&self, _: &Definitions) {
         let definitions = self.views.definitions();
         let sinks = definitions.sinks().cloned().chain(definitions.all().filter_map(|view| changelog_of(view)));
@@ -472,7 +487,8 @@ impl Runner {
         Ok(())
     }
 
-    /// Only a node that still holds the lease can outbid the epoch that it has seen in the target.
+    /// Takes a new epoch from the log, which is higher than the epoch `fenced_by` that the target has reported. Only a
+    /// member that still holds the lease can do that.
     async fn next_epoch(&self, fenced_by: Epoch) -> Result<Epoch, Fault> {
         if fenced_by.0 >= EPOCH_MAX / 4 * 3 {
             return Err(

@@ -1,9 +1,23 @@
-//! Keeps the tables of a target equal to views and stored tables (decision 198).
+//! Keeps the tables of a target equal to the views or stored tables that a sink reads.
 //!
-//! Each round chooses one LSN, and sends for every table the rows of the keys that have changed up to it. A changelog does that
-//! for each step of its view. It parks nothing, and never sends the same state of a key twice.
+//! The sink has no queue of changes. The history of a view tells it which keys have changed, and it then looks up their
+//! rows. [`run`] repeats these steps for as long as one connection lasts:
 //!
-//! Invariant: at a commit, all tables that have been loaded are at the same LSN, unless the progress says that they are behind.
+//! 1. Choose one LSN for all tables, and find the keys that have changed up to it (`changes`).
+//! 2. Look up the rows of these keys at that LSN. Write each row, or a delete if the key has none (`send`).
+//! 3. *Load* each table that is new or whose history is no longer available: send all its rows (`load`).
+//! 4. Commit, if that is due. Then handle erasures, check a few keys in the target (`check_target`), and answer
+//!    `VERIFY SINK` (`verify`).
+//!
+//! Steps 1 to 3 and the commit are one *round*. For example, key 7 is updated at the LSNs 18 and 21, and key 9 is
+//! deleted at LSN 20. A round at LSN 21 sends one delete for key 9, and one row for key 7. The value of LSN 18 is never
+//! sent.
+//!
+//! The *changelog* of a view, which is a topic with its changes, uses the same code. It sends each step of its view
+//! instead of only the latest one, never sets a refused row aside, and never sends the same state of a key twice.
+//!
+//! Invariant: at a commit, all tables that have been loaded are at the same LSN, unless the progress says that they are
+//! behind.
 
 mod changes;
 mod check_target;
@@ -44,7 +58,7 @@ struct Upserts {
     shard: ShardClient,
     /// In the order of the connection's tables.
     tables: Vec<InputTable>,
-    /// Their indexes, in the order in which they are written.
+    /// The indexes of `tables`, in the order in which they are written.
     order: Vec<usize>,
     /// The tables whose load has not ended.
     unloaded: BTreeSet<usize>,
@@ -57,7 +71,7 @@ struct Upserts {
     omitted_rows: Option<(u64, Instant)>,
     /// The table whose target is checked next.
     next_checked: usize,
-    /// What the report has.
+    /// How often the target of each table has lost rows, as the log stores it.
     losses: BTreeMap<String, Losses>,
     saved_cursors: BTreeMap<String, Vec<u8>>,
 }
@@ -73,7 +87,7 @@ struct InputTable {
     next_basis: Option<Basis>,
     /// Set while its rows are scanned.
     load: Option<Load>,
-    /// For the lookups of one round.
+    /// What the lookups of one round remember about the keys that have changed after its LSN.
     later_keys: LaterKeys,
     check: TableCheck,
 }

@@ -1,6 +1,22 @@
-//! Keeps one connection to a target in step with the log: announces writes, parks refused rows, and commits.
+//! Writes the rows of a sink to its target, and records in the log what the target may have.
 //!
-//! In a busy sink, one entry both confirms a commit and announces the next write.
+//! The target and the log cannot commit together, and the member can crash between any two writes. The next connection
+//! must still know where to continue. `upserts`, `append_records` and `append_growing_result` therefore send all rows
+//! through one [`TargetWriter`], which keeps this order:
+//!
+//! 1. *Announce.* Store the LSN of the rows in the log, durably. A power failure can then no longer remove these rows
+//!    from the log, and a later connection knows how far uncommitted writes can reach.
+//! 2. *Write* the rows to the target. A row that the target refuses is *parked*: it is set aside for a retry.
+//! 3. Store the parked rows in the log. Otherwise the commit would pass them, and a crash would lose them.
+//! 4. *Commit* in the target, which stores the *position* (the LSN or the offsets that are delivered) with the rows.
+//! 5. *Confirm* the commit in the *progress*, which is what the log stores about the sink.
+//!
+//! For example, the log has announced LSN 21 and confirmed LSN 16, and the member crashes. If the next connection finds
+//! 16 or 21 in the target, it continues there. If it finds 12, the target has lost a commit. If it finds 30, the log
+//! was restored from a backup. `resume` decides these cases.
+//!
+//! One pass through these steps is a *round*. In a busy sink, one entry both confirms a round and announces the next
+//! one. See `docs/design/sinks.md`.
 
 mod check_target;
 mod resume;
@@ -38,7 +54,7 @@ const ROUND_MIN: Duration = Duration::from_millis(10);
 const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A target that this node has claimed.
+/// A connection to a target that this member has claimed, so that the target refuses all earlier writers.
 pub(crate) struct Connection {
     pub target: Box<dyn TargetGroup>,
     pub log: SinkLog,
@@ -49,9 +65,10 @@ pub(crate) struct Connection {
     /// Whether the target gets only changes, and not the rows that exist when the sink begins.
     pub skips_load: bool,
     pub versions: DefinitionVersions,
-    /// In the order in which the target knows them. A sink that appends has one.
+    /// The tables that this connection writes. The target identifies them by their indexes here. A sink that appends
+    /// has one table.
     pub tables: Vec<ClaimedTable>,
-    /// The other tables of the sink.
+    /// The tables of the sink that this connection leaves out, because they are stopped.
     pub omitted: Option<Omitted>,
     pub options: SinkOptions,
     pub epoch: Epoch,
@@ -65,7 +82,7 @@ pub(crate) struct ClaimedTable {
     pub keys: RowKeys,
     /// The ids and names by which the target knows the table and its columns. If they change, its rows need a load.
     pub labels: String,
-    /// What the target had committed.
+    /// The position that the target had at the claim, if this sink has committed it.
     pub found: Option<SinkPosition>,
     /// Whether the target had a position, even one of another sink.
     pub had_position: bool,
@@ -83,7 +100,7 @@ pub(crate) struct TargetWriter {
     input: Input,
     /// For appends, the first offset of each partition that no earlier connection can have sent.
     first_unsent: Vec<i64>,
-    /// What the log has.
+    /// The value of `progress` that was last stored in the log.
     saved: DeliveryProgress,
     version: WriteVersion,
     uncommitted: Option<Uncommitted>,
@@ -99,7 +116,7 @@ pub(crate) struct TargetWriter {
 enum Input {
     Upserts,
     Records(TopicId),
-    /// The rows of a growing result. This encodes all their columns.
+    /// The rows of a view that only grows. They cannot be read again, so the value encodes all columns of a parked row.
     Rows(RowKeys),
 }
 
@@ -112,7 +129,8 @@ struct Uncommitted {
     loads: BTreeMap<usize, LoadState>,
 }
 
-/// The requests in the log, as of `seen`.
+/// What users have requested through the log, as of the LSN `seen`: an early commit, and retries or skips of parked
+/// rows.
 struct Requests {
     seen: Lsn,
     flush: Lsn,
@@ -266,7 +284,7 @@ impl TargetWriter {
         target.is_full() || has_batch && target.delivery().needs_every_change
     }
 
-    /// Makes a commit of `table` necessary.
+    /// Records that `rows` rows were written to `table`, so that the next commit includes that table.
     pub fn note_written(&mut self, table: usize, rows: usize) {
         self.writes_to(table).rows += rows as u64;
     }
@@ -367,7 +385,7 @@ impl TargetWriter {
             self.commit().await?;
         }
 
-        // Otherwise the next round stores it, with its announcement.
+        // A busy sink does not store its progress here. The next round stores it together with its announcement.
         let has_written = self.saved.last_commit().is_some_and(|saved| saved.version != self.position.version);
         let is_recent = self.progress.committed_at.0 - self.saved.committed_at.0 < REQUEST_INTERVAL.as_millis() as i64;
         if is_requested || !has_read || !has_written || !is_recent {
@@ -438,7 +456,8 @@ impl TargetWriter {
         Ok(())
     }
 
-    /// The entry also makes all earlier ones durable, so no row is sent that a power failure could remove from the log.
+    /// Stores in the log that the target may get rows of `lsn`. This entry also makes all earlier entries durable, so
+    /// no row is sent that a power failure could remove from the log.
     async fn announce(&mut self, lsn: Lsn) -> Result<(), Fault> {
         self.check_owner_rights()?;
         self.stop_if_outdated().await;
@@ -446,12 +465,13 @@ impl TargetWriter {
         if lsn > self.saved.sent { self.save().await } else { Ok(()) }
     }
 
-    /// Call this after reading rows, and before sending them.
+    /// Fails if the owner of the sink may no longer run it. Call this after reading rows, and before sending them.
     fn check_owner_rights(&self) -> Result<(), Fault> {
         check_owner_rights(self.connection.environment.views.owner_verdict(self.connection.definition))
     }
 
-    /// A row from after `PAUSE` or `ADD COLUMN` belongs to the next run. The supervisor is about to end this one.
+    /// Waits while the definition of the sink or of an input differs from the one with which this run began. A row from
+    /// after `PAUSE` or `ADD COLUMN` belongs to the next run, and the supervisor is about to end this one.
     async fn stop_if_outdated(&mut self) {
         let Connection { environment, log, versions, .. } = &self.connection;
         loop {

@@ -1,7 +1,20 @@
-//! Adds the changes that foreign keys have made to the transaction that caused them (decision 197).
+//! Computes the changes that foreign keys make in MySQL, and adds them to the transaction that caused them.
 //!
-//! Invariant: if the rows that a cascade passes through are not all known, every table after them is compared with the
-//! database. Tables are copied in the order of their keys, so that this does not repeat.
+//! Suppose that `items` refers to `orders` with `ON DELETE CASCADE`. If the application deletes order 7, InnoDB also
+//! deletes its items, but the binlog has only the order. The source must find these items itself:
+//!
+//! 1. Each deleted or updated row of a *parent* table gives one [`Firing`] for each foreign key that acts on it.
+//! 2. The firing searches the rows of the *child* table in an index. That index is built from the child's topic when a
+//!    cascade first needs it, and then gets every record that the source emits.
+//! 3. Each row that is found becomes a record. It can be a parent too, and its firings run before the next row, as in
+//!    InnoDB.
+//!
+//! The *plan* says which foreign keys the source can follow (see `foreign_keys`). It comes from the catalog, which can
+//! be ahead of the binlog. So a table is *compared* when the keys that lead to it change: it is copied again, and its
+//! topic gets the difference.
+//!
+//! Invariant: if the rows that a cascade passes through are not all known, every table that it can reach from there is
+//! compared. Parents are copied before their children, so that this does not repeat.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +34,7 @@ use crate::records::{RowBuffer, RowFormat};
 use crate::statement::Effect;
 use crate::table_definitions::CatalogTable;
 
-/// For the indexes of one source. Each takes at most half of what the others have left.
+/// The memory for the indexes of one source. Each takes at most half of what the others have left.
 const MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// InnoDB refuses a statement whose cascade is deeper than 15.
 const DEPTH_MAX: usize = 32;
@@ -31,7 +44,7 @@ pub(super) struct CascadeState {
     plan: Arc<Cascades>,
     /// Whether a table has stopped since the plan was made.
     pub is_outdated: bool,
-    /// A table gets one when a cascade first needs it.
+    /// The rows of the child tables. A table gets its index when a cascade first needs it.
     indexes: BTreeMap<TableName, ChildIndex>,
     pub differences: Vec<(String, KnownDifference)>,
     pub warnings: Vec<String>,
@@ -41,14 +54,15 @@ struct ChildIndex {
     rows: RowIndex,
     format: Arc<RowFormat>,
     keys: Vec<IndexKey>,
-    /// A repair publishes records that do not pass the index, so it ends with that comparison.
+    /// Whether it was built during a repair that a user has requested. A repair publishes records that the index does
+    /// not get, so the index is discarded when that comparison ends.
     is_for_repair: bool,
 }
 
-/// What one changed row of a parent does through one key.
+/// The effect of one changed row of a parent table through one foreign key.
 struct Firing {
     key: usize,
-    /// The values of the rows that refer to it.
+    /// The values that the affected rows of the child have in the columns of the foreign key.
     old: Cells,
     /// The new values of some of these columns. `None` deletes the rows.
     assignments: Option<Vec<(String, Option<Vec<u8>>)>>,
@@ -66,7 +80,8 @@ impl CascadeState {
         }
     }
 
-    /// The same for a copied row. `reason` is that of the table's comparison.
+    /// Applies a copied row to the table's index. `reason` says why the table is being compared, and is `None` in a
+    /// first copy.
     pub fn note_copied(&mut self, name: &TableName, reason: Option<ComparisonReason>, record: &Record) {
         let is_published = match reason {
             Some(ComparisonReason::Report) => false,
@@ -127,7 +142,8 @@ impl Capture {
         cascades.warnings = warnings;
     }
 
-    /// The tables after a stopped one miss its cascades, even if it continues before the next plan.
+    /// Records that the children of a stopped table, at any depth, miss its cascades, even if it continues before the
+    /// next plan.
     pub(super) fn interrupt_cascades(&mut self, stopped: &TableName) {
         let plan = Arc::clone(&self.cascades.plan);
         plan.of_parent(stopped).iter().for_each(|key| self.interrupt_key(*key));
@@ -151,7 +167,7 @@ impl Capture {
         }
     }
 
-    /// Applies the cascades of an event whose own rows were taken.
+    /// Applies the cascades that the rows of a binlog event cause. These rows must already be in the transaction.
     pub(super) async fn cascade(&mut self, open: &mut Transaction, rows: &Rows<'_>) -> Result<(), CaptureError> {
         let mut pending = self.logged_firings(rows)?;
         pending.reverse();
@@ -167,7 +183,8 @@ impl Capture {
         Ok(())
     }
 
-    /// The cascades of changes that the binlog has without their rows are missed too.
+    /// If the binlog has a statement instead of the changed rows, its cascades are unknown too. This adds the tables
+    /// that they can reach to `effects`.
     pub(super) fn add_missed_cascades(&self, effects: &mut BTreeSet<(TableName, Effect)>) {
         let plan = &self.cascades.plan;
         let parents = effects.iter().filter(|(_, effect)| *effect == Effect::WritesRows);
@@ -198,7 +215,8 @@ impl Capture {
         Ok(())
     }
 
-    /// Call it between transactions. The index of a copy cannot be loaded again.
+    /// Discards the indexes that have too many old rows. Call it between transactions. The index of a table that is
+    /// being compared stays, because it cannot be loaded from the topic.
     pub(super) fn discard_overgrown_indexes(&mut self) {
         let tables = &self.progress.tables;
         self.cascades.indexes.retain(|name, index| !index.rows.is_overgrown() || tables.reason(name).is_some());
@@ -243,7 +261,8 @@ impl Capture {
         Ok(firings)
     }
 
-    /// If it changes a row, it returns the firing to `pending`, below those that this change causes.
+    /// Applies a firing to the next row of the child. If there is such a row, the firing returns to the stack
+    /// `pending`, below the firings that this change causes.
     async fn change_next_row(
         &mut self,
         open: &mut Transaction,
@@ -286,7 +305,8 @@ impl Capture {
         Ok(())
     }
 
-    /// Afterwards the child of the key has an index, unless none of its rows need the change.
+    /// Builds the index of the child table if that is needed and possible. Otherwise it notes which tables miss
+    /// changes.
     async fn prepare_index(&mut self, open: &mut Transaction, firing: &Firing) -> Result<(), CaptureError> {
         let plan = Arc::clone(&self.cascades.plan);
         let name = &plan.keys[firing.key].key.child;
@@ -419,7 +439,8 @@ fn values_of<'a>(table: &TableEncoding, row: &'a Cells) -> Vec<Value<'a>> {
     table.columns.iter().map(|column| row.get(&column.name).map_or(Value::Null, |text| Value::Text(text))).collect()
 }
 
-/// A table that has a notice anyway is not compared, because the comparison might never end.
+/// Marks `tables` for a comparison. It omits those whose cascades the source does not follow at all: their queries have
+/// a notice anyway, and their comparison might never end.
 fn note_missed<'a>(
     plan: &Cascades,
     tables: impl Iterator<Item = &'a TableName>,

@@ -1,7 +1,23 @@
-//! Copies rows between the transactions of the binlog.
+//! Copies the existing rows of MySQL tables while their changes are captured, without a global lock.
 //!
-//! For each chunk, a snapshot is opened, the binlog is read up to it, and the rows are written there. So every record
-//! has the value that its row had at that position, and a table is exact as soon as its last chunk is written.
+//! A table is read in key order, in *chunks*, each with its own short snapshot. A copied row must not overwrite a newer
+//! change of that row. But MySQL does not say exactly where a snapshot lies in the binlog. So each chunk has these
+//! steps:
+//!
+//! 1. Note the transactions that the server has executed. The snapshot will see these.
+//! 2. Open the snapshot, and then read where the binlog ends. It sees no later transaction.
+//! 3. Capture the binlog up to that end. Remember the keys that transactions outside the set of step 1 have changed.
+//! 4. Read the chunk, and write the rows with other keys.
+//!
+//! For example, step 1 finds the transactions 1 to 40, and the binlog ends after 42. Transaction 41 updates key 7. The
+//! snapshot may or may not see that, so the chunk omits key 7. The record of that update has the whole row. So every
+//! record has the value that its row had at that position, and a table is exact as soon as its last chunk is written.
+//!
+//! The changed rows of a table without a key cannot be remembered. Its snapshot is discarded if step 3 finds a change,
+//! and after some attempts, steps 1 and 2 run under a lock of that table. MariaDB reports the position of a snapshot,
+//! so there only XA commits are in doubt.
+//!
+//! The main loop calls [`Capture::copy`] between the transactions of the binlog.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +54,8 @@ pub(super) struct Copier {
     pub outbox_end: Option<FilePosition>,
     connection: Option<Connection>,
     snapshot: Option<Snapshot>,
-    /// A backlog is read first, so that no snapshot stays open for long. No comparison finishes before it either.
+    /// The binlog must be read up to here before a chunk begins, so that no snapshot stays open for long. No comparison
+    /// finishes before this position either.
     starts_at: FilePosition,
     paused_until: Instant,
     failed_attempts: u32,
@@ -201,7 +218,8 @@ impl Capture {
         Ok(())
     }
 
-    /// The binlog is not read meanwhile, because on a busy server it is always ahead of what is visible.
+    /// Opens a snapshot that sees all captured transactions, and retries until it does. The binlog is not read
+    /// meanwhile, because on a busy server it is always ahead of what is visible.
     async fn open_snapshot(
         &mut self,
         connection: &mut Connection,

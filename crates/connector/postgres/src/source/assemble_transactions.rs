@@ -1,4 +1,22 @@
-//! Assembles replication messages into steps: several complete transactions, or a part of a large one.
+//! Turns the messages of PostgreSQL's logical replication into records, and groups these into *steps*.
+//!
+//! A step is what the source writes to the log atomically, together with its *progress*, the state from which it can
+//! continue. Readers must see whole transactions, but one transaction can be larger than the memory. [`Assembly::take`]
+//! therefore handles each message as follows:
+//!
+//! 1. A `Relation` message describes the columns of a table. The description is kept for the changes that follow.
+//! 2. An insert, update, delete or truncation becomes a record in `part`, unless a running copy of its table includes
+//!    it. An update of the key becomes a delete and an insert.
+//! 3. A commit moves `part` to `whole`, and advances the position. The caller takes `whole` as a step when no more
+//!    messages are waiting, so several small transactions share one step.
+//! 4. If `part` reaches [`STEP_BYTES`] before the commit, it leaves as an *open* step. Its records stay invisible until
+//!    a later step ends the transaction.
+//!
+//! The stream omits statements such as `ALTER TABLE`, after which the earlier records of a table can be wrong. So a
+//! step that ends a transaction can have to wait until the caller has checked the catalog.
+//!
+//! [`Assembly`] also holds the state of the captured tables. Its methods for migrations, masks, inheritance, generated
+//! columns and second copies are in the submodules.
 
 mod children;
 mod columns;
@@ -51,11 +69,12 @@ pub(crate) struct Assembly {
     pub progress: PostgresProgress,
     /// The captured tables, as last read from the catalog.
     pub tables: BTreeMap<u32, CatalogTable>,
-    /// Whether the change stream has described a table differently since then.
+    /// Whether the change stream has described a table differently since the catalog was last read.
     pub is_catalog_stale: bool,
     /// Whether the SQL columns of a table may have changed since this was last reset.
     pub has_column_change: bool,
-    /// The tables whose files may have changed before the changes that are not emitted yet.
+    /// The tables that may have been rewritten or lost a partition before the changes that are not emitted yet. Their
+    /// files are checked before the next step.
     unchecked: BTreeSet<u32>,
     pub comparison_inputs: ComparisonInputs,
     /// See [`CaptureStep::is_awaited`].
@@ -64,7 +83,8 @@ pub(crate) struct Assembly {
     withholding: Withholding,
     /// Whether a table has failed since this was last reset.
     pub has_new_stop: bool,
-    /// The topics that the writer has refused since the last check, and how many came before.
+    /// The topics whose records the writer could not write since the last check of the catalog. `refusals_handled`
+    /// counts the earlier refusals.
     pub refusals: Vec<(String, CaptureError)>,
     pub refusals_handled: u64,
     /// Tables as the change stream described them; `None` if the table is not captured.
@@ -152,7 +172,7 @@ impl Assembly {
         self.open.is_none()
     }
 
-    /// Whether whole transactions are waiting.
+    /// Whether complete transactions are waiting to become a step.
     pub fn has_whole(&self) -> bool {
         !self.whole.is_empty()
     }
@@ -214,7 +234,7 @@ impl Assembly {
         MustSee { before, xids: self.left.get(&oid).cloned().unwrap_or_default() }
     }
 
-    /// A table's rows are copied up to that key; `None`: to the end.
+    /// Records that the rows of a table are copied up to the key `upto`, or to its end if that is `None`.
     pub fn copied_upto(&mut self, oid: u32, upto: Option<Vec<String>>, seen: &Seen, rows: u64) {
         let lsn = self.progress.lsn;
         self.progress.tables.move_copy(&oid, |copying| {
@@ -278,7 +298,7 @@ impl Assembly {
             }
             M::Truncate { relation_ids, .. } => relation_ids.into_iter().try_for_each(|oid| self.truncate(oid, lsn))?,
             M::Message { lsn, prefix, content, .. } => self.message(&prefix, &content, lsn)?,
-            // Types are looked up in the catalogue, origins make no difference.
+            // Messages about types and origins are not needed. Types are looked up in the catalog.
             _ => {}
         }
         end.into_iter().for_each(|end| self.moved_to(end));
@@ -357,7 +377,8 @@ impl Assembly {
         Ok(TableProgress { phase: compared.unwrap_or_default().after(event), ..progress })
     }
 
-    /// The transactions that snapshots must see are not stored, so after a restart all started ones are required.
+    /// Prepares the unfinished copies after a restart. The progress does not list the transactions whose changes were
+    /// skipped, so the next snapshots must see all transactions that have begun by now.
     pub fn resume(&mut self) -> Result<(), CaptureError> {
         let tables = self.progress.tables.values_mut();
         let unread = tables.filter_map(|table| table.phase.copy_mut()).filter(|copying| !copying.is_read());

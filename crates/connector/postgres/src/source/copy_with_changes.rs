@@ -1,9 +1,19 @@
-//! Reconciles the copy of a table with concurrent changes.
+//! Decides whether a change is emitted while its table is being copied, so that no change is lost or applied twice.
 //!
-//! Rows are read in key order, in pieces, each with its own snapshot. The key of a changed row identifies its piece. If
-//! the change is visible in that piece's snapshot, the copy includes it and the change is skipped; otherwise it is
-//! emitted after the copy. A row beyond the last piece will be copied later in its current state, so its change is
-//! skipped too.
+//! The source copies existing rows in key order while it also reads the change stream. Each *piece* of the copy is a
+//! range of keys that was read with its own snapshot. A streamed change may or may not be included in the copied row:
+//!
+//! - If the snapshot of the row's piece sees the transaction, the copy includes the change, and it is skipped.
+//! - If that snapshot does not see it, the change is emitted after the copied row.
+//! - If the row is beyond the last piece, the change is skipped. The caller makes sure that the next snapshot sees it.
+//!
+//! For example, one piece has the keys up to 100, and its snapshot sees the transactions before 740. A change of key 7
+//! is skipped in transaction 738, and emitted in transaction 741. A change of key 150 is skipped in both.
+//!
+//! Finding the piece of a key can need a query, so [`Copying::decision`] first checks whether all pieces give the same
+//! answer. When the stream has passed all transactions that a snapshot sees, the piece is *settled*: it forgets its
+//! snapshot, and merges with its neighbors. [`Copying`] is stored with the progress of the source, so a restart
+//! continues the copy.
 
 use daybook_database::CopyPosition;
 use serde::{Deserialize, Serialize};

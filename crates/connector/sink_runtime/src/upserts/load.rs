@@ -1,11 +1,23 @@
-//! Sends the whole contents of tables, one after another, and removes what else the target has.
+//! *Loads* the tables of a sink: sends all their rows, one table after another, and removes what else the target has.
 //!
-//! Changes are sent between the batches, so a load can take longer than a view keeps its history. At its end the target equals
-//! the tables at one LSN, except that a key whose row is parked keeps its earlier row. A changelog could then repeat a row. So it
-//! loads one LSN, and its hold keeps the later changes.
+//! A load is needed for a new table, and whenever the changes that the target lacks are no longer available. It can
+//! take longer than a view keeps its history, so changes are sent during the load too:
 //!
-//! A load commits in parts, each with a cursor at which a later connection continues. It does not do that while the target has
-//! earlier rows that remain to be compared, because a reader would see those beside newer ones.
+//! 1. If the target can be read, scan it, and remember a digest of each *old row*.
+//! 2. Scan the input in batches. Omit the rows that equal an old row, and those whose keys were already sent as
+//!    changes.
+//! 3. After each batch, send the changes of all tables up to a recent LSN.
+//! 4. At the end, delete the old rows whose keys the input does not have.
+//!
+//! For example, the target has the keys 1, 2 and 3, and the input has 1 with the same row, 2 with another row, and 4.
+//! The load writes 2 and 4, and deletes 3. The target then equals the input at one LSN. The exception is a key whose
+//! new row the target has refused (a *parked* row), which keeps its earlier row.
+//!
+//! A load commits in parts, each with a *cursor*: the key at which a later connection continues. It does not do that
+//! while old rows remain to be compared, because a reader would see those beside newer ones.
+//!
+//! The changelog topic of a view must not repeat a row, so it omits step 3. It loads the rows of one LSN, and the view
+//! keeps the later changes for it.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Instant;
@@ -23,12 +35,12 @@ use crate::incomplete_tables::are_complete;
 use crate::table_progress::{LoadState, ONLY_TABLE};
 use crate::target_rows::TargetRows;
 
-/// Stale rows that are removed with one call.
+/// How many old rows are deleted in the target with one call.
 const REMOVED_MAX: usize = 1024;
 /// If more keys change during a load, it looks up every scanned row instead of remembering them.
 const SENT_KEYS_MAX: usize = if cfg!(test) { 8 } else { 400_000 };
 
-/// The scan of one table.
+/// The state of the running load of one table.
 pub(super) struct Load {
     version: WriteVersion,
     /// The rows that the target had before, and that the load has not reached yet. `None` if none are known.
@@ -102,7 +114,7 @@ impl Upserts {
             }
         }
 
-        // Each pass finds the tables that refer to those of the pass before.
+        // Each pass finds the tables that have a foreign key to a waiting table of the previous pass.
         while !waiting.is_empty() {
             tables.retain(|table| !waiting.contains(table));
             let target = &self.writer.connection.target;

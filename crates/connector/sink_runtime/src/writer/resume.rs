@@ -1,4 +1,19 @@
-//! Finds where a new connection continues, from the progress in the log and the positions in the target.
+//! Decides where a new connection of a sink continues.
+//!
+//! There are two records of how far the sink is: the *progress* in the log, and the *position* that the target has
+//! stored with its rows. They differ after a crash between a commit and its confirmation, and after a restore of either
+//! system.
+//!
+//! A sink of upserts decides for each table:
+//!
+//! - If the target has the last confirmed commit, or a later one that the log has announced, the table continues there.
+//! - If the target lacks a confirmed commit, or has one that the log does not know, the table needs a *load*, which
+//!   sends all rows again. The same holds if its *basis* has changed, which is a hash of what its rows are computed
+//!   from.
+//!
+//! A sink that appends records continues at the offsets in the target. After a restore of the log, new records can get
+//! offsets that the target has already seen. The sink then begins a new *generation*, a number that is part of the id
+//! of each row, so that the target does not take these records for duplicates.
 
 use std::collections::BTreeSet;
 
