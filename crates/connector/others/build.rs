@@ -1,4 +1,4 @@
-//! Generates the client from the same files as the server.
+//! Generates the gRPC client for KurrentDB, from the same Protobuf files as Daybook's own server for that protocol.
 
 const ROOT: &str = "../../protocol/event_api/proto";
 

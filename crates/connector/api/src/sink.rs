@@ -1,4 +1,8 @@
-//! The interface between the runtime of sinks and the systems to which they write (decision 93).
+//! The interface between the runtime of sinks and the *targets*, the systems to which sinks write.
+//!
+//! A kind of target declares a [`TargetKind`], and implements [`Target`] for one table or [`TargetGroup`] for several.
+//! The runtime first *claims* the target, which then refuses older writers. It writes batches, and commits each group
+//! of them with the *position* of the sink. A *load* sends all rows, and removes those that the input does not have:
 //!
 //! ```text
 //! connect → claim → ( write* → commit )*

@@ -1,5 +1,5 @@
-//! Runs the sources that are defined in the log. Each kind of source implements [`Upstream`] (decision 108), and
-//! declares an [`UpstreamKind`].
+//! Runs the sources that are defined in the log. A source copies the data of another system, its *upstream*. Each kind
+//! of source implements [`Upstream`], and declares an [`UpstreamKind`].
 //!
 //! Invariant: a source writes its data and its progress in one numbered step, and continues from the stored progress.
 //! It can therefore be cancelled or killed at any point.

@@ -1,7 +1,11 @@
-//! Begins, lists and finishes the comparisons of all tables of a capture (decision 192).
+//! Keeps track of which tables of a source are being *compared*, for both PostgreSQL and MySQL.
 //!
-//! A capture reads a compared table as it reads a new one, and lists it in every step. The writer then keeps the copy
-//! beside the topic, and publishes the difference with the step that finishes the comparison.
+//! A comparison copies a table a second time, and corrects the rows that differ in its topic. It begins when a user
+//! requests it, or when the table may have changed without a trace in the database's log. The *capture*, which reads
+//! the database, copies such a table like a new one, and lists it in every step that it passes to the writer. The
+//! writer keeps the copy beside the topic, and publishes the difference with the step that finishes the comparison.
+//!
+//! If the rows in the topic are out of date, the comparison *holds* the changes of its table until then.
 //!
 //! Invariant: the comparisons that hold changes back finish in the same step, so their tables switch at one LSN.
 

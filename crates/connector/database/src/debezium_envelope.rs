@@ -1,4 +1,13 @@
-//! Writes changes in Debezium's format, for compatibility with existing consumers.
+//! Turns a changed or copied row of a database into a Kafka record in Debezium's format, so that existing consumers can
+//! read it.
+//!
+//! The key has the key columns as JSON. The value is the *envelope*, with the row before and after the change:
+//!
+//! ```text
+//! {"before":null,"after":{"id":7,"status":"new"},"source":{…},"op":"c",…}
+//! ```
+//!
+//! The sources for PostgreSQL and MySQL call this for every row, so it writes the JSON directly as bytes.
 
 use std::fmt::Display;
 use std::io::Write;

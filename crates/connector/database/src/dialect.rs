@@ -1,4 +1,8 @@
-//! How the records of one kind of database differ from those of another.
+//! The parts of a change record that differ between PostgreSQL and MySQL.
+//!
+//! Both sources write Debezium's JSON with the same code. Each supplies a [`Dialect`], with the fields that describe a
+//! position in its log, and with the functions that convert its values. [`Shape`] says which form the values of a
+//! column have in JSON.
 
 /// One kind of database.
 #[derive(Debug)]
@@ -23,7 +27,7 @@ pub enum Shape {
     Float(u8),
     /// ISO 8601, except for infinity and BC years, which keep the database's text form.
     Timestamp,
-    /// The same in UTC.
+    /// Like `Timestamp`, but in UTC.
     TimestampTz,
     /// Base64.
     Bytes,

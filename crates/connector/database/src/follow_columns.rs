@@ -1,8 +1,12 @@
-//! Alters the SQL tables of a source when their upstream columns change.
+//! Alters the SQL tables of a source when the columns of their tables change in the database.
 //!
-//! The columns always come from the current upstream catalog, as in `CREATE TABLE … FROM SOURCE`, so a source that is
-//! behind cannot return a table to an earlier definition. The definition can therefore be ahead of the rows. It then has a
-//! lag, which ends when the table has everything that the database had committed at that time (decision 203).
+//! After `ALTER TABLE orders ADD note text` in PostgreSQL, the table `orders` in Daybook must get that column too. The
+//! writer calls the [`ColumnFollower`] before it writes each *step*, which is one unit of the source's output. The
+//! follower also renames tables, and creates those that a sink needs.
+//!
+//! The columns always come from the current catalog of the database, so a source that is behind cannot return a table
+//! to an earlier definition. The definition can therefore be ahead of the rows. It then has a *lag*, during which sinks
+//! do not send the table. The lag ends when the table has everything that the database had committed at that time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,7 +41,7 @@ const NEW_TABLES_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct ColumnFollower<'a> {
     upstream: &'a dyn Upstream,
     context: SourceContext,
-    /// With the lineage of `progress`.
+    /// The options of the source, with the names that its tables and columns have in `progress`.
     source: DatabaseSource,
     definitions: watch::Receiver<Arc<Definitions>>,
     catalog: CatalogReader,
@@ -281,7 +285,7 @@ impl<'a> ColumnFollower<'a> {
         Ok(is_complete)
     }
 
-    /// Alters all these tables, or none. Returns which.
+    /// Alters all these tables, or none. Returns whether it has altered them.
     async fn alter_together(&self, alterations: &[Alteration]) -> Result<bool, CaptureError> {
         let mut command = ChangeDefinitions { expected: Vec::new(), changes: Vec::new() };
         for (definition, next) in alterations {

@@ -1,4 +1,7 @@
-//! Finds the upstream table of each SQL table, also after a rename or a replacement (decision 241).
+//! Finds the table of the database that a SQL table of a source follows, also after a rename or a replacement.
+//!
+//! The source needs this whenever it updates the columns of its SQL tables. Names do not answer it, because after
+//! `ALTER TABLE orders RENAME TO sales`, the SQL table is still called `orders`.
 //!
 //! A table keeps its topic when it is renamed, and a table that replaces another takes over its topic. So the topic
 //! identifies it. A SQL table moves to another topic only if its own is no longer written, as after a change of the option

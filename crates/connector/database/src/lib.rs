@@ -1,4 +1,9 @@
-//! What the sources of all databases share: rows as Debezium's records, masks, the outbox, and the way into the log.
+//! What the sources for PostgreSQL and MySQL share: the format of records, the life of a table, and the way into the
+//! log.
+//!
+//! A *capture* reads one database, and produces *steps*. A step has records, and the *progress* from which the capture
+//! can continue after them. This crate writes the steps, and keeps the SQL tables of the source like those of the
+//! database. See `docs/design/sources.md`.
 //!
 //! Invariant: the records, events and progress of a [`CaptureStep`] are written atomically, and only applied steps are
 //! confirmed to the database. A crash at any point therefore loses nothing and duplicates nothing.

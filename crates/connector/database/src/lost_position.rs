@@ -1,4 +1,8 @@
-//! Decides what a source does if its database cannot continue after the stored position (decision 194).
+//! Decides what a source does if its database cannot continue after the stored position.
+//!
+//! That happens if the database has discarded its log, was restored from a backup, or has failed over to a replica that
+//! was behind. The checks of PostgreSQL and MySQL describe what they found as a [`LostPosition`]. Usually the source
+//! continues with a warning, and *compares* its tables: it copies them again, and corrects the rows that differ.
 //!
 //! Invariant: a source continues by itself only if a comparison repairs everything that it has missed, and if the server
 //! is known to hold the same database. Otherwise an operator must name the position in the option `abandon_position`.
@@ -30,7 +34,8 @@ pub enum Loss {
     /// The database has lost transactions that the source has captured. The source can read all that it has committed
     /// instead of them.
     Transactions,
-    /// The same, but the source cannot read what was committed instead.
+    /// The database has lost transactions that the source has captured, and the source cannot read what was committed
+    /// instead of them.
     TransactionsAndChanges,
     /// The server has no history in common with the source.
     Database,

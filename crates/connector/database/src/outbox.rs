@@ -1,4 +1,9 @@
-//! Converts outbox rows, and logical messages with the same fields, to events.
+//! Converts the rows of an outbox to events.
+//!
+//! An *outbox* is a table into which an application inserts events, in the same transaction as its other changes. The
+//! source appends these rows to event streams. For example, a row with the aggregate type `order` and the aggregate id
+//! `17` becomes an event of the stream `order-17`. In PostgreSQL, an application can also send the same fields as a
+//! logical message, without a table.
 
 use bytes::Bytes;
 use daybook_connector_api::source::CaptureError;

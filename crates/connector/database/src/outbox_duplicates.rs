@@ -1,4 +1,8 @@
-//! Recognizes outbox rows that are read a second time. An append only recognizes the newest events of its stream.
+//! Keeps a source from appending an event of an outbox twice.
+//!
+//! An *outbox* is a table whose rows the source appends to event streams. The source can read a row a second time, for
+//! example when it copies the table again. The event store only recognizes a repeated id among the newest events of a
+//! stream. So in these cases the writer reads all ids of the stream, and omits the events that it already has.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};

@@ -1,7 +1,10 @@
-//! The topics whose records the writer omits, because it could not write one of them (decision 196).
+//! Remembers the topics to which a source could not write, so that their tables stop while the others continue.
 //!
-//! The capture is several steps ahead of the writer, so it learns of a refusal late. Until a step shows that it has
-//! stopped the table, the writer adds the topic to the progress that it stores.
+//! Suppose that the schema registry refuses a new column of `orders`. The writer then omits the records of that topic,
+//! and tells the *capture*, which reads the database, to stop the table. But the capture is several steps ahead, and
+//! the *progress* that it has attached to these steps still shows the table as running. After a restart, nothing would
+//! show that records are missing. So the writer adds the topic to each progress that it stores, until the capture has
+//! handled the refusal.
 //!
 //! Invariant: the progress of a step that omits a record has either its topic or its stopped table.
 

@@ -1,4 +1,5 @@
-//! Gives a SQL table the new name of its upstream table (decision 241).
+//! Renames a SQL table of a source after its table was renamed in the database. Tables that exchange their names are
+//! renamed in one command.
 //!
 //! No user of Daybook has authorized such a rename, and it cannot be refused. So if the name is taken, or if other access
 //! rules apply to it, the table keeps its name until that has changed. It receives its rows in either case.

@@ -1,4 +1,9 @@
-//! Converts the JSON of a row from one schema version to another, as a SQL table would read it (decision 236).
+//! Converts the JSON of a captured row to the columns of another schema version, as a SQL table would read it.
+//!
+//! A record has the column names of the time at which it was written, and its *schema version* maps those names to ids.
+//! Suppose that `name` was renamed to `title`, and `stock` was added with the default 0. The old row `{"name":"a"}`
+//! then becomes `{"title":"a","stock":0}`. Comparisons and the index for cascades need this to treat old and new
+//! records alike.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

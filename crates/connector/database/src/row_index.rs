@@ -1,8 +1,11 @@
-//! The current rows of one table by the values of its foreign keys, for a source that must apply cascades (decision 197).
+//! Finds the current rows of a captured table by the values of its foreign keys.
 //!
-//! It is derived from the records of the table, and lasts for one connection at most.
+//! MySQL does not log the rows that `ON DELETE CASCADE` changes. When order 7 is deleted, the source must itself find
+//! the items with `order_id = 7`, and the database no longer has them. So the source builds this index from the records
+//! in the topic of the items, and then adds each new record. The index is in a temporary file, and lasts for one
+//! connection at most.
 //!
-//! Invariant: it has every record that its capture has emitted, also those that are not stored yet.
+//! Invariant: it has every record that its source has emitted, also those that are not stored yet.
 
 mod chains;
 #[cfg(test)]
@@ -41,7 +44,7 @@ pub type Cells = BTreeMap<String, Vec<u8>>;
 pub struct RowIndex {
     keys: Vec<IndexKey>,
     shapes: BTreeMap<String, Shape>,
-    /// For the records that are loaded.
+    /// Gives the rows of older records the present columns.
     conversion: RowConversion,
     chains: Chains,
     /// For each partition of the topic, the nodes that were read before its last truncation.

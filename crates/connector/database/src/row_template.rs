@@ -1,4 +1,8 @@
-//! Writes change events for rows that a comparison has as JSON.
+//! Builds the records with which a source corrects a topic after it has compared it with the database.
+//!
+//! At that point the rows exist only as JSON, and not as values of the database. So the source prepares a
+//! [`RowTemplate`], which has everything of a change record except the row: the topic, the schemas, and the position in
+//! the database's log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +22,7 @@ pub struct RowTemplate {
     topic: Arc<str>,
     fields: Arc<[NamedShape]>,
     pub(crate) columns: Arc<UpstreamColumns>,
-    /// The writer sets it.
+    /// The schema version of `columns`, which the writer sets.
     pub(crate) version: TableVersion,
     time_ms: i64,
     key_schema: Option<Vec<u8>>,

@@ -1,4 +1,8 @@
-//! The schemas of change events: for the registry, and as the wrapper that Kafka Connect's JSON converter writes.
+//! Describes the change records of a captured table as schemas, in two forms.
+//!
+//! With the option `schemas`, each JSON key and value is wrapped as `{"schema":…,"payload":…}`, as Kafka Connect's JSON
+//! converter does. [`key`] and [`value`] return the beginning of that wrapper. [`event_fields`] describes the same
+//! value for the schema registry.
 
 use daybook_format::{NamedShape, Shape as Registered};
 use serde_json::{Value, json};
@@ -12,13 +16,13 @@ pub(crate) struct Field {
     pub shape: Shape,
 }
 
-/// Everything before the key itself; a closing brace ends it.
+/// The bytes that precede the JSON of a key. The caller appends the key and a closing brace.
 pub(crate) fn key(topic: &str, fields: impl Iterator<Item = Field>) -> Vec<u8> {
     let fields: Vec<_> = fields.map(|field| described(&field.shape, Some(&field.name), false)).collect();
     opened(&json!({ "type": "struct", "fields": fields, "optional": false, "name": format!("{topic}.Key") }))
 }
 
-/// Everything before the change itself; a closing brace ends it.
+/// The bytes that precede the JSON of a change. The caller appends the change and a closing brace.
 pub(crate) fn value(dialect: &Dialect, topic: &str, fields: Vec<Field>) -> Vec<u8> {
     let fields: Vec<_> = fields.iter().map(|field| described(&field.shape, Some(&field.name), true)).collect();
     let row = |field: &str| json!({ "type": "struct", "fields": fields, "optional": true, "name": format!("{topic}.Value"), "field": field });

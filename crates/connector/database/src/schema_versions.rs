@@ -1,6 +1,10 @@
-//! Gives each record of a step its schema version (decision 236).
+//! Marks each record of a database source with the *schema version* of its table.
 //!
-//! A capture knows the columns only as its database numbers them. The log assigns their ids.
+//! A record has the column names of the time at which it was written. Each topic therefore has a list of versions in
+//! the log, which map names to permanent column ids. With that, a table can read old records after a rename.
+//!
+//! The code that reads the database knows the columns only by the database's own numbers. Before the writer stores
+//! records, this file registers any new list of columns in the log, which assigns the ids and the version.
 //!
 //! Invariant: the log has a version before any record names it.
 

@@ -1,4 +1,9 @@
-//! Steps, the units of output of a capture.
+//! The *steps* in which a database source passes its output to the log.
+//!
+//! A *capture* reads the changes and the existing rows of one database. Each of its steps has some records, the events
+//! of an outbox table, and the *progress* from which the capture can continue after them. The writer stores all of that
+//! atomically, so a crash neither loses nor repeats a change. It then confirms the step to the capture, which lets the
+//! database discard that part of its log.
 
 use std::sync::Arc;
 
@@ -43,7 +48,7 @@ pub struct CaptureStep {
 /// The topic of each captured table, and whether it has all rows of that table.
 pub type CapturedTopics = Arc<[(String, bool)]>;
 
-/// Names a step to the capture's [`Keeper`].
+/// Identifies a step when it is confirmed to the capture through its [`Keeper`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
     pub number: u64,

@@ -1,4 +1,7 @@
-//! The tables of a source that cannot be captured now, each with its reason (decision 196).
+//! The tables of a source that cannot be captured now, each with its reason.
+//!
+//! A source reads all tables of a database from one log. If one table has a problem, such as a revoked grant, only that
+//! table stops. When it continues, it is *compared*: the source copies it again, and corrects the rows that differ.
 //!
 //! A table stops for one of two causes. An *obstacle* is visible in the catalog of the database, so each check of the
 //! catalog finds it again, and the table continues after the first check that does not. A *failure* shows only when the

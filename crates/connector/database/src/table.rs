@@ -1,4 +1,8 @@
-//! How the rows of a table become records: the selected columns, their encoding, and the key.
+//! Describes how the rows of one captured table are written as JSON.
+//!
+//! The options of a source can omit or mask columns. A [`TableEncoding`] has the result for one definition of a table:
+//! its topic, which columns are published, their types, and the key. The sources for PostgreSQL and MySQL build one for
+//! each description of a table, and use it to write the key and the row of every record.
 
 use std::sync::Arc;
 
@@ -54,7 +58,8 @@ pub struct TableEncoding {
     pub key_schema: Option<Vec<u8>>,
     pub value_schema: Option<Vec<u8>>,
     pub event_fields: Arc<[NamedShape]>,
-    /// Its changes must not be published: it waits for a decision, or a column that it needs is withheld.
+    /// Its changes must not be published: the user must first name it in an option, or a column that it needs is
+    /// withheld.
     pub is_withheld: bool,
     pub(crate) dialect: &'static Dialect,
     pub(crate) has_key: bool,
@@ -72,7 +77,7 @@ pub struct Column {
     pub missing_value: Option<Vec<u8>>,
     /// The name and a colon, as JSON.
     label: Vec<u8>,
-    /// The same for keys.
+    /// The name in the keys of records and a colon, as JSON.
     key_label: Vec<u8>,
     pub shape: Shape,
     pub is_taken: bool,

@@ -1,4 +1,7 @@
-//! The life of a captured table, as a state machine without I/O (decision 239).
+//! The life of a captured table, as a state machine without I/O.
+//!
+//! A *capture* is the part of a source that reads its database. The sources for PostgreSQL and MySQL only report events
+//! to this machine, so both follow the same rules.
 //!
 //! A database logs only changes, and not all of them. So a capture first copies the rows of a table, and then follows
 //! its changes. If the topic can differ from the table, as after `DROP PARTITION`, the capture copies the table a second

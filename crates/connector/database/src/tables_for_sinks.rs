@@ -1,4 +1,8 @@
-//! Creates the SQL tables that a sink `FROM SOURCE` needs for the tables that appear in the database (decision 203).
+//! Creates SQL tables for the tables that appear in a captured database, if a sink needs them.
+//!
+//! A source normally writes a new table only to its topic, because a SQL table takes a name and disk space. But a sink
+//! `FROM SOURCE` must send all tables, and reads them from SQL tables. The source creates these, because it learns of a
+//! new table first. It also records which of them the sink's options refer to, so that the options survive a rename.
 //!
 //! A stopped table gets none, because the sink would wait for it. The sink reports each table that has no SQL table.
 

@@ -1,4 +1,8 @@
-//! The progress of each table of a source, in a map that notes which entries can have changed (decision 196).
+//! The progress of each table of a source, in a map that notes which entries can have changed.
+//!
+//! A source writes to the log in *steps*. With each step it stores its *progress*, the state from which it continues
+//! after a restart. That state includes the phase of each table, such as copying or stopped, and the *lineage*, which
+//! follows renamed tables and masked columns.
 //!
 //! A source takes up to 200 steps a second, and most change no table's progress. So the work for a step must not depend
 //! on the number of tables. The stored progress is therefore a sequence of JSON objects: the first has all tables, and
@@ -25,7 +29,8 @@ use crate::{CopyPosition, Phase, TableEvent, json_problem};
 
 /// A progress of at most this size is stored whole with each step.
 const SMALL_BYTES: usize = 2048;
-/// With at most this many tables, each is announced at once. With more, a first copy announces them this often.
+/// A source *announces* in the log which tables have all their rows. With at most this many tables, each is announced
+/// at once. With more, a first copy announces them this many times.
 const FEW_TABLES: usize = 16;
 const REPORT_PAUSE_PER_TABLE: Duration = Duration::from_millis(1);
 

@@ -1,4 +1,8 @@
-//! The rounds with which a capture answers the clients that wait for it (decision 193).
+//! Lets the running source of a database answer `WAIT FOR SOURCE`.
+//!
+//! The source works in *rounds*. Between two transactions, it asks the database where its log ends. When it has read
+//! and stored everything up to there, the round answers all clients that asked before it began. [`Rounds`] keeps the
+//! open rounds, and pauses between them, so that many clients cause no more queries than one.
 //!
 //! Invariant: a round is reported only after every step up to its position is stored. A round writes no step itself.
 

@@ -1,4 +1,11 @@
-//! Writes the changes of a database until an error occurs, and confirms the steps that are stored.
+//! The main loop of a database source: takes each step from the capture, and writes it to the log.
+//!
+//! The *capture* reads PostgreSQL or MySQL, and implements [`Changes`]. A *step* is some of its records together with
+//! its position. For each step, the loop registers new columns, alters the SQL tables, diverts the rows of tables that
+//! are being copied a second time, and proposes the rest.
+//!
+//! A few steps can be in flight. A separate task confirms each one when it is applied, and only then may the database
+//! discard its changes.
 
 use bytes::Bytes;
 use daybook_connector_api::source::{CaptureError, SourceContext, Upstream};

@@ -1,7 +1,13 @@
-//! Another Kafka cluster. Each transaction writes the records and positions of all tables (`docs/reference/sinks/kafka.md`,
-//! decisions 97 and 201).
+//! `INTO KAFKA`: the target that writes the rows of a sink to topics of another cluster
+//! (`docs/reference/sinks/kafka.md`).
 //!
-//! The transactional id stops the previous writer. The epoch in the position keeps an old leader from taking the id back.
+//! One Kafka transaction has the records of all tables and the *position* of the sink, so each row is written once. The
+//! position is a record in a separate, compacted topic.
+//!
+//! A new connection stops the previous writer by taking its transactional id. That is not enough, because a former
+//! leader could take the id back. So the position also has the *epoch*, which numbers the connections of the sink. A
+//! writer takes the id, reads the position, stops if it finds a higher epoch, and commits its own epoch before any
+//! record.
 
 mod connect;
 mod end_offsets;

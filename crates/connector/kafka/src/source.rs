@@ -1,4 +1,5 @@
-//! The source `FROM KAFKA`: mirrors topics with their offsets, and with configs, group offsets and schemas.
+//! The source `FROM KAFKA`, which is called a *mirror*. It copies the topics of another cluster, the *upstream*, at the
+//! same offsets. It also copies configs, group offsets and schemas, so that clients can move to Daybook.
 //!
 //! The position of the source is the end of each local partition, so records and position cannot differ.
 //! Nothing is written to the upstream cluster.

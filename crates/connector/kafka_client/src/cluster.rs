@@ -1,7 +1,8 @@
-//! Routes requests to brokers, leaders and coordinators, and retries when these change.
+//! The Kafka client's view of a whole cluster. A [`Cluster`] sends each request to the right broker: the leader of a
+//! partition, or the coordinator of a group. It caches their addresses and connections, and retries when they change.
 //!
-//! A cluster has one owner and sends one request at a time per broker, which suits commands and setup. For high
-//! throughput, get a dedicated [`Wire`] from [`Cluster::open_leader`].
+//! It has one owner and sends one request at a time per broker, which suits commands and setup. For high throughput,
+//! get a dedicated [`Wire`] from [`Cluster::open_leader`].
 
 use std::collections::{BTreeMap, HashMap};
 

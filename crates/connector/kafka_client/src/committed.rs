@@ -1,4 +1,8 @@
-//! Reads a partition without the records of open and aborted transactions.
+//! Reads a partition of a Kafka cluster without the records of open and aborted transactions.
+//!
+//! With `read_committed`, a broker omits open transactions, but still returns aborted batches, together with a list of
+//! them. The client must skip those itself. The Kafka source uses this to copy records, and the Kafka sink to read its
+//! position. A fetch can also carry leader epochs, with which the broker reports that its log was truncated.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;

@@ -1,4 +1,7 @@
-//! Configs of topics and groups: read and changed.
+//! The calls of the Kafka client that read and change the configs of topics and groups.
+//!
+//! The command line uses them, and so do the connectors that copy or check the configs of another cluster. Each value
+//! comes with its origin, which tells a value that was set on the topic from a default of the broker.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! One connection to a broker.
+//! One connection of the Kafka client to one broker, which is called a [`Wire`].
+//!
+//! It negotiates the API versions, signs in, and frames requests and responses. Several requests can be in flight.
 //!
 //! Kafka responds in request order, so each response belongs to the oldest request in flight. The owner limits their
 //! number. [`Wire::receive`] is cancel-safe; the sending calls are not.

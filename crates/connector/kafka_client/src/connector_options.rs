@@ -1,4 +1,7 @@
-//! The options for TLS, SASL and the schema registry that sinks and sources have in common.
+//! Turns the options of a Kafka source or sink into the settings of the Kafka client: TLS, SASL, and the schema
+//! registry.
+//!
+//! Both connectors use this file, so these options mean the same in `CREATE SOURCE` and in `CREATE SINK`.
 
 use daybook_connector_api::sink::{TLS_OPTIONS, TargetError, TargetOptions, is_loopback};
 use daybook_registry::RegistryClient;

@@ -1,4 +1,8 @@
-//! Errors of connections and of cluster operations.
+//! The errors of the Kafka client.
+//!
+//! [`KafkaCode`] is an error code in the answer of a broker. [`WireError`] is a failure of one connection.
+//! [`ClientError`] is the failure of an operation on a cluster, which can have either cause. Their methods tell a
+//! caller whether a retry can help.
 
 mod sentences;
 

@@ -1,4 +1,7 @@
-//! Fetch requests, and responses whose record bytes are slices of the frame.
+//! Builds the Fetch requests of the Kafka client, which read records from partitions, and decodes their responses.
+//!
+//! Sending and decoding are separate calls, so that a caller can have several requests in flight. The returned batches
+//! are slices of the response, and are neither copied nor decoded.
 
 use crate::connection::messages::fetch_request::{FetchPartition, FetchTopic};
 use crate::connection::messages::{FetchRequest, FetchResponse, TopicName};

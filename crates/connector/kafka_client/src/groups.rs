@@ -1,4 +1,8 @@
-//! Lists, describes and deletes consumer groups.
+//! The calls of the Kafka client that list, describe and delete consumer groups, for the command line and the Kafka
+//! source.
+//!
+//! Kafka has two group protocols, the classic one and that of KIP-848, each with its own request for a description.
+//! This file returns both in one form.
 
 use crate::connection::messages::{
     ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest,

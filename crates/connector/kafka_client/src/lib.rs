@@ -1,5 +1,7 @@
 //! A small Kafka client for connectors, the command line and the benchmarks. It works with any Kafka broker.
 //!
+//! `docs/design/sources.md` and `docs/design/sinks.md` describe the connectors that use it.
+//!
 //! [`Wire`] is one connection: it negotiates versions, signs in, pipelines requests, and returns responses in order.
 //! It has one owner and uses no queue or task. Producing sends prebuilt batches in one vectored write; fetching returns
 //! slices of the response. [`Cluster`] is the higher-level interface: it tracks brokers and leaders and retries where

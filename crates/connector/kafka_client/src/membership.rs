@@ -1,4 +1,7 @@
-//! A member of a consumer group (KIP-848) that reads one topic.
+//! Makes the Kafka client a member of a consumer group that reads one topic.
+//!
+//! It uses the protocol of KIP-848, in which the broker assigns the partitions. The caller sends heartbeats, reads the
+//! partitions that they return, and commits its offsets through this type.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
-//! Cluster metadata: brokers, topics and leaders.
+//! What the Kafka client knows about a cluster: its brokers, its topics, and the leader of each partition.
+//!
+//! This file converts a Metadata response to these types, which the client caches to route its requests. It also asks a
+//! Daybook server for the addresses of its other listeners.
 
 use crate::connection::Wire;
 use crate::connection::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};

@@ -1,4 +1,7 @@
-//! Offsets: the start and end of a partition, the offset at a time, and the committed offsets of a group.
+//! The calls of the Kafka client that concern offsets.
+//!
+//! They find the start or the end of a partition, or the first offset at a time, by asking its leader. They also read
+//! and commit the offsets of a consumer group, at its coordinator.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! Lists the transactions that have not ended.
+//! The call of the Kafka client that lists the transactions that have not ended, on all brokers.
+//!
+//! An open transaction keeps consumers with `read_committed` from advancing, so an operator may need to find it.
 
 use daybook_types::{ProducerId, TimestampMs};
 

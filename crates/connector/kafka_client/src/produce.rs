@@ -1,4 +1,7 @@
-//! Produce requests. The frame is built around the batches, which are sent without copying.
+//! Builds the Produce requests of the Kafka client, which write batches to partitions, and decodes their responses.
+//!
+//! The message library would copy every batch into the request. So this file encodes the request by hand, and sends the
+//! batches from their own buffers, in one vectored write.
 
 use crate::connection::messages::{ProduceRequest, ProduceResponse};
 use bytes::{BufMut, BytesMut};

@@ -1,4 +1,7 @@
-//! Backoff for retries.
+//! The pauses with which the Kafka client repeats a request.
+//!
+//! Many errors pass by themselves, for example during an election. [`Retry`] repeats an operation until its time is
+//! used up. [`Reconnects`] allows only a few attempts, for a server that closes each new connection.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! Checks rights without writing.
+//! Checks whether the Kafka client may use a topic or a transactional id, without writing anything.
+//!
+//! The Kafka sink calls this when it connects, so that `CREATE SINK` already reports a missing right.
 
 use crate::cluster::CoordinatorOf;
 use crate::connection::messages::metadata_request::MetadataRequestTopic;

@@ -1,4 +1,7 @@
-//! The client side of SASL: PLAIN (RFC 4616), SCRAM (RFC 5802) and OAUTHBEARER (RFC 7628).
+//! Signs the Kafka client in to a broker, with the SASL mechanisms PLAIN (RFC 4616), SCRAM (RFC 5802) and OAUTHBEARER
+//! (RFC 7628).
+//!
+//! A connection calls this before its first request, and again before its session expires.
 
 use std::fmt;
 use std::num::NonZeroU32;

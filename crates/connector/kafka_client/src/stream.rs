@@ -1,4 +1,5 @@
-//! Opens a socket, with or without TLS.
+//! Opens the TCP socket for a connection of the Kafka client, and adds TLS if the options ask for it. The rest of the
+//! client uses both kinds of socket in the same way.
 
 use std::sync::Arc;
 

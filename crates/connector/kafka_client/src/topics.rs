@@ -1,4 +1,5 @@
-//! Creates, trims and deletes topics, and adds partitions.
+//! The calls of the Kafka client that create and delete topics, add partitions, and *trim* a partition, which deletes
+//! its records before an offset. The command line and the Kafka sink use them.
 
 use crate::connection::messages::create_partitions_request::CreatePartitionsTopic;
 use crate::connection::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};

@@ -1,4 +1,4 @@
-//! A transactional producer (KIP-98).
+//! A transactional producer (KIP-98), with which the Kafka sink writes its records and its position atomically.
 //!
 //! If the cluster supports KIP-890, each transaction has a new epoch, so that a delayed request cannot act on the next one.
 //! Otherwise the producer keeps its epoch, and adds partitions explicitly.

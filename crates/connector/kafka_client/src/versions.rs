@@ -1,4 +1,8 @@
-//! The API versions that this client and a broker support.
+//! Chooses the version in which the Kafka client sends each request.
+//!
+//! When a connection begins, the broker lists the range of versions that it supports for each API. The client uses the
+//! newest version that both sides know. This file has that table, and the newest version that the client implements for
+//! each request.
 
 use crate::connection::messages::{self, ApiVersionsResponse};
 use crate::connection::protocol::Request;

@@ -1,4 +1,7 @@
-//! Runs a target whose methods block.
+//! Adapts the targets for files and Iceberg, whose methods block, to the asynchronous interface of sinks.
+//!
+//! These targets encode Parquet and use local files, which must not happen on a thread of the asynchronous runtime.
+//! They implement [`BlockingTarget`], and the adapter runs each call on a thread for blocking work.
 //!
 //! When the runtime drops the target, a method that is still running fails at its current or next request.
 

@@ -1,4 +1,8 @@
-//! The options and URLs of a sink's bucket, and what the errors of its requests mean for the sink.
+//! Connects a sink for files or Iceberg to a bucket in S3, Google Cloud Storage or Azure.
+//!
+//! This file splits a URL such as `s3://bucket/path`, and builds the client from the options of the sink. It decides
+//! whether the server's own credentials may be used. It also tells the runtime whether a failed request is an outage or
+//! needs a correction.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,8 @@
-//! Prepares the rows of a batch for files, and reports those that cannot be stored.
+//! Converts the rows of a sink to the column types that the sinks for files and Iceberg store.
+//!
+//! Some values have no equivalent in these types. Their rows are *refused*: the target reports them with a reason, and
+//! the runtime sets them aside for a retry. Later appends with the same key are refused too, so that they do not
+//! overtake them.
 
 use std::sync::Arc;
 
@@ -26,7 +30,8 @@ pub(crate) fn without_deleted_values(batch: &SinkBatch, key: &[usize]) -> Result
     columns.and_then(|columns| RecordBatch::try_new(batch.rows.schema(), columns)).map_err(TargetError::invalid)
 }
 
-/// The result still contains the refused rows.
+/// Converts the columns to their stored types, and lists the rows that do not fit. The result still contains those
+/// rows.
 pub(crate) fn convert(rows: &RecordBatch) -> Result<(RecordBatch, Refusals)> {
     stored_rows(rows).map_err(TargetError::invalid)
 }
@@ -41,7 +46,8 @@ pub(crate) fn keep_order(order_keys: &[Option<u128>], refusals: &mut Refusals) {
     refusals.extend(ordered.into_rows().into_iter().map(|refused| (refused.row, refused.reason)));
 }
 
-/// Omits deletes: a key that cannot be stored is not in the target.
+/// The refusals that are reported to the runtime. It omits deletes, because a key that cannot be stored is not in the
+/// target.
 pub(crate) fn refused_rows(batch: &SinkBatch, refusals: Refusals) -> Vec<RefusedRow> {
     refusals
         .into_iter()
@@ -50,7 +56,7 @@ pub(crate) fn refused_rows(batch: &SinkBatch, refusals: Refusals) -> Vec<Refused
         .collect()
 }
 
-/// `indexes` are ascending.
+/// The rows at `indexes`, which must be ascending.
 pub(crate) fn select(rows: &RecordBatch, indexes: &[usize]) -> Result<RecordBatch> {
     if indexes.len() == rows.num_rows() {
         return Ok(rows.clone());

@@ -1,6 +1,10 @@
-//! `INTO FILES`: Parquet, JSON Lines or CSV, in a local directory or in a bucket. See docs/reference/sinks/files.md.
+//! `INTO FILES`: the target that writes a sink as Parquet, JSON Lines or CSV, to a local directory or a bucket
+//! (`docs/reference/sinks/files.md`).
 //!
-//! Files never change, so upserts are written as a log of changes. `commits` makes each row appear exactly once.
+//! Rows collect in a temporary file, and become files at each commit. `commits` makes each row appear exactly once.
+//!
+//! Files never change, so upserts are written as a log of changes, with extra columns that describe each change. A
+//! *load*, which sends all rows again, begins with a row that tells readers to discard the earlier ones.
 
 mod commits;
 #[cfg(test)]

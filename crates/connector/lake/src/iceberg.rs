@@ -1,7 +1,10 @@
-//! `INTO ICEBERG`: a table of format version 2 in a REST catalog. See docs/reference/sinks/iceberg.md and decision 99.
+//! `INTO ICEBERG`: the target that writes a sink to an Apache Iceberg table of format version 2, in a REST catalog
+//! (`docs/reference/sinks/iceberg.md`).
 //!
-//! One commit of the catalog adds the files and stores the position. An update adds the new row and deletes the old one by
-//! its position, which `key_index` finds.
+//! Rows collect in a temporary file, and become Parquet files at a commit. One request to the catalog then adds these
+//! files and stores the position of the sink. Data files never change, so an update adds the new row, and marks the old
+//! one as deleted by its file and row number, which `key_index` finds. After a commit, the sink merges small files and
+//! expires old snapshots.
 
 mod catalog;
 mod create_and_alter_table;

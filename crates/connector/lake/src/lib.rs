@@ -1,4 +1,5 @@
-//! The targets of sinks that write files, and what they share: storage, column types, partitions and Parquet.
+//! The sinks that write files, `INTO FILES` and `INTO ICEBERG`, and what they share: storage, column types, partitions
+//! and Parquet. See `docs/design/sinks.md`.
 //!
 //! All of this code blocks. `blocking` runs it outside the threads of the asynchronous runtime.
 //!

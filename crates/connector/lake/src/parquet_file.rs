@@ -1,4 +1,7 @@
-//! Writes and reads Parquet through temporary files, so that the memory does not depend on the size of a file.
+//! Writes and reads the Parquet files of the sinks for files and Iceberg.
+//!
+//! A file is encoded into a local temporary file, and then stored at its URL. Reading also goes through a temporary
+//! file. So the memory does not depend on the size of a file.
 
 use std::fs::File;
 use std::ops::Range;

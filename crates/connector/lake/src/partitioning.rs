@@ -1,4 +1,8 @@
-//! The option `partition_by`: assigns rows to years, months, days or hours in UTC.
+//! Divides the rows of a sink into partitions by time, as the option `partition_by` asks.
+//!
+//! With `day(created)`, for example, a sink `INTO FILES` writes each day in UTC to its own directory, so that readers
+//! can skip the others. Years, months and hours work in the same way. The Iceberg sink has more transforms, and shares
+//! the parsing and the periods.
 
 use std::collections::BTreeMap;
 

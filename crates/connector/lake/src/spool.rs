@@ -1,4 +1,7 @@
-//! Collects the rows of the next files in one temporary file.
+//! Buffers the rows that a sink for files or Iceberg has received, until it writes them to their files.
+//!
+//! Each partition gets its own file, and an open Parquet writer for each would need too much memory. So the rows of all
+//! partitions are appended to one temporary file, the *spool*.
 //!
 //! The files are then encoded one at a time, so their number affects neither the memory nor the open descriptors.
 

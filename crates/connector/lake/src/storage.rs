@@ -1,4 +1,5 @@
-//! Files by their URL, in a local directory or in a bucket.
+//! Reads, writes and lists files by their URL, so that the sinks for files and Iceberg treat a local directory and a
+//! bucket alike.
 //!
 //! A file is complete and durable when the call that writes it returns. Every local path is checked against
 //! `sinks.directory`, because a catalog or a manifest can name any path.

@@ -1,4 +1,7 @@
-//! Reads the last values of `AUTO_INCREMENT` counters, which the binlog does not contain.
+//! Reads the last values of the `AUTO_INCREMENT` counters of captured tables, which the binlog does not contain.
+//!
+//! When an application moves to the target of a sink, `ALTER SINK … FINISH` advances the sequences there to these
+//! values. The rows alone are not enough, because the highest ids can have been deleted.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
-//! Requests the binlog after a set of GTIDs, and tracks the position in its files.
+//! Reads the *binlog*, MySQL's log of changes, as a replica does.
+//!
+//! The source names the transactions that it already has by their global ids (GTIDs), and the server sends all later
+//! events. This file makes that request, waits for each event, and tracks the file and offset that it has reached. The
+//! source compares that position with the end of the binlog to know when it has caught up.
 
 pub(crate) mod event;
 pub(crate) mod table_map;

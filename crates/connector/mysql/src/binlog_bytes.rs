@@ -1,4 +1,7 @@
-//! Reads the integers and strings of which binlog events consist. Every read checks its bounds.
+//! Reads the integers and strings of which the events in MySQL's binlog consist.
+//!
+//! All decoders of events and values take their bytes from an [`Input`]. The bytes come from another server, so every
+//! read checks its bounds, and a short event is an error instead of a panic.
 
 use std::io::Read;
 

@@ -1,4 +1,11 @@
-//! One run of a source: reads the binlog, and between its transactions copies rows and checks the server.
+//! The main loop of the MySQL source, for one connection.
+//!
+//! A [`Capture`] reads the binlog event by event, and turns its transactions into records. Between two transactions, it
+//! copies a chunk of existing rows, reads the catalog if that is due, and answers clients that wait for the source. Its
+//! output goes to the task that writes the log, together with the *progress* from which it would continue after a
+//! restart.
+//!
+//! This file has the state and the loop. The submodules add the methods for each subject.
 
 mod altered_columns;
 mod cascades;
@@ -42,7 +49,7 @@ use crate::{failover_check, server_settings};
 const HEARTBEAT_DEFAULT: Duration = Duration::from_secs(10);
 /// Statements in the binlog show changed tables at once. This finds changed privileges and settings.
 const CATALOG_INTERVAL: Duration = Duration::from_secs(60);
-/// The same while a table waits for such a change.
+/// How often the catalog is read while a table waits for a privilege or a setting.
 const OBSTACLE_INTERVAL: Duration = Duration::from_secs(10);
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -56,11 +63,11 @@ pub(crate) struct Capture {
     cascades: CascadeState,
     charsets: Charsets,
     binlog: Binlog,
-    /// By the id that the binlog uses.
+    /// The last description of each table in the binlog, by the id that the binlog uses for it.
     mapped: HashMap<u64, MappedTable>,
     open: Option<Transaction>,
     prepared: PreparedTransactions,
-    /// The position in the binlog, while it is before `progress.captured`.
+    /// The position in the binlog while captured transactions are read again, to find the prepared XA transactions.
     reread: Option<GtidSet>,
     copier: Copier,
     comparison_inputs: ComparisonInputs,

@@ -1,4 +1,5 @@
-//! Converts text from the character set of its column to UTF-8.
+//! Converts text from the character set of its MySQL column to UTF-8. The binlog has the bytes as they are stored, but
+//! records are JSON.
 //!
 //! The servers' character sets differ from the standards of the same names, and from each other. So the table of each
 //! one that is not a form of Unicode is read from the server, when a column first needs it.

@@ -1,4 +1,8 @@
-//! Chooses how queries compare the text of a column (decision 197).
+//! Chooses how Daybook's queries compare the text of a captured MySQL column.
+//!
+//! With MySQL's default collation, `'a' = 'A'` is true, and a query of the captured table should give the same answer.
+//! So the SQL type of the column names the equivalent collation of Daybook. If there is none, the source takes the
+//! nearest one, and warns. Enums get their labels in the same way.
 
 use daybook_connector_statements::source::{DatabaseSource, TableName};
 use daybook_value::Collation;

@@ -1,4 +1,8 @@
-//! Decides whether a column keeps its values when it gets another definition (decision 197).
+//! Decides whether `ALTER TABLE` has kept the values of a MySQL column, from its definitions before and after.
+//!
+//! The binlog has only the statement, and not the converted rows. A change from `int` to `bigint` keeps every value, so
+//! the earlier records stay right. A change from `decimal(9,2)` to `int` rounds values, so the source must copy the
+//! table again.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,8 @@
-//! A session with the server: its options, TLS, and the queries that differ between MySQL and MariaDB.
+//! A connection of the source to MySQL or MariaDB, for queries.
+//!
+//! This file chooses the primary among the hosts in the URL, sets up TLS and the session, and turns errors into
+//! messages with a remedy. It also has the queries that differ between the two servers, such as those for the executed
+//! transactions and the end of the binlog.
 
 use std::time::Duration;
 

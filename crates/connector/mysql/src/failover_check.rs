@@ -1,4 +1,8 @@
-//! Checks at every connection that the server has the history to which the stored GTIDs belong (decision 194).
+//! Notices that a MySQL server has failed over or was restored, and no longer has the transactions that the source has
+//! captured.
+//!
+//! The source stores its position as a set of global transaction ids (GTIDs), and runs this check at every connection.
+//! If the check fails, the source either copies its tables again to correct them, or stops.
 //!
 //! A restored server gives the GTIDs of its lost transactions to new ones. So the last captured transaction is read
 //! again, and must have the same fingerprint. A fingerprint has only parts that a replica logs unchanged.

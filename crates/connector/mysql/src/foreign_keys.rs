@@ -1,6 +1,11 @@
-//! The foreign keys that change rows, and which of them the source can follow (decision 197).
+//! Decides which cascading foreign keys of MySQL the source can follow.
 //!
-//! InnoDB applies `CASCADE` and `SET NULL` below the level of the binlog, which therefore has only the row that began it.
+//! InnoDB applies `CASCADE` and `SET NULL` below the level of the binlog. If an order is deleted together with its
+//! items, the binlog has only the order, and the source must compute the rest (see `capture/cascades`). That works only
+//! if it captures every table on the way, with the columns of the keys.
+//!
+//! [`Cascades`] is the graph of these keys. It says which keys a change can trigger, and which tables must be copied
+//! first. A table whose cascades cannot all be followed gets a warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 

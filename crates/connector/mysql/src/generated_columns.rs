@@ -1,4 +1,7 @@
-//! Finds the columns that each generated column of the catalog reads, so that it is withheld with them.
+//! Finds the columns that each generated column of a MySQL table reads.
+//!
+//! If `email` is masked, then a column that is generated as `lower(email)` would reveal it. So the source withholds a
+//! generated column together with its inputs.
 
 use daybook_connector_statements::source::GeneratedColumn;
 

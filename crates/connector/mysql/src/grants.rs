@@ -1,4 +1,5 @@
-//! Finds out what the user of a source may select. The binlog has all columns, whatever the grants are.
+//! Finds out which tables and columns the MySQL user of a source may select. The binlog has all columns, whatever the
+//! grants are, so the source must itself omit the others.
 //!
 //! `information_schema` does not show the grants of roles. So the server is asked for a table or a column that does not
 //! exist: it says so only to a user who could select it.

@@ -1,4 +1,8 @@
-//! Global transaction ids. Unlike file positions, they are the same on every replica.
+//! The global transaction ids (GTIDs) of MySQL and MariaDB, and sets of them.
+//!
+//! The position of the source is the set of the transactions that it has captured. Unlike a file and an offset in the
+//! binlog, that set means the same on every replica, so the source can continue after a failover. MySQL writes it as
+//! `uuid:1-5:7`. MariaDB names the last transaction of each domain, as `domain-server-number`.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,7 @@
-//! The names and options of `CREATE SOURCE … FROM MYSQL`.
+//! Declares the kind of source `FROM MYSQL`: its names, its options, and how it is created.
+//!
+//! The node lists this declaration among its kinds of sources. The SQL layer uses it to parse `CREATE SOURCE`, and to
+//! refuse unknown options.
 
 use daybook_connector_api::source::UpstreamKind;
 use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceKind, TLS_OPTIONS};

@@ -1,7 +1,8 @@
-//! The source for MySQL and MariaDB. It reads the binlog as a replica does, and writes nothing to the server.
+//! The source for MySQL and MariaDB. It reads the *binlog*, the server's log of changes, as a replica does, and writes
+//! nothing to the server. See `docs/design/sources.md`.
 //!
-//! The position is a set of GTIDs, which is stored with the rows. Existing rows are copied in chunks, and each chunk is
-//! written at the position in the binlog where it was current (`docs/decisions/0114-copying-mysql-tables.md`).
+//! The position is a set of global transaction ids (GTIDs), which is stored with the rows. Existing rows are copied in
+//! chunks, and each chunk is written at the position in the binlog where it was current.
 //!
 //! - Options and the server: `kind`, `connection`, `server_settings`, `table_definitions`, `generated_columns`, `grants`,
 //!   `auto_increment`

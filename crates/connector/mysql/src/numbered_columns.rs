@@ -1,4 +1,4 @@
-//! The columns that a table has at the position in the binlog, each with a number that it keeps for life (decision 240).
+//! The columns that a table has at the position in the binlog, each with a number that it keeps for life.
 //!
 //! The server identifies a column only by its name, and its catalog shows only the present. After
 //! `ADD new INT; UPDATE t SET new = old; DROP old; RENAME COLUMN new TO old`, the catalog looks as it did before, but
@@ -9,7 +9,8 @@
 //!    omits much, such as the collation. The catalog can already show later statements, so these types are provisional.
 //! 3. When the binlog has reached the catalog, [`NumberedColumns::confirm`] checks everything against it.
 //!
-//! Each step returns why the table must be compared, if earlier records may no longer describe its rows.
+//! If earlier records may no longer describe the rows, each step returns the reason. The source then *compares* the
+//! table: it copies it again, and corrects its topic.
 //!
 //! Invariant: within one numbering only statements assign numbers, so reading the binlog again assigns the same ones.
 

@@ -1,4 +1,9 @@
-//! Collects records into steps, and passes them from the task that reads the server to the one that writes the log.
+//! Passes the records of the MySQL source from the task that reads the server to the task that writes the log.
+//!
+//! The reading task adds whole transactions and copied rows to an [`Output`]. That sends them as one *step*, together
+//! with the position after them, when they are large enough or have waited long enough. The writing task takes the
+//! steps from [`Steps`]. In the other direction, it reports which steps are stored, and which topics it could not
+//! write.
 
 use std::convert::Infallible;
 use std::sync::Arc;

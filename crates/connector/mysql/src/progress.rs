@@ -1,4 +1,7 @@
-//! What a source needs to continue. It is stored as JSON with every step, and changes only between transactions.
+//! The *progress* of a MySQL source: everything that it needs to continue after a restart.
+//!
+//! It has the ids of the captured transactions, and for each table its columns and how far its copy has come. It is
+//! stored as JSON, atomically with the records, and changes only between transactions.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
-//! Rows as records with the fields of Debezium's MySQL connector.
+//! Turns a MySQL row into a record with the fields of Debezium's MySQL connector.
+//!
+//! A row comes either from the binlog or from a query of the copy. [`RowBuffer`] reads both into the same values, and
+//! [`RowFormat`] writes these with the code that all database sources share. This file adds what is specific to MySQL,
+//! such as the position in the binlog and the replacement of zero dates.
 
 use std::fmt::Display;
 use std::ops::Range;

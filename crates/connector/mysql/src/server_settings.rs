@@ -1,4 +1,8 @@
-//! Checks that the server writes a binlog from which every change can be read.
+//! Checks that a MySQL server writes a binlog from which every change can be read.
+//!
+//! For example, the binlog must have whole rows instead of statements, and must not omit a captured database. Otherwise
+//! the source would silently miss changes. It checks this when it is created, and whenever it reads the catalog. An
+//! error names the setting to change.
 
 use std::collections::HashMap;
 

@@ -1,7 +1,12 @@
-//! A read view of the server, and where it lies in the binlog.
+//! A transaction in which the MySQL source reads a chunk of existing rows, and the position of its read view in the
+//! binlog.
 //!
-//! MariaDB reports that position. For MySQL it is between the GTIDs read before the view and the end of the binlog after
-//! it. The view may or may not include a transaction in between, so rows that such a transaction changed are not copied.
+//! The source needs that position, so that a copied row does not overwrite a newer change. This file also builds the
+//! query for a chunk, and checks that no migration has changed the table since the view was opened.
+//!
+//! MariaDB reports the position of a view. For MySQL it is between the GTIDs read before the view and the end of the
+//! binlog after it. The view may or may not include a transaction in between, so rows that such a transaction changed
+//! are not copied.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -30,7 +35,7 @@ pub(crate) struct Snapshot {
     pub table: Arc<CatalogTable>,
     /// Where its rows are written. Except for an outbox, no transaction after this is visible.
     pub end: FilePosition,
-    /// MySQL: these are visible.
+    /// For MySQL, the transactions that the view is known to see.
     visible: Option<GtidSet>,
     /// The keys of the records whose rows can be out of date in the view.
     pub changed: HashSet<Bytes>,

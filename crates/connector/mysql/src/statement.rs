@@ -1,4 +1,8 @@
-//! Finds out what a statement in the binlog does to the rows of tables.
+//! Finds out what a SQL statement in MySQL's binlog does to the rows of tables.
+//!
+//! The binlog has `ALTER TABLE`, `TRUNCATE` and similar statements only as text, without the rows that they change. The
+//! source must know whether its earlier records are still right. If they may not be, it starts a *comparison*, which
+//! copies the table again and corrects its topic.
 //!
 //! This is not a parser of definitions, and it cannot fail. Statements that concern no table are ignored, and a clause
 //! of `ALTER TABLE` that is not known to keep the rows causes a comparison. The clauses that concern columns are left to

@@ -1,4 +1,8 @@
-//! The current definitions of the selected tables. They can be newer than the part of the binlog that is being read.
+//! Reads the definitions of the selected tables from MySQL's `information_schema`, as a [`Catalog`].
+//!
+//! The source uses it to check its options, to copy rows, and to give its SQL tables their columns. It also says which
+//! tables cannot be captured, and why. It shows the present, so it can be newer than the part of the binlog that is
+//! being read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,7 @@
-//! Waits until queries see the transactions that were read from the binlog.
+//! Waits until queries on a MySQL server see the transactions that the source has read from its binlog.
 //!
-//! A server sends a transaction shortly before it makes it visible.
+//! A server sends a transaction shortly before it makes it visible. If the source read the catalog directly after an
+//! `ALTER TABLE` in the binlog, it could get the earlier definition.
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
-//! Converts values to text. A value has the same text whether it comes from the binlog or from a query.
-//! Binary values remain bytes.
+//! The column types of MySQL: their equivalents in Daybook's SQL, and the conversion of their values to text.
+//!
+//! The source gets values in two forms: binary from the binlog, and as the results of queries when it copies rows. Both
+//! must give the same text, or a copied row and its later change could have different keys. Binary strings remain
+//! bytes.
 
 mod json;
 mod number;

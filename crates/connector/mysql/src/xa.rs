@@ -1,6 +1,10 @@
-//! XA transactions, whose rows are in the binlog before it is known whether they commit.
+//! Holds the changes of MySQL's XA (two-phase) transactions until it is known whether they commit.
 //!
-//! Their events are held in memory. After a restart, the binlog is read again from the oldest one that has not ended.
+//! The binlog has their rows at `XA PREPARE`, and the commit or rollback only later, after other transactions. The
+//! source must not publish the rows before that.
+//!
+//! The events are held in memory. After a restart, the binlog is read again from the oldest XA transaction that has not
+//! ended.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,6 +1,9 @@
-//! `INTO CLICKHOUSE`: a `ReplacingMergeTree`, over HTTP. See docs/reference/sinks/clickhouse.md and decision 100.
+//! `INTO CLICKHOUSE`: the target that writes a sink to a table in ClickHouse, over HTTP
+//! (`docs/reference/sinks/clickhouse.md`).
 //!
-//! Every row has a key and a version, so a repeated or late insert does not change what `FINAL` returns. The position is
+//! ClickHouse has no transactions, so rows can be sent twice after a crash. The table is therefore a
+//! `ReplacingMergeTree`, in which every row has a key and a version. A repeated or late insert then does not change
+//! what a query with `FINAL` returns. The key of an appended row is its origin in the log. The position of the sink is
 //! stored after the rows, and in the same way.
 
 mod client;

@@ -1,4 +1,4 @@
-//! `CREATE SOURCE … FROM KURRENTDB`: imports `$all` in order, with ids, versions and times (decision 110).
+//! `CREATE SOURCE … FROM KURRENTDB`: imports `$all` in order, with ids, versions and times.
 //!
 //! Invariant: events and the upstream position after them are in one step, and only the source writes to their topics.
 //!

@@ -1,7 +1,11 @@
-//! An index in OpenSearch or Elasticsearch (docs/reference/sinks/opensearch.md).
+//! `INTO OPENSEARCH`: the target that writes a sink to an index in OpenSearch or Elasticsearch
+//! (`docs/reference/sinks/opensearch.md`).
 //!
-//! External versions order the writes of a document, but the server forgets the version of a deleted one. So each epoch
-//! writes through its own alias, which the next epoch removes. The position is stored after the documents, in another index.
+//! Each row is a document. External versions order the writes of a document, but the server forgets the version of a
+//! deleted one. A late write of a former leader could then bring it back. So each connection of the sink, which is
+//! numbered by its *epoch*, writes through its own alias, and the next one removes that alias.
+//!
+//! There are no transactions. The position of the sink is stored after the documents, in another index.
 
 mod bulk;
 mod client;

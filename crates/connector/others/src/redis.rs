@@ -1,8 +1,13 @@
-//! Keys or a stream in Redis or Valkey (docs/reference/sinks/redis.md).
+//! `INTO REDIS`: the target that writes a sink to keys or to a stream in Redis or Valkey
+//! (`docs/reference/sinks/redis.md`).
 //!
-//! A script can only use the keys of one hash slot, so each slot has a state key with the epoch and the number of writes.
-//! Without a cluster there is one slot. The state of the first slot also has the position, and each slot's number of writes at
-//! that position. A slot with a lower number has lost writes, in a restart or a failover.
+//! All writes go through the script `sink.lua`, which refuses a writer whose *epoch* is older than that of the sink's
+//! newest connection. A script can only use the keys of one hash slot, so each slot has a state key with the epoch and
+//! the number of writes. Without a cluster there is one slot.
+//!
+//! Redis can lose recent writes in a restart or a failover. So the state of the first slot also has the position of the
+//! sink, and each slot's number of writes at that position. A slot with a lower number has lost writes, and the sink
+//! repairs it.
 
 mod layout;
 mod nodes;

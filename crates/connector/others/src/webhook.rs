@@ -1,4 +1,8 @@
-//! HTTP webhooks: one signed request for each change, at least once (`docs/reference/sinks/webhook.md`, decision 97).
+//! `INTO WEBHOOK`: the target that sends one signed HTTP request for each change, at least once
+//! (`docs/reference/sinks/webhook.md`).
+//!
+//! The changes of one key are sent in order, and those of different keys concurrently. The receiver stores no position,
+//! so the sink continues from the one in the log, and can repeat requests after a crash.
 //!
 //! An appended row always has the same id. An upsert gets a new id with each version: a receiver that ignored a repeated
 //! upsert could keep an older value that was sent between the two.

@@ -1,4 +1,7 @@
-//! Finds the sequences of a table, in a captured database and in a target.
+//! Builds the query that finds the sequences behind the columns of a PostgreSQL table, such as a `serial` id.
+//!
+//! When an application moves from a captured database to the target of a sink, the sequences there must continue after
+//! the old ones. The source uses this query to read them, and the sink to advance them.
 
 /// The query for the sequences that a column owns or names in its default. A partition uses those of its ancestors.
 ///

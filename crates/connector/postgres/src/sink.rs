@@ -1,4 +1,8 @@
-//! Tables in PostgreSQL, written over one connection (docs/reference/sinks/postgres.md, decision 200).
+//! `INTO POSTGRES`: the target that writes the tables of a sink to PostgreSQL (`docs/reference/sinks/postgres.md`).
+//!
+//! All tables use one connection, and commit in one transaction together with the position of the sink. So each row is
+//! written once, and readers see whole transactions. Rows that a constraint accepts only together with later rows are
+//! *delayed* until the runtime has sent all rows of an LSN.
 //!
 //! A task writes each batch while the runtime reads and encodes the next one. At most one such task runs, and every other
 //! use of the connection waits for it.
@@ -53,7 +57,7 @@ pub const KIND: TargetKind = TargetKind {
 
 struct PostgresTarget {
     session: Arc<Mutex<Session>>,
-    /// The same as those of the session.
+    /// The tables of the session, which can be read here while a task has locked the session.
     tables: Arc<[PreparedTable]>,
     notices: Vec<String>,
     /// The task that has the session. Dropping the set ends it.

@@ -1,12 +1,10 @@
-//! Changes of a PostgreSQL database as records and events, step by step.
+//! The source `FROM POSTGRES`: copies the tables of a database, and follows their changes through logical replication.
 //!
-//! [`Capture`] produces steps, and the caller confirms stored steps through
-//! its keeper; only then may the database discard their WAL. After a restart, a capture resumes from the progress in
-//! the last stored step.
+//! A [`Capture`] produces *steps*. Each has records, and the *progress* from which the capture continues after a
+//! restart. The caller stores a step in the log and then confirms it. Only then may the database discard its WAL.
 //!
 //! Existing rows are copied in pieces while changes continue. Each piece is read in a snapshot, and changes visible in
-//! that snapshot are skipped. No row is lost or duplicated, and no upstream transaction stays open
-//! (`docs/decisions/0017-copying-beside-the-changes.md`).
+//! that snapshot are skipped. No row is lost or duplicated, and no upstream transaction stays open.
 //!
 //! - Options, creating and dropping a source: `kind`, `upstream`, `setup_and_cleanup`
 //! - The server: `connection`, `error`, `locks`, `slot`, `slot_hold`, `publication`, `replication_stream`

@@ -1,4 +1,7 @@
-//! The TLS settings for the `sslmode` that [`PostgresConnection::of_options`] has decided, for the source and the sink.
+//! Builds the TLS settings for a connection to PostgreSQL, for both the source and the sink.
+//!
+//! [`PostgresConnection::of_options`] has already decided the `sslmode`. It has the same meaning as in libpq, and says
+//! whether the server's certificate and name are verified.
 
 use daybook_connector_api::sink::{TargetError, TargetOptions};
 use daybook_connector_statements::options::PostgresConnection;

@@ -1,4 +1,8 @@
-//! Finds out whether this member could run the sinks that fail, so that their leases can move (decision 281).
+//! Finds out whether this member could run a sink that is failing.
+//!
+//! The cause can be one member, which lacks a route to the target or a password file. So while a sink fails, every
+//! member reads its secrets and signs in to the target, without changing anything. If only some members succeed, one of
+//! them takes over the sink. If the target is down for all, nothing moves.
 
 use std::sync::{Arc, Weak};
 

@@ -1,7 +1,14 @@
-//! Appends the rows of a result that only grows, in batches that are equal on every member (decision 205).
+//! Runs a sink that appends the rows of a view that only grows, such as a join of events, or closed time windows.
 //!
-//! The sink sets a mark in the log, waits until its view has reached it, announces the batch, and sends it. For the target, the
-//! rows are the records of one partition: the position has the number of the next row, and the last mark that is complete.
+//! Such a row has no offset that identifies it, and each member computes the view in other steps. A new leader must
+//! still know which rows were delivered. So the sink divides the result into *batches* that are equal on every member:
+//!
+//! 1. It proposes a *mark*, which is the LSN of that entry. The view ends a step there on every member.
+//! 2. When the view has reached the mark, the rows since the previous mark are sorted, which gives each a number.
+//! 3. The sink stores the batch in the log, with its marks and a digest of its rows.
+//! 4. It sends the rows. For the target, their numbers are the offsets of one partition.
+//!
+//! The position in the target has the number of the next row, and the last mark that is complete.
 //!
 //! Invariant: the log has a batch before any of its rows is sent, and keeps it until all of them are committed.
 

@@ -1,4 +1,10 @@
-//! Appends the records of a topic to a target, as they are or through a query without state.
+//! Runs a sink that appends the records of a topic to its target, as they are or through a query without state.
+//!
+//! Each *round* reads the committed records after the sink's offsets, converts them to rows, and writes those. A row is
+//! identified by its partition, its offset and its number within the record, so it is the same row after a restart.
+//!
+//! A row that the target refuses, or for which the query fails, is *parked*: the log stores its offset, and a retry
+//! reads the record again. If records were removed before the sink read them, it parks an entry that reports the loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -29,7 +35,7 @@ struct Appends {
     shard: ShardClient,
     topic: TopicId,
     query: Option<Box<RecordQuery>>,
-    /// The partitions take turns.
+    /// The partition that is read next. They take turns, so that a busy one does not delay the others.
     next_partition: usize,
     /// The compactions whose losses this connection has parked.
     reported_compactions: BTreeMap<PartitionId, Offset>,
@@ -142,7 +148,8 @@ impl Appends {
         Ok((!parts.is_empty(), passed < ends.len()))
     }
 
-    /// Parked rows lose their values, because it is unknown which of them were erased. A retry reads the record again.
+    /// Confirms the erasures in the topic. The values shown for parked rows are removed, because it is unknown which of
+    /// them were erased. A retry reads the record again.
     async fn handle_erasures(&mut self) -> Result<(), Fault> {
         let Some(due) = self.writer.take_follow_ups() else { return Ok(()) };
         self.writer.commit().await?;
@@ -160,7 +167,8 @@ impl Appends {
         Ok(())
     }
 
-    /// A partition that the sink sees for the first time is read from its start.
+    /// The offset up to which each partition can be read. A partition that the sink sees for the first time is read
+    /// from its start.
     fn stable_ends(&mut self, cut: &Cut) -> Result<Vec<(PartitionId, Offset)>, Fault> {
         let ends = Vec::from_iter(cut.partitions().map(|(partition, cut)| (partition, stable_end(cut))));
         if ends.is_empty() {

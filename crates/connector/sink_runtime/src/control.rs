@@ -1,4 +1,9 @@
-//! Answers the statements about sinks. All except `VERIFY` use only the log, and so work on every member.
+//! The service that runs the sinks of a node, and through which SQL statements reach them.
+//!
+//! The SQL layer calls the trait `SinkControl`, which [`Sinks`] implements. It checks the target for `CREATE SINK`,
+//! computes the status and the lag, lists, retries and skips the *parked* rows that a target has refused, and waits for
+//! a position. The state of a sink is in the log, so these calls work on every member. Only `VERIFY SINK` needs the
+//! member that runs the sink.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Finds out whether the events of a sink can reach its own input (decision 317).
+//! Finds out whether the events of a sink can reach its own input.
 //!
 //! Suppose that one sink reads the category `a` and appends to `b`, and another reads `b` and appends to `a`. Unless a query
 //! filters them, each event then causes another one, and the disk fills up. So each sink of such a cycle that appends events

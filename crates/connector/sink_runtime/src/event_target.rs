@@ -1,4 +1,4 @@
-//! The target `EVENTS`: the streams of one category of this cluster (decision 317).
+//! The target `EVENTS`: the streams of one category of this cluster.
 //!
 //! One command appends the events and stores the position, so a crash or an election neither loses nor repeats a row. That is
 //! not enough if the view of the sink gets a new state. Suppose that a view emits `OrderExpired` one hour after `OrderPlaced`,

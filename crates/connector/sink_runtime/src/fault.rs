@@ -1,4 +1,8 @@
-//! Why a connection of a sink ends.
+//! The reasons for which a sink ends its connection to the target.
+//!
+//! A [`Fault`] can come from the target, from the input or from the log. This file converts the errors of all three.
+//! The runner then decides from the variant whether it connects again at once, retries after a pause, shows the sink as
+//! failed, or waits for an operator.
 
 use arrow::error::ArrowError;
 use daybook_command::{ProposeError, SinkRefusal};

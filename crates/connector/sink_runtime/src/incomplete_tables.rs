@@ -1,4 +1,4 @@
-//! Keeps a sink from writing the rows of a table that a source has not copied completely (decisions 112 and 142).
+//! Keeps a sink from writing the rows of a table that a source has not copied completely.
 //!
 //! During a first copy, the table has only some rows. A sink that followed it would delete the others in its target. After a
 //! migration, a table can lag behind its definition and the other tables, and a sink would write a state that never existed.

@@ -1,8 +1,11 @@
-//! Runs sinks under leases: feeds, positions, retries, parking, verification and status (decisions 93 to 95, and 198).
+//! Runs sinks: reads their inputs, writes their targets, and keeps their positions. See `docs/design/sinks.md`.
+//!
+//! A *target* is the system that a sink writes. A *load* sends all rows of a table. A row that the target refuses is
+//! *parked*, which sets it aside for a retry.
 //!
 //! The supervisor starts a `runner` for each sink, which connects again after every fault. During one connection, `upserts`,
 //! `append_records` or `append_growing_result` reads the input, and `writer` keeps the target and the log in step. The changelog of a view is such a
-//! sink, except that `view_changelog` keeps its position in its topic (decision 182).
+//! sink, except that `view_changelog` keeps its position in its topic.
 //!
 //! Invariants: a row is sent only after the log durably says that rows of its LSN may be in the target. A refused row is in
 //! the log before the target's position passes it. No rows are queued: the input is read when the target is ready. Within one

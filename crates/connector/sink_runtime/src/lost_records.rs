@@ -1,8 +1,11 @@
-//! Notices that a limit or a request has removed records which a sink of appends was holding (decision 264).
+//! Notices that records were removed from a topic before a sink that appends them has read them.
 //!
-//! Suppose that a sink is paused at offset 5 for longer than `daybook.sink.hold.ms`, and compaction passes it up to offset
-//! 20. A missing offset can now have been a tombstone. Appends cannot repair a target, so the sink parks an entry for the
-//! loss, and counts as lost until a user skips that entry. A scavenge that passes the sink is recorded like a compaction.
+//! Retention and compaction wait for such a sink, but only up to a limit. A user can also delete records.
+//!
+//! Suppose that a sink is paused at offset 5 for longer than `daybook.sink.hold.ms`, and compaction passes it up to
+//! offset 20. A missing offset can now have been a tombstone. Appends cannot repair a target, so the sink *parks* an
+//! entry for the loss, which is listed with its refused rows. It counts as lost until a user skips that entry. A
+//! scavenge that passes the sink is recorded like a compaction.
 //!
 //! A new sink begins with the records that remain. What was removed before its creation is therefore not a loss.
 

@@ -1,4 +1,8 @@
-//! The parked rows of a running sink.
+//! The *parked* rows of a running sink: those that its target has refused, and that wait for a retry.
+//!
+//! One bad row must not stop a sink. So the sink stores it in the log and continues, and users see it in
+//! `daybook.parked_rows`. [`Parking`] is the copy in memory, which decides when a row is due and collects the changes
+//! for the log.
 //!
 //! An upsert is parked as its key and a record as its offset, so a retry reads the row again, whatever its size and its
 //! columns are by then. A row that is sent again stays in the log until that write is committed.
@@ -24,7 +28,7 @@ use crate::table_progress::ONLY_TABLE;
 const FORMAT_VERSION: u8 = 1;
 const ROWS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Of the shown row, and of the reason.
+/// The most that is stored of the text of a parked row, and of its reason.
 const TEXT_BYTES_MAX: usize = 1024;
 /// How many parked appends a position names. Every commit stores them in the target.
 const LISTED_MAX: usize = 32;
@@ -69,18 +73,18 @@ pub(crate) struct Parked {
 pub(crate) struct Parking {
     rows: BTreeMap<u64, Parked>,
     ids: HashMap<RowId, u64>,
-    /// Those that were sent again since the last commit.
+    /// The parked rows that were sent again since the last commit. That commit removes them.
     delivered: BTreeMap<u64, Parked>,
-    /// Those that are due.
+    /// The ids of the rows whose retry is due.
     retried: BTreeSet<u64>,
-    /// Those for which the log has a request of a user. It remains until the row is stored again.
+    /// The ids of the rows whose retry a user has requested. The log has that request until the row is stored again.
     requested: BTreeSet<u64>,
     /// How often each row has become due without a request.
     attempts: HashMap<u64, u32>,
     /// How many of the shortest pauses have passed while rows were parked, and when the last one ended.
     ticks: u64,
     ticked_at: Option<Instant>,
-    /// What the log lacks.
+    /// The changes that the log does not have yet, by id: an encoded row, or `None` if it was removed.
     changes: BTreeMap<u64, Option<Bytes>>,
     bytes: usize,
 }

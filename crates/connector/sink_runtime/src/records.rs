@@ -1,4 +1,8 @@
-//! Reads the committed records of a partition in the order of their offsets, and converts between records and rows.
+//! Reads the committed records of a partition for a sink, in chunks and in the order of their offsets.
+//!
+//! A chunk also says whether offsets were missing, so that the sink can notice a loss. A sink `FROM TOPIC` passes
+//! records to its target as rows with fixed columns, such as the key, the value and the headers. This file converts in
+//! both directions.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Lets the other tables of a sink continue while some cannot be sent (decision 275).
+//! Lets the other tables of a sink continue while some cannot be sent.
 //!
 //! Suppose that a sink sends `orders` and `customers`, and its user loses the right to write `customers`. Each connection
 //! would then fail before it commits `orders`. So the next connection omits `customers`. From time to time, the sink

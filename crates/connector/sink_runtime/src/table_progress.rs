@@ -1,4 +1,8 @@
-//! What the log stores about each table of a sink with upserts (decision 198).
+//! What the log stores about each table of a sink with upserts: its last commit, and whether it needs a *load*, which
+//! sends all its rows.
+//!
+//! The log has two values for a sink, the *progress* and the *report*, and [`StoredTables`] divides the tables between
+//! them.
 //!
 //! Every commit writes the progress of its sink to the log, and a sink can have thousands of tables. So the progress has only
 //! the tables that have changed recently. From time to time, those move to the report, which is written rarely.
@@ -54,7 +58,7 @@ pub(crate) enum LoadState {
 
 #[derive(Default)]
 pub(crate) struct StoredTables {
-    /// What the report has.
+    /// The tables as the report stores them. `recent` has the newer values, which the progress stores.
     settled: ProgressOfTables,
     recent: ProgressOfTables,
     settled_at: Option<Instant>,
@@ -131,7 +135,7 @@ impl StoredTables {
         self.recent.extend(others.map(|id| (id.clone(), UNKNOWN.clone())));
     }
 
-    /// What the progress must contain.
+    /// The tables that the progress must contain, because the report has older values for them.
     pub fn recent(&self) -> &ProgressOfTables {
         &self.recent
     }

@@ -1,4 +1,8 @@
-//! The ids and digests of the rows that a scan has found in a target. They move to a temporary store when they are many.
+//! Remembers the rows that a scan has found in the target of a sink, so that they can be compared with its input.
+//!
+//! `VERIFY SINK` needs this, and so does a *load*, which sends a whole table again. The caller *takes* each row of the
+//! input, and learns whether the target has it with the same value. The rows that remain at the end exist only in the
+//! target. Only ids and digests are kept, and they move to a temporary store on disk when they are many.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

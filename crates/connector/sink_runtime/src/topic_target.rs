@@ -1,4 +1,10 @@
-//! The target `TOPIC`: a topic of this cluster. One command appends the records and stores the position.
+//! `INTO TOPIC`: the target that writes the rows of a sink to a topic of this cluster.
+//!
+//! One command appends the records and stores the position of the sink, so each row is written once. With upserts, the
+//! key columns become the key of the record, and a deleted row becomes a tombstone.
+//!
+//! The *changelog* of a materialized view, which is a topic with its changes, uses this target too. Its records have
+//! headers with their LSN, and it keeps its position in the topic (see `view_changelog`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -33,9 +39,11 @@ const BATCH_BYTES_MAX: usize = 1_000_000;
 const ENTRY_BYTES: usize = 8 * 1024 * 1024;
 /// A changelog commits between two steps if it has this much.
 const CHANGELOG_FULL_BYTES: usize = 1024 * 1024;
-/// So a step of up to 16 MiB is in one entry.
+/// A changelog appends before its commit only beyond this size. So a step of its view with up to 16 MiB is in one
+/// entry.
 const CHANGELOG_ENTRY_BYTES: usize = CHANGELOG_FULL_BYTES + 16 * 1024 * 1024;
-/// Appends must be in the entry of their position.
+/// The most that a sink of appends can write between two commits, because the records must be in the same entry as the
+/// position.
 pub(crate) const COMMIT_ENTRY_BYTES_MAX: usize = 96 * 1024 * 1024;
 /// More than the header of a batch and the lengths in a record.
 const RECORD_OVERHEAD_BYTES: usize = 96;
@@ -69,7 +77,7 @@ struct Scan {
 #[derive(Serialize, Deserialize)]
 struct StoredPosition {
     topic: TopicId,
-    /// Their number at the first write, so that a key never moves to another partition.
+    /// The number of partitions at the first write, so that a key never moves to another partition.
     partitions: i32,
     position: Option<SinkPosition>,
 }
@@ -109,7 +117,8 @@ pub(crate) async fn prepare(
     Ok(RecordEncoder::of_rows(shard, name, format, spec.schema.fields()).await?)
 }
 
-/// The position is read last, because a running sink stores it together with its first records.
+/// Fails if the topic has records that this sink has not written. The position is read last, because a running sink
+/// stores it together with its first records.
 async fn protect_records(shard: &ShardClient, sink: &str, spec: &TargetSpec, topic: TopicId) -> Result<(), Fault> {
     let is_filled = |partition| shard.partition(partition).into_iter().any(|ends| ends.start_offset < ends.end_offset);
     let has_records = shard.cut_of(&[topic]).partitions().any(|(partition, _)| is_filled(partition));

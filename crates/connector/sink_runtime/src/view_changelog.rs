@@ -1,8 +1,12 @@
-//! Where the changelog of a view keeps what a sink keeps in the log (decision 182).
+//! Keeps the state of a view's *changelog*, the topic to which a materialized view writes its changes.
 //!
-//! Only its position is stored, in a header of the last record of each commit. That header also has the sum of the topic's
-//! end offsets. If this is still their sum, nothing was written later, and so the topic has exactly the rows of that
-//! position. Otherwise the sink loads, which writes only the differences.
+//! A changelog runs as a sink. An ordinary sink stores its progress with extra entries in the log. A changelog needs
+//! none, because its records are in the same log as its input. [`ViewChangelog`] takes the place of that stored state,
+//! and keeps it in memory.
+//!
+//! Only its position is stored, in a header of the last record of each commit. That header also has the sum of the
+//! topic's end offsets. If this is still their sum, nothing was written later, and so the topic has exactly the rows of
+//! that position. Otherwise the sink compares the topic with the view, and writes the differences.
 //!
 //! Invariant: when a connection reads the position, all appends of earlier connections are applied or never will be.
 

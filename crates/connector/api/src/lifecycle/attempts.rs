@@ -1,4 +1,8 @@
-//! The connections of one run, and the pauses between them.
+//! The retries of a source or a sink.
+//!
+//! When the connection to the other system fails, the runner of the connector pauses and makes another *attempt*.
+//! [`Attempts`] lets these pauses grow during an outage. It also turns a panic of an attempt into an error, so that a
+//! bug in one connector stops no other.
 
 use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};

@@ -1,4 +1,9 @@
-//! Runs a future that may block its thread by running other futures, as the client for PostgreSQL does.
+//! A `block_on` that does not lose wake-ups when calls are nested.
+//!
+//! Each source or sink runs as a future on a thread of its own. The replication client for PostgreSQL blocks that
+//! thread during a query, with a `block_on` of its own. If a timer of the outer future fires meanwhile, the inner call
+//! consumes the wake-up, and the connector would wait permanently. The supervisor therefore runs connectors with the
+//! function in this file.
 
 use std::future::poll_fn;
 use std::pin::pin;

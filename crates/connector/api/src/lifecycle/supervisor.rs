@@ -1,5 +1,11 @@
-//! Runs each source or sink while this node holds its lease. It starts again under each new lease and when it or one of
-//! its inputs is changed, and only after its previous run has ended.
+//! Starts and stops the sources or the sinks of this node as their definitions change.
+//!
+//! A connector must run on one member at a time: the one that holds its *lease*. The [`Supervisor`] watches the
+//! definitions and the leases, and gives each connector whose lease it holds a *run* on a thread of its own. It cancels
+//! that run when the lease ends, or when the connector or one of its inputs is altered, and starts a new one if it
+//! still has the lease. Sources and sinks each implement [`Connectors`] to say what a run does.
+//!
+//! Invariant: a run starts only after the previous run of the same connector has ended on this node.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +27,7 @@ pub type DefinitionVersions = BTreeMap<String, Lsn>;
 /// The leases that this node holds.
 pub type Leases = BTreeMap<DefinitionId, HeldLease>;
 
-/// The sources, or the sinks.
+/// What the supervisor needs to run one family of connectors: either all sources, or all sinks.
 pub trait Connectors: Send + Sync + 'static {
     /// What statements use to reach a run.
     type Api: Clone + Send;
@@ -35,7 +41,8 @@ pub trait Connectors: Send + Sync + 'static {
         keeper.poll(connectors, |_, _| true)
     }
 
-    /// What it writes, if the log does not fence it there. A run starts only after all earlier ones with this target.
+    /// The topic that the connector writes, if the log would not refuse the writes of an earlier run there. A run
+    /// starts only after all earlier ones with this target.
     fn unfenced_target(&self, _stored: &Definition) -> Option<String> {
         None
     }
@@ -88,7 +95,7 @@ pub struct Supervisor<C: Connectors> {
 
 struct Runs<Api> {
     by_name: BTreeMap<String, Run<Api>>,
-    /// What `by_name` reflects.
+    /// The definitions and leases for which `by_name` was last updated.
     followed: Option<(Arc<Definitions>, Leases)>,
     /// The connectors among those definitions.
     connectors: Vec<Arc<Definition>>,
@@ -157,7 +164,8 @@ impl<C: Connectors> Supervisor<C> {
         all_ended(ends).await;
     }
 
-    /// Returns whether any connector is defined.
+    /// Stops and starts runs, so that they match the current definitions and leases. Returns whether any connector is
+    /// defined.
     fn follow(&self) -> bool {
         let runs = &mut *self.runs.lock();
         if runs.is_closed {

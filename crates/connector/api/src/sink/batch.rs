@@ -1,4 +1,9 @@
-//! The rows that a target receives.
+//! The batch of rows that the runtime of sinks passes to a target, and the rows that the target refuses.
+//!
+//! A sink sends either *upserts*, which replace or delete the row with their key, or *appends*, which only add rows.
+//! Besides the values, a batch says what a target needs to write them safely a second time: a version that increases
+//! with each write, and for each append its origin in the log. A refused row is *parked*, which means that it is set
+//! aside for a retry.
 
 use std::sync::Arc;
 

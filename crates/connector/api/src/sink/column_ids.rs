@@ -1,4 +1,4 @@
-//! Finds the renames that give the columns of a target the present names of their input (decision 245).
+//! Finds the renames that give the columns in the target of a sink the names that they now have in its input.
 //!
 //! A sink can be several migrations behind, so names alone do not show what has happened. A target therefore stores the id
 //! of the input's column with the name of each of its own columns.

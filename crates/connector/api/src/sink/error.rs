@@ -1,4 +1,7 @@
-//! Why a target cannot continue. A fault of one row is not an error, but a [`crate::sink::RefusedRow`].
+//! The errors with which a target ends the connection of a sink. The variant tells the runtime whether to retry soon,
+//! to show the sink as failed, or to continue without one table.
+//!
+//! A fault of one row is not an error, but a [`crate::sink::RefusedRow`].
 
 use std::fmt::Display;
 

@@ -1,4 +1,8 @@
-//! The interface through which the runtime writes all tables of one sink (decision 198).
+//! The interface through which the runtime writes all tables of one sink.
+//!
+//! A sink such as `FROM SOURCE shop` sends many tables. Readers of the target see whole transactions only if these
+//! tables commit together, and foreign keys can require an order of writes. So the runtime talks to one
+//! [`TargetGroup`].
 //!
 //! A system that can commit several tables together implements it. Any other system implements [`crate::sink::Target`] for one
 //! table, and [`crate::sink::SeparateTargets`] combines those.

@@ -1,4 +1,7 @@
-//! The options of a target, with their secrets resolved.
+//! The options of a sink, as the code of its target reads them.
+//!
+//! The runtime has already added the options of the sink's connection, and replaced `password_file` and similar options
+//! by their values. This file parses the values as numbers, choices and durations, with errors that a user can act on.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,9 +1,13 @@
-//! Protects data that a sink has not written (decisions 98 and 157).
+//! Keeps a sink from overwriting data that it has not written.
 //!
-//! A load removes every row that is not in the view, so a wrong name in `CREATE SINK` could empty a table. The owner is a
-//! timeline and the name of a sink. It is not the sink's id, so that a sink can be dropped and created again.
+//! A sink of upserts deletes every row of its target that is not in its input, so a wrong table name in `CREATE SINK`
+//! could empty a table. Each target therefore stores its *owner*, and calls [`check_owner`] before it writes. The owner
+//! has the name of a sink. It does not have the sink's id, so that a sink can be dropped and created again.
 //!
-//! A target passes to another timeline only if that has a higher rank, so two clusters never take it in turns.
+//! The owner also names a *timeline*, which is one branch of a cluster's history. A cluster that was restored from a
+//! backup has the same sinks as the original, but a new timeline. A target passes to another timeline only if that has
+//! a higher *rank*, which is normally the time at which it began. So two clusters never take a target from each other
+//! in turns.
 
 use std::fmt;
 

@@ -1,4 +1,9 @@
-//! What a target stores besides the rows: who may write, and how far the sink is.
+//! What a target stores besides the rows: which connection of the sink may write, and how far the sink is.
+//!
+//! The *epoch* numbers the connections of a sink. A target refuses writers with a lower epoch, such as a former leader.
+//! The *position* is committed with the rows, so that the next connection knows where to continue, and notices if the
+//! target has lost a commit. It also lists the *parked* appends, which the target has refused and which wait for a
+//! retry.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,7 +28,7 @@ pub struct WriteVersion(pub u64);
 pub struct SinkPosition {
     pub sink: Uuid,
     pub generation: u64,
-    /// Differs for each commit.
+    /// The version of the commit that stored this position. Each commit has another one.
     pub version: WriteVersion,
     /// Every change up to here is written or parked.
     pub lsn: Lsn,

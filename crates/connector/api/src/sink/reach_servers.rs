@@ -1,6 +1,8 @@
-//! Checks that this member has a route to the servers of a sink. It opens connections and sends nothing.
+//! Checks that this member can open a TCP connection to each server that the options of a sink name. It sends nothing.
 //!
-//! It also covers the servers that [`TargetKind::sign_in`](super::TargetKind::sign_in) does not use, such as a schema registry.
+//! While a sink fails, all members check whether they could run it, so that it can move away from a member that lacks a
+//! route. This is one part of that check. It also covers the servers that
+//! [`TargetKind::sign_in`](super::TargetKind::sign_in) does not use, such as a schema registry.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Collects the refused rows of one batch, so that the appends of each key stay in order.
 //!
-//! Suppose that a batch has the rows a1, b1 and a2, of the keys a and b, and that the target refuses a1. If it wrote a2, a
-//! later attempt would append a1 after it. So a target asks before it writes each row, and a2 is parked behind a1.
+//! Suppose that a batch has the rows a1, b1 and a2, of the keys a and b, and that the target refuses a1. If it wrote
+//! a2, a later attempt would append a1 after it. So a target asks before it writes each row, and refuses a2 too. The
+//! runtime *parks* both rows, which sets them aside for a retry in their order.
 
 use std::collections::{BTreeMap, HashMap};
 

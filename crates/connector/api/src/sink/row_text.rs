@@ -1,4 +1,7 @@
-//! Cells in PostgreSQL's text format, and keys as one text, for the targets that name rows by strings.
+//! Formats values and keys as text, for the targets that identify a row by a string, such as a Redis key or the id of
+//! an OpenSearch document.
+//!
+//! Values have PostgreSQL's text format. A key with the values `7` and `a:b` becomes `7:a\:b`.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,7 @@
-//! Combines targets that each write one table (decision 201).
+//! Lets a sink with several tables write to a system whose target handles only one table.
+//!
+//! The runtime writes all tables of a sink through one [`TargetGroup`]. [`SeparateTargets`] implements that trait with
+//! one [`Target`] for each table. It passes each call to the right one, and adds the name of the table to its errors.
 //!
 //! Unless they share a transaction, each commits by itself, so a reader can see the tables at different LSNs.
 

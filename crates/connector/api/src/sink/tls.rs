@@ -1,4 +1,5 @@
-//! The TLS options that sinks and sources share (docs/reference/connections.md).
+//! Builds the TLS settings and the HTTP client of a sink or a source from its options, so that `tls_ca` and
+//! `tls_verify` mean the same for all kinds (`docs/reference/connections.md`).
 
 use std::time::Duration;
 

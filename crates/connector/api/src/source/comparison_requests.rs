@@ -1,4 +1,8 @@
-//! Requests to compare tables with their database, on their way from a statement to the running source.
+//! Passes requests for comparisons from a statement to the running source, and the results back.
+//!
+//! `VERIFY SOURCE` compares captured tables with their database. Only the running source can do that, because it must
+//! read both at the same position of the database's log. The statement leaves a request for each table here, and waits.
+//! The source takes the requests between two transactions, and answers each with the difference.
 
 use daybook_connector_statements::source::{ComparisonReason, TableDifference, TableName};
 use tokio::sync::{mpsc, watch};

@@ -1,4 +1,7 @@
-//! Why a source cannot continue.
+//! The error of a source: a cause and a remedy for the user.
+//!
+//! Its flags tell the runner what to do. By default, the source connects again. It can instead stop until a user
+//! intervenes, or stop only one table. A message that can quote a row is kept out of the server's log.
 
 use daybook_command::{AdvanceRefusal, AppendRefusal, ProposeError, TransactionRefusal};
 use daybook_event_store::AppendError;

@@ -1,4 +1,11 @@
-//! Runs one source in one term: connects again after an error, completes a promotion, and keeps the status true.
+//! Runs one source on the leader, for one term and one version of its definition.
+//!
+//! The [`Runner`] calls the code for the kind of source, and connects again after an error. It stops if retrying cannot
+//! help, or if the owner of the source has lost a right. While the source is paused or stopped, it still updates the
+//! figures in its status, such as the WAL that the database retains.
+//!
+//! It also completes a *promotion*, which ends a copy so that clients can write to its topics. When the source has
+//! reached the end of its upstream, the runner marks the definition as promoted. The next run then releases the topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -40,7 +47,7 @@ pub(crate) struct Environment {
     pub kinds: &'static [UpstreamKind],
     pub parts: NodeParts,
     pub owner_loss: OwnerLoss,
-    /// Those that have occurred on this node since it was started.
+    /// The errors of each source that have occurred on this node since it was started.
     pub recent_errors: Mutex<BTreeMap<DefinitionId, RecentErrors>>,
 }
 
@@ -274,7 +281,7 @@ impl Runner {
     }
 }
 
-/// An old figure would make the source look current.
+/// Removes the lag and the retained WAL from the status, because old figures would make the source look current.
 fn forget_figures(status: &mut SourceStatus) {
     status.server_lsn = 0;
     status.behind_records = None;

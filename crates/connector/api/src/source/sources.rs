@@ -1,4 +1,9 @@
-//! Answers the statements about sources, and reports their status to the other members.
+//! The service that runs the sources of a node, and through which SQL statements reach them.
+//!
+//! The SQL layer opens no connections. For `CREATE SOURCE`, `DROP SOURCE`, `WAIT FOR SOURCE` and similar statements, it
+//! calls the trait `SourceControl`, which [`Sources`] implements. Calls that connect to the other system get a thread
+//! of their own, because client libraries can block. Sources run only on the leader, so the service also reports their
+//! status to the other members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -109,7 +114,7 @@ impl Sources {
         }
     }
 
-    /// Finds out whether a source that fails on the leader could run on this member (decision 281). Never returns.
+    /// Finds out whether a source that fails on the leader could run on this member. Never returns.
     async fn check_abilities(&self) {
         let mut checks = AbilityChecks::new(WorkKind::Source);
         loop {

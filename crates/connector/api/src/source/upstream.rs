@@ -1,4 +1,9 @@
-//! What a kind of source implements, and what it can use.
+//! The trait that each kind of source implements, and what the node provides to it.
+//!
+//! The *upstream* is the system that a source reads, such as PostgreSQL or Kafka. [`Upstream`] checks it, copies its
+//! data, and cleans up when the source is dropped. [`SourceContext`] gives these calls the definition, the shard and
+//! the status. It also returns the *progress*: the state that the source has stored with its last write, and from which
+//! it continues. The functions at the end create the topics of captured tables.
 
 use std::sync::Arc;
 
@@ -22,7 +27,7 @@ use uuid::Uuid;
 
 use crate::source::{CaptureError, CatchUps, ComparisonRequests};
 
-/// The log applies nothing else meanwhile.
+/// Limits the topics that one entry creates, because the log applies nothing else meanwhile.
 const TOPICS_PER_ENTRY_MAX: usize = 500;
 
 /// The declaration of a kind of source.

@@ -1,4 +1,5 @@
-//! Runs the comparisons of `VERIFY SOURCE` (decision 193).
+//! Runs the first part of `VERIFY SOURCE` on the leader, which compares the topics of a source with the tables in its
+//! database.
 //!
 //! The statement can be on another member, so it repeats its request until the result exists. A verification that is no
 //! longer requested ends, and with it the load on the database.

@@ -1,7 +1,11 @@
-//! Connects the clients that wait for a source with its run (decision 193).
+//! Lets clients wait until a source has everything that its database has committed, as in `WAIT FOR SOURCE`.
 //!
-//! The run works in rounds: it asks the database where its log ends, and reports when everything before that is stored.
-//! A round answers all clients that asked before it began, so the load on the database does not depend on their number.
+//! An application that writes to its own database gets no token from Daybook, so it cannot name the LSN that it needs.
+//! [`CatchUps`] passes its request to the running source, and the answer back.
+//!
+//! The source works in *rounds*: it asks the database where its log ends, and reports when everything before that is
+//! stored. A round answers all clients that asked before it began, so the load on the database does not depend on their
+//! number.
 
 use std::time::Duration;
 
@@ -36,7 +40,7 @@ impl CatchUps {
 
     /// Reports that the log has everything that the database had committed at `began`, except in the `unfinished` tables.
     pub fn complete(&self, began: Instant, unfinished: Vec<SourceTable>) {
-        // The list can lack a table whose records were omitted, so the round is repeated.
+        // If the writer has omitted records meanwhile, `unfinished` can lack their table, so the round is repeated.
         let (is_omitting, omitted_until) = *self.omission.borrow();
         if is_omitting || omitted_until >= Some(began) {
             return self.ask(Instant::now());

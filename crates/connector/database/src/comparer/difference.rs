@@ -1,4 +1,11 @@
-//! Merges the rows of a topic with those of a copy, and finds the records that make them equal.
+//! Finds the records that make the topic of a captured table equal to a new copy of that table.
+//!
+//! Both sides are sorted by key, so one pass compares them. A row that only the copy has, or that differs, is written.
+//! A row that only the topic has is deleted. For example, if the topic has the keys 1 and 2, and the copy has 2 and 3,
+//! the result deletes 1 and adds 3. If the topic has lost records, the result is a truncation and all rows instead.
+//!
+//! `comparer` calls this at the end of a comparison. For `VERIFY SOURCE` without a repair, it only counts the
+//! differences.
 
 use std::io;
 
@@ -11,10 +18,10 @@ use super::sorter::{Entry, Sorter, SpillSpace};
 use crate::row_conversion::RowConversion;
 use crate::{Operation, Record, RowTemplate, tombstone};
 
-/// Of each kind of difference.
+/// How many examples are kept for each kind of difference.
 const EXAMPLES_MAX: usize = 5;
 const EXAMPLE_BYTES_MAX: usize = 200;
-/// The source can be cancelled between turns.
+/// How much is merged before the task yields, so that the source can be cancelled.
 const ROWS_PER_TURN: u64 = 4096;
 const OUTPUT_MEMORY_BYTES_MAX: usize = 16 * 1024 * 1024;
 

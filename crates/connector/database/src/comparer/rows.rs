@@ -1,4 +1,9 @@
-//! The rows that a sequence of change events amounts to, as a SQL table computes them.
+//! Reduces a sequence of change records to the rows that a SQL table would have after them.
+//!
+//! A comparison of a topic with its database uses this for both sides. The changes can exceed the memory, so [`Rows`]
+//! adds them to an external sort by key. [`SortedRows`] then applies the changes of each key in their order. For
+//! example, an insert and two updates of key 7 give one row, and an insert and a delete give none. A *doubt* says why
+//! the result may lack rows, for example because retention has removed records.
 //!
 //! A row is a JSON object, in the notation that the decoder of its format writes. A field that is absent equals null.
 //! A migration can happen during a comparison, so each change keeps its schema version until the rows are compared.
@@ -107,7 +112,7 @@ impl Rows {
         self.doubts.insert(partition, reason);
     }
 
-    /// Why these may not be all rows.
+    /// Returns the reason if the result may lack rows.
     pub fn doubt(&self) -> Option<&'static str> {
         self.doubts.values().next().copied()
     }

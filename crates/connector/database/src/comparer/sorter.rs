@@ -1,4 +1,8 @@
-//! Sorts more entries than fit into memory. Entries with equal keys keep the order in which they were added.
+//! An external merge sort, for the rows of a table that is compared with its topic.
+//!
+//! Entries collect in memory until the caller *spills* them, which writes them to a temporary file as one sorted *run*.
+//! Reading merges all runs with the entries in memory. Entries with equal keys keep the order in which they were added,
+//! because they are the successive changes of one row.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -1,4 +1,8 @@
-//! The [`Rules`] of a comparison that follow from the options of a source, and from the state of its topic.
+//! Answers the questions that come up when the topic of a captured table is compared with a new copy of that table.
+//!
+//! `difference` merges the two sides, and knows nothing about the source. It asks these [`Rules`] whether a row is in
+//! the right partition, whether its deletion can be written without revealing a masked value, and whether deleted or
+//! outdated rows must stay. The answers follow from the options of the source, and from the state of the topic.
 
 use std::sync::Arc;
 

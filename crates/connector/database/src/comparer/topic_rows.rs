@@ -1,4 +1,8 @@
-//! Reads the rows that the topic of a table has, including those in the open transaction of its source.
+//! Reads the change records in the topic of a captured table, and passes them on as JSON.
+//!
+//! A comparison with the database needs them, and so does the index for cascades in MySQL. The reader includes the open
+//! transaction of the source, which commits together with whatever is computed from these records. It reports a *doubt*
+//! if the records may not give all rows, for example because retention has removed some.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,5 +1,9 @@
-//! A hash table in a file that only grows. Memory has the position of the newest node of each bucket, and each node has the
-//! position of the one before it. So a write reads nothing, and a search finds the newest node of a hash first.
+//! The storage of the index with which a source finds the rows that a cascade changes: a hash table in a file that only
+//! grows.
+//!
+//! The rows of a table can exceed the memory. So memory has only the position of the newest node of each bucket, and
+//! each node in the file has the position of the one before it. A write therefore reads nothing, and a search finds the
+//! newest node of a hash first.
 //!
 //! Invariant: a node has a higher position than all earlier ones, and none has the position 0.
 

@@ -1,4 +1,8 @@
-//! Reads the options, creates missing topics, and checks the rights.
+//! Prepares a Kafka sink before it writes: connects to the other cluster, creates missing topics, and checks the
+//! rights.
+//!
+//! Each table needs two topics: one for its records, and a compacted one for the position of the sink. This file also
+//! chooses the transactional id, which all tables of the sink share.
 
 use std::sync::Arc;
 use std::time::Duration;

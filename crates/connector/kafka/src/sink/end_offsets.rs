@@ -1,4 +1,4 @@
-//! Notices that a partition of the target has lost its last records (decision 279).
+//! Notices that a partition that a Kafka sink writes has lost its last records.
 //!
 //! Suppose that the sink has written up to offset 100, and an unclean election then chooses a replica that ends at offset 80.
 //! The position is in another topic, so it does not go back. The sink therefore stores the end of each partition with its

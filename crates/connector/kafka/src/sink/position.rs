@@ -1,4 +1,8 @@
-//! The record in the position topic. Its key is the name of the target topic, and its value is JSON.
+//! The record with which a Kafka sink remembers, in the other cluster, how far it has written a topic.
+//!
+//! The record is in a compacted *position topic*, and is committed in the same transaction as the rows. Its key is the
+//! name of the target topic, and its value is JSON. It also names the sink that owns the topic, and the *epoch* of its
+//! last connection, by which an older writer notices that it was replaced.
 
 use daybook_connector_api::sink::{Epoch, SinkPosition, TargetError};
 use daybook_kafka_client::{Cluster, TopicPartition};

@@ -1,4 +1,7 @@
-//! Converts rows to records, and chooses their partitions.
+//! Converts the rows of a Kafka sink to records, and chooses their partitions.
+//!
+//! The key columns become the key of the record, and a deleted row becomes a tombstone. A sink `FROM TOPIC` gets rows
+//! that describe records, and copies those records unchanged.
 
 use std::borrow::Cow;
 use std::time::UNIX_EPOCH;

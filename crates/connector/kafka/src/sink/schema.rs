@@ -1,4 +1,7 @@
-//! Registers a schema for the rows in the registry of the other cluster.
+//! Creates the encoder for the values that a Kafka sink writes.
+//!
+//! If the option `format` needs a schema, this derives one from the columns, and registers it in the schema registry of
+//! the other cluster, where the consumers look it up.
 
 use daybook_connector_api::sink::{TargetError, TargetSpec};
 use daybook_kafka_client::registry_of_connector;

@@ -1,4 +1,7 @@
-//! Sends records in order. A batch that the broker refuses is halved until the record that causes it is found.
+//! Sends the records of a Kafka sink to their partitions, in order, and finds those that the broker refuses.
+//!
+//! A broker refuses a whole batch if one record is too large or invalid. So a refused batch is halved until that record
+//! is alone. Its row is reported to the runtime, which sets it aside for a retry, and the other records are written.
 
 use std::collections::{BTreeMap, VecDeque};
 

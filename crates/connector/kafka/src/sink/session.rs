@@ -1,4 +1,8 @@
-//! The connections and the transaction that all tables of a sink share.
+//! The connections and the Kafka transaction that all tables of one sink share.
+//!
+//! Each table has its own topic, but they use one transactional producer, so consumers see the changes of all tables at
+//! once. A *load*, which sends all rows of a table, can last longer than a broker allows for a transaction. The session
+//! then commits its records in parts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! Decides whether a mirror can have missed a tombstone that has expired upstream (decision 265).
+//! Decides whether a *mirror*, the source that copies another Kafka cluster, can have missed a tombstone that has
+//! expired there.
 //!
 //! Suppose that the mirror has copied a key, and is then paused for two days. The key is deleted upstream, and one day
 //! later, compaction removes its tombstone. The mirror finds only a missing offset, as it does for any replaced record.

@@ -1,4 +1,7 @@
-//! The errors of a mirror, with their remedies.
+//! Turns the failures of a Kafka source into errors with a remedy for the user.
+//!
+//! After most of them, the source connects again. If an upstream topic was truncated or created again, the source
+//! stops, because the same offsets now have other records.
 
 use std::fmt::Display;
 

@@ -1,4 +1,7 @@
-//! Copies the committed offsets of consumer groups. An offset that a client has committed here is never replaced.
+//! Copies the committed offsets of consumer groups from the cluster that a Kafka source mirrors.
+//!
+//! The records have the same offsets in both clusters, so a group that moves to Daybook continues where it was. Groups
+//! move one by one. An offset that a client has committed here is therefore never replaced by a copied one.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

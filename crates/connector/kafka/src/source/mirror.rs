@@ -1,4 +1,8 @@
-//! One run of a mirror. Records, groups and schemas are followed concurrently, and the first error ends all of them.
+//! Runs a *mirror*, the source that copies the topics of another Kafka cluster, for one connection.
+//!
+//! It first copies the schemas, and creates the local topics. Then it follows records, topics, schemas and group
+//! offsets concurrently, and the first error ends all of them. If a user has requested a *promotion*, which ends the
+//! copy so that clients can write here, the run returns when everything is copied.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -20,7 +24,7 @@ use crate::source::topics::{self, Layout};
 use crate::source::writer::MirrorWriter;
 
 const TOPICS_INTERVAL: Duration = Duration::from_secs(3);
-/// The same while a broker reports errors for a partition.
+/// How often the topics are checked while a broker reports errors for a partition.
 const TOPICS_INTERVAL_MIN: Duration = Duration::from_millis(200);
 
 /// Apache Kafka, or another system with its protocol.

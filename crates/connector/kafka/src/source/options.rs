@@ -1,4 +1,7 @@
-//! The options of a Kafka source, and the selection of topics and groups.
+//! Parses the options of `CREATE SOURCE … FROM KAFKA`.
+//!
+//! They say how to connect to the other cluster, and which topics and consumer groups are copied. Both are selected by
+//! lists of patterns, such as `orders-*`, and a second list can exclude names.
 
 use daybook_connector_api::sink::{TargetError, TargetOptions};
 use daybook_connector_api::source::CaptureError;

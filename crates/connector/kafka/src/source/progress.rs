@@ -1,4 +1,8 @@
-//! What a mirror stores about the upstream topics. It rarely changes, so most steps omit it.
+//! What a Kafka source stores in the log about the topics that it copies.
+//!
+//! It needs no offsets, because it continues at the end of each local partition. But it must notice if the upstream
+//! topic was created again, truncated or reconfigured meanwhile. So it stores the id, the leader epochs and the configs
+//! that it last saw. These rarely change, so most writes omit them.
 
 use std::collections::BTreeMap;
 

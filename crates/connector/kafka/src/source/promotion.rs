@@ -1,4 +1,8 @@
-//! Decides when a mirror has everything: no upstream partition has grown for some time, and all of it is applied here.
+//! Decides when a Kafka source can be *promoted*: it then stops copying, and clients may write to its topics.
+//!
+//! A record that arrives in the other cluster after that would be lost. So the promotion waits until no upstream
+//! partition has grown for some time, all records are applied here, and no consumer group still reads upstream.
+//! Meanwhile, the status of the source names the obstacle.
 
 use std::time::Duration;
 

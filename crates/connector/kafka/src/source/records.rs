@@ -1,4 +1,11 @@
-//! Fetches committed batches from each upstream leader, and appends them at their offsets without decoding them.
+//! Copies the records of another Kafka cluster to the same offsets in the local topics.
+//!
+//! One fetcher for each upstream broker reads committed batches, from the ends of the local partitions on. It removes
+//! the producer from each batch header, and does not decode the records. Aborted records, markers and compacted records
+//! leave gaps in the offsets, which apply fills.
+//!
+//! The source stops if the upstream log was truncated, or if records or tombstones were removed before it read them.
+//! The option `skip_lost_records` accepts the second kind of loss.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -27,9 +34,9 @@ use crate::source::writer::PendingStep;
 /// One response becomes one entry of the log.
 const LIMITS: FetchLimits =
     FetchLimits { wait_ms_max: 500, bytes_min: 1, bytes_max: 4 << 20, partition_bytes_max: 1 << 20 };
-/// For each broker.
+/// How many proposed steps the fetcher of one broker may have in flight.
 const STEPS_IN_FLIGHT_MAX: usize = 3;
-/// A broker answers at once if a partition has an error.
+/// The pause after an error. A broker answers at once if a partition has one, so the fetcher would otherwise spin.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 const NO_EPOCH: LeaderEpoch = LeaderEpoch(-1);
 

@@ -1,6 +1,9 @@
-//! Copies the subjects of the upstream schema registry with their ids and versions.
+//! Copies the subjects of another cluster's schema registry with their ids and versions, for a Kafka source.
 //!
-//! A table rejects a record that is older than the version of its schema in the table's subject (decisions 91 and 139).
+//! A record in Avro or Protobuf names its schema by an id, so the copied records are readable only if the ids are the
+//! same here. The source copies all subjects regularly, and also looks for unknown ids in each batch.
+//!
+//! A table rejects a record that is older than the version of its schema in the table's subject.
 //! So the versions of a schema are copied before its first record in each topic.
 
 use std::collections::BTreeSet;

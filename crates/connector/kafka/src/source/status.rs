@@ -1,4 +1,8 @@
-//! What a mirror has seen upstream, and the status that follows from it.
+//! Computes the status of a Kafka source, which `daybook.sources` shows.
+//!
+//! The fetchers note here what the other cluster has answered for each partition. A task regularly compares that with
+//! the ends of the local partitions. It reports whether the source is still copying, how far it is behind, and any
+//! warnings.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

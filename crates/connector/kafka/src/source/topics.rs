@@ -1,4 +1,8 @@
-//! Creates the local topics, and follows the partitions and configs of the upstream ones.
+//! Keeps the local topics of a Kafka source like those of the other cluster.
+//!
+//! The source calls this every few seconds. It creates the selected topics that are new, adds partitions, and copies
+//! changed configs. The result is the *layout*, which lists the partitions by their upstream leader, so that the source
+//! knows where to fetch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,4 +1,8 @@
-//! Numbers the steps of a mirror and proposes them. After apply refuses a step, it also refuses all later ones.
+//! Proposes the writes of a Kafka source to the log.
+//!
+//! Each write is a numbered *step*, and several can be in flight. Apply accepts only the next number, so after it has
+//! refused one step, it also refuses all later ones. The fetchers of all upstream brokers share this writer. It adds
+//! the stored facts about the upstream topics to a step only if they have changed.
 
 use std::sync::Arc;
 

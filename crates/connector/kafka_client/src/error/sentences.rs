@@ -1,4 +1,7 @@
-//! Sentences for Kafka's error codes.
+//! Explains Kafka's error codes in plain sentences.
+//!
+//! A name such as `TOPIC_AUTHORIZATION_FAILED` says little to a user. The command line and the status of sources and
+//! sinks show these sentences instead of the name, or before it.
 
 use super::{ClientError, KafkaCode};
 

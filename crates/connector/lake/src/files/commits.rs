@@ -1,9 +1,18 @@
-//! Commits files together with the position (decision 100).
+//! Commits the files of a sink `INTO FILES` together with its position, in a storage that has no transactions.
 //!
-//! - A commit creates the manifest with the next number, which only one writer can do.
-//! - Files get their final names after their commit and before the next one. So only the last manifest is needed.
-//! - Earlier manifests are deleted, and an old writer can create them again. A manifest counts only if it is the last.
-//! - The last manifest and the newest data file must still exist. Older files are not checked, because they can expire.
+//! After a crash, the sink repeats rows in batches with other bounds, so it cannot simply overwrite its files. Instead:
+//!
+//! 1. It stores the files under temporary names, which readers ignore.
+//! 2. It creates the *manifest* with the next number, which lists these files and has the position. Only one writer can
+//!    create that file, so this is the commit.
+//! 3. It gives the files their final names. After a crash, the next writer completes that, so only the last manifest is
+//!    needed.
+//!
+//! Earlier manifests are deleted, and an old writer can create one of them again. So a manifest counts only if it is
+//! the last.
+//!
+//! If the last manifest or the newest data file is missing, the sink reports a loss. Older files are not checked,
+//! because they can expire.
 
 use daybook_connector_api::sink::{Epoch, SinkPosition, TargetError};
 use serde::{Deserialize, Serialize};
@@ -15,7 +24,7 @@ use crate::{Result, unreadable};
 pub(super) struct Commits {
     pub storage: Storage,
     path: String,
-    /// Of the last manifest.
+    /// The number of the last manifest.
     number: u64,
     next: Manifest,
 }

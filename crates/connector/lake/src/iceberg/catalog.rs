@@ -1,4 +1,8 @@
-//! The requests to an Iceberg REST catalog for one table, and their sign-in.
+//! The client for the REST catalog of an Iceberg sink.
+//!
+//! The catalog has the current metadata of a table, and makes commits atomic. This file loads and creates one table,
+//! and commits updates on the condition that it has not changed. It signs in with a token, OAuth 2 or AWS credentials,
+//! and takes over the credentials for the bucket if the catalog supplies them.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
-//! Creates the table, and adapts the columns and the partitioning of an existing one.
+//! Makes an Iceberg table fit the input of its sink, when the sink connects.
+//!
+//! A missing table is created. An existing table gets the renamed, new and widened columns of the input, and the
+//! partitioning that the option `partition_by` asks for. No column is removed.
 
 use arrow::datatypes::Schema;
 use daybook_connector_api::sink::{ColumnIds, TargetError, TargetSpec, check_owner};

@@ -1,4 +1,8 @@
-//! A file of rows or of deletes, as a manifest describes it.
+//! One Parquet file of an Iceberg table, which has either rows or the positions of deleted rows.
+//!
+//! A *manifest* lists each file of the table with its partition, its size, and the bounds of its columns, by which
+//! readers skip files. This file stores a new Parquet file and computes that description. It also reads the rows of an
+//! existing one.
 
 use std::sync::Arc;
 

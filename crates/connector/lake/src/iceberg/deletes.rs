@@ -1,4 +1,7 @@
-//! Position delete files.
+//! Reads and writes the *position delete files* of an Iceberg table.
+//!
+//! Data files never change. To update or delete a row, the sink writes a file that names the data file and the number
+//! of the row, and readers omit that row.
 //!
 //! A data file has at most one delete file of the sink. A commit that deletes more of its rows replaces that file.
 

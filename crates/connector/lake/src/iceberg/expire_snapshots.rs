@@ -1,7 +1,12 @@
 //! Removes the old snapshots of the sink, and then its files that only they use. Those of other programs remain.
 //!
-//! The snapshots that contain a file are connected in the history. So if any remaining snapshot uses a file of an expired
-//! one, then one at an end of a remaining part of the history does. Only those are read.
+//! Each commit to an Iceberg table adds a *snapshot*, which keeps its files from being deleted. Without expiry, the
+//! metadata and the storage would grow with every commit.
+//!
+//! A file may be deleted only if no remaining snapshot uses it, and reading all of them would be slow. But a file
+//! belongs to consecutive snapshots, from the one that added it to the one that removed it. So it is enough to read the
+//! snapshots at the ends of each remaining part of the history. For example, if 1 to 3 expire and 4 to 9 remain, only 4
+//! and 9 are read.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;

@@ -1,4 +1,8 @@
-//! Carries rows over a load, which replaces all files: those whose new versions are parked.
+//! Keeps the earlier rows of some keys when an Iceberg sink replaces all files of its table.
+//!
+//! A *load* writes all rows of the input again, and its commit removes the old files. If the new row of a key was
+//! refused, that key would disappear, whereas an ordinary refused update leaves the earlier row. So the sink copies
+//! these earlier rows to new files first.
 
 use std::collections::HashSet;
 

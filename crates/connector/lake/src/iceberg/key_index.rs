@@ -1,4 +1,7 @@
-//! Finds the file and the position of the row with a given key.
+//! Finds the data file and the row number at which an Iceberg table has the row of a key.
+//!
+//! The sink needs that for each update and delete, because it marks the old row as deleted by its position. Searching
+//! the Parquet files each time would be too slow.
 //!
 //! The index is a cache on the local disk. It stays valid whether or not a commit succeeds, and whichever program writes:
 //!

@@ -1,4 +1,8 @@
-//! The files of the current snapshot, without their metrics. Each manifest is read once.
+//! The list of the data files and delete files that an Iceberg table has now.
+//!
+//! The sink needs it to delete rows and to merge files. A *snapshot* of the table lists its files in *manifests*, which
+//! never change. So after a commit, only the new manifests are read. The statistics of the files are not kept, to save
+//! memory.
 
 use std::collections::HashMap;
 use std::sync::Arc;

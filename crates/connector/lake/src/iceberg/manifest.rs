@@ -1,4 +1,7 @@
-//! Manifests and manifest lists of format version 2, in Avro.
+//! Reads and writes the Avro files in which an Iceberg table lists its files (format version 2).
+//!
+//! A *manifest* lists data files or delete files. A *manifest list* names all manifests of one snapshot, with the
+//! ranges of their partitions. The sink writes both for each commit, because it uses no Iceberg library.
 //!
 //! Field ids are those of the specification. Records have the names that the Java library gives them, because some
 //! readers accept no others.

@@ -1,4 +1,7 @@
-//! Merges small data files, and rewrites files with many deleted rows.
+//! Merges the small data files of an Iceberg table, and rewrites files with many deleted rows.
+//!
+//! Each commit of the sink adds files, and many small files make readers slow. The sink runs this after a commit, in
+//! the same task, so it cannot conflict with the sink's own deletes.
 //!
 //! Only files of similar size are merged, so a row is rewritten a few times in all, and not in every commit.
 

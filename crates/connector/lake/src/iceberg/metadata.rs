@@ -1,4 +1,8 @@
-//! The parts of a table's metadata that the sink reads ("Table Metadata" in the Iceberg specification).
+//! The metadata of an Iceberg table, as the catalog returns it ("Table Metadata" in the Iceberg specification).
+//!
+//! It lists the schemas, the partitionings and the *snapshots*, each of which is the state of the table after one
+//! commit. Only the fields that the sink needs are decoded. The methods also tell the sink's own snapshots and files
+//! from those of other programs, which it must not remove.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,4 +1,7 @@
-//! The option `partition_by` of an Iceberg table, and the partition of each row.
+//! Parses the option `partition_by` of an Iceberg sink, and divides rows among the partitions.
+//!
+//! An option such as `day(created), bucket(16, id)` lists columns with transforms. Rows for which these give the same
+//! values form a partition. Each data file has the rows of one partition, so readers can skip the others.
 
 use std::collections::BTreeMap;
 

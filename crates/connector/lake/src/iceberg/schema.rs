@@ -1,4 +1,8 @@
-//! Iceberg's schemas, their evolution, and their equivalent in Arrow.
+//! Converts between the schemas of Iceberg and those of Arrow, in which a sink gets its rows.
+//!
+//! Iceberg identifies a column by a field id, so older files stay readable when columns are renamed, added or widened.
+//! This file makes those changes when the input of the sink has changed. It also gives the rows of the sink, or of an
+//! older file, the present columns of the table.
 
 use std::sync::Arc;
 

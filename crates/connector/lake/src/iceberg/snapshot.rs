@@ -1,4 +1,7 @@
-//! Writes the manifests and the manifest list of a new snapshot.
+//! Writes the files that describe a new *snapshot* of an Iceberg table, which is its state after one commit.
+//!
+//! The caller says which files are added and removed. This file writes the *manifests*, which list files, and the list
+//! of these manifests. The snapshot becomes visible when the caller commits it in the catalog.
 //!
 //! A manifest is written again if it loses a file, or if there are many small ones.
 

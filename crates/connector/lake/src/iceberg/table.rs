@@ -1,7 +1,11 @@
-//! A table as one writer sees it: its metadata, its files, and the sink's state in its properties.
+//! One Iceberg table as its sink sees it: the metadata, the current files, and the commits to the catalog.
 //!
-//! A catalog can make a commit depend on the current snapshot, but not on a property. So a claim adds an empty snapshot,
-//! after which every commit of an earlier writer fails, even one that is already on its way.
+//! The sink stores its owner, its position and its *epoch*, which numbers its connections, in a property of the table.
+//! A new connection *claims* the table by storing its epoch. A catalog can make a commit depend on the current
+//! snapshot, but not on a property. So a claim also adds an empty snapshot, after which every commit of an earlier
+//! writer fails, even one that is already on its way.
+//!
+//! Other programs can change the table too. This file notices if they have rolled it back or removed all its rows.
 
 use std::io::Cursor;
 

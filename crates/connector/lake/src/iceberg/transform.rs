@@ -1,4 +1,5 @@
-//! Computes one value of a partition from a column ("Partition Transforms" in the Iceberg specification).
+//! Computes the partition value of a row for an Iceberg table, such as `day(created)` or `bucket(16, id)` ("Partition
+//! Transforms" in the Iceberg specification).
 //!
 //! Readers compute the same values to skip files. So any difference from the specification would hide rows.
 

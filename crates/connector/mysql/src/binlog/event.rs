@@ -1,5 +1,8 @@
-//! The events of both servers, reduced to what capture needs. An unknown event is an error unless the server marks it
-//! as ignorable, because it could contain rows.
+//! Decodes the events in the binlog of MySQL and MariaDB into one form, with only what the source needs.
+//!
+//! A transaction consists of an event with its global id (GTID), descriptions of tables, events with changed rows or
+//! with a statement, and a commit. The rows stay undecoded here. An unknown event is an error unless the server marks
+//! it as ignorable, because it could contain rows.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,8 @@
-//! The event that describes a table before its rows. With `binlog_row_metadata = FULL` it has everything that is needed
-//! to read them.
+//! Decodes the *table map*, the binlog event that describes a table before its changed rows.
+//!
+//! The rows are only bytes, and their table may have been altered since. With `binlog_row_metadata = FULL`, this event
+//! has the names, types, character sets and key that the table had at that time. So the source can decode old rows
+//! without knowing the table's history.
 
 use std::collections::HashMap;
 

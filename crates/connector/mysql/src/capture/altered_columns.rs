@@ -1,5 +1,10 @@
-//! Keeps the [`NumberedColumns`] of the tables at the position in the binlog, and compares a table only if its values can
-//! have changed (decision 240).
+//! Follows `ALTER TABLE` in the binlog, so that the source knows which columns each table had at the position that it
+//! is reading.
+//!
+//! MySQL's catalog shows only the present, which can be several migrations later. So the source keeps
+//! [`NumberedColumns`] for each table. This file applies each statement to them, takes new types from the catalog, and
+//! checks everything when the binlog has reached that reading of the catalog. A table is copied again and *compared*
+//! with its topic only if its values can have changed.
 //!
 //! Invariant: a copy begins only when the binlog has reached the catalog, so both have the same names for its columns.
 

@@ -1,4 +1,7 @@
-//! Begins and finishes the second copies of tables (decision 192).
+//! Begins and finishes the *comparisons* of the MySQL source.
+//!
+//! A comparison copies a table a second time, and corrects the rows that differ in its topic. A user can request one,
+//! and the source starts one if the binlog lacks changes of the table.
 //!
 //! Such a copy is read like a first one, and all later changes go to it too. So it equals the table from its last chunk on.
 

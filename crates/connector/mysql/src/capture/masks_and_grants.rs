@@ -1,7 +1,12 @@
-//! Applies masks, column lists and grants to the tables of a running capture (decision 195).
+//! Keeps the MySQL source from publishing values that its options mask or omit, or that its user may not select.
 //!
-//! Invariant: the lineage has the names of the position in the binlog. A chunk is read only when the binlog has reached its
-//! snapshot, so the same names apply to it.
+//! The binlog has all columns, and the options name them as they were called once. If `email` is masked and then
+//! renamed to `contact`, the mask must follow. The *lineage* records to which tables and columns each option applies
+//! now. This file updates it from the statements in the binlog and from the catalog. A table stops if it is unclear
+//! what may be published, until the user names it in an option.
+//!
+//! Invariant: the lineage has the names of the position in the binlog. A chunk of a copy is read only when the binlog
+//! has reached its snapshot, so the same names apply to it.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{NameChange, SnapshotMode, TableName, Treatment};
@@ -53,7 +58,8 @@ impl Capture {
         Ok(())
     }
 
-    /// Updates the lineage from a new reading of the catalog. Returns the tables that wait for a decision or a grant.
+    /// Updates the lineage from a new reading of the catalog. Returns the tables that stay stopped until the user names
+    /// them in an option, or grants a right.
     pub(super) fn observe_tables(&mut self, catalog: &Catalog) -> Obstacles {
         let has_caught_up = self.has_read_backlog();
         let facts = catalog.facts(&self.source, &self.progress);

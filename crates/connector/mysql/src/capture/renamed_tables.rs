@@ -1,4 +1,5 @@
-//! Follows renamed and replaced tables through the statements of the binlog (decision 241).
+//! Follows renamed and replaced tables through the statements in MySQL's binlog, so that a renamed table keeps its
+//! topic and is not copied again.
 //!
 //! The catalog is ahead of the binlog. After `RENAME TABLE orders TO sales` it lacks `orders` and has `sales`, although the
 //! source may not have read that statement yet. So a table counts as new or as gone only when a statement says so, or when

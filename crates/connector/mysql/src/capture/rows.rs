@@ -1,4 +1,8 @@
-//! Converts the row events of captured tables to records and to events of the outbox.
+//! Converts the changed rows in MySQL's binlog to records.
+//!
+//! Each statement logs a description of its table, and then the rows before and after the change. This file remembers
+//! the descriptions, checks them against the columns that the source knows, and adds the records to the open
+//! transaction. A row that is inserted into the *outbox* table becomes an event of a stream instead.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{DatabaseSource, TableName, Treatment};

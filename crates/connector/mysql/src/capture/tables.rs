@@ -1,4 +1,9 @@
-//! Decides which tables are captured and which must be copied, and reports their state.
+//! Keeps the list of tables that the MySQL source captures.
+//!
+//! The source reads the catalog regularly, and after each statement that can change a table. A new table gets a first
+//! copy. A table is *compared*, which copies it again and corrects its topic, if its options have changed or if the
+//! binlog lacks some of its changes. This file also *announces* in the log which topics have all their rows, and
+//! reports the state of each table.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{

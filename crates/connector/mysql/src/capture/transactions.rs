@@ -1,4 +1,10 @@
-//! Groups events into transactions. Nothing of a transaction is visible, or in the progress, before its last event.
+//! Groups the events of MySQL's binlog into transactions.
+//!
+//! The main loop passes each event to this file. Changed rows collect in the open [`Transaction`]. A statement is
+//! examined for its effect on the captured tables, and a rollback to a savepoint removes the rows after it. A large
+//! transaction is passed on in parts.
+//!
+//! Invariant: nothing of a transaction is visible to readers, or in the stored position, before its last event.
 
 use std::collections::{BTreeMap, BTreeSet};
 

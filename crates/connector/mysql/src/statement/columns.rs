@@ -1,4 +1,8 @@
-//! Finds the columns that an `ALTER TABLE` adds, drops, renames, moves and defines.
+//! Parses the clauses with which an `ALTER TABLE` in MySQL's binlog adds, drops, renames, moves and defines columns.
+//!
+//! The source uses the result to follow each column through a migration, without copying the table again. For
+//! `ADD stock int DEFAULT 0`, it also needs the value that the existing rows get. That must come from the statement,
+//! because the default can be dropped before the source reads the catalog.
 
 use daybook_connector_statements::source::TableName;
 

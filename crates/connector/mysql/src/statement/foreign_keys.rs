@@ -1,4 +1,7 @@
-//! Reads the foreign keys in the result of `SHOW CREATE TABLE`.
+//! Parses the foreign keys in the result of MySQL's `SHOW CREATE TABLE`.
+//!
+//! The source must know the keys with `CASCADE` or `SET NULL`, because the binlog omits the changes that they make.
+//! MariaDB shows these actions in `information_schema` only to users who may write.
 
 use daybook_connector_statements::source::TableName;
 

@@ -1,4 +1,8 @@
-//! Finds the tables and columns that a statement in the binlog creates, renames and drops, and its changes of grants.
+//! Finds the tables and columns that a statement in MySQL's binlog creates, renames and drops, and whether it changes
+//! grants.
+//!
+//! MySQL identifies tables and columns only by their names. The source follows these changes, so that a renamed table
+//! keeps its topic, and a renamed column keeps its mask.
 
 use daybook_connector_statements::source::{GeneratedColumn, NameChange, TableName};
 

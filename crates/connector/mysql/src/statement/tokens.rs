@@ -1,4 +1,8 @@
-//! The tokens of MySQL's SQL. A parameter named `keywords` lists alternatives, separated by spaces.
+//! Splits the SQL statements in MySQL's binlog into tokens, and has the methods with which the parsers in this folder
+//! consume them.
+//!
+//! The source needs only some parts of a few statements, such as `ALTER TABLE`, so it has no complete grammar. A
+//! parameter named `keywords` lists alternatives, separated by spaces.
 
 use daybook_connector_statements::source::TableName;
 

@@ -1,4 +1,7 @@
 //! Converts MySQL's binary JSON to the text that a query returns for it.
+//!
+//! The binlog has a JSON column in its stored, binary form, whereas a copy of the table gets text. Both must give the
+//! same record, so this file reproduces the server's formatting exactly.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,6 @@
-//! The text of integers, floating-point numbers and decimals.
+//! Writes the integers, floating-point numbers and decimals of MySQL as text, for the records of the source.
+//!
+//! The binlog has a `DECIMAL` in MySQL's own binary form, which this file also decodes.
 
 use crate::binlog_bytes::{Input, Malformed};
 

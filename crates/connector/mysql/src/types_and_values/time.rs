@@ -1,4 +1,7 @@
-//! Dates and times: their binary forms and their text. Fields are not validated, because a server can store `0000-00-00`.
+//! Decodes the dates and times in MySQL's binlog, and writes them as text for the records of the source.
+//!
+//! Each type has its own packed binary form, which is read into a [`Moment`]. Its fields are not validated, because a
+//! server can store `0000-00-00`.
 
 use daybook_types::calendar::civil;
 

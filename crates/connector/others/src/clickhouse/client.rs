@@ -1,4 +1,7 @@
-//! Statements over ClickHouse's HTTP interface.
+//! Sends the statements and inserts of the ClickHouse sink over ClickHouse's HTTP interface.
+//!
+//! Each request has settings that make a successful answer mean that all rows are stored. Errors are classified for the
+//! runtime, as an outage or as a problem that a user must correct. This file also quotes names and texts.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
-//! ClickHouse cannot rename a column of the sorting key. After the input has renamed one, the sink continues to write it
-//! under its former name, and the new name becomes an `ALIAS` column.
+//! Lets a ClickHouse sink continue after a key column of its input was renamed.
+//!
+//! ClickHouse cannot rename a column of the sorting key. So the sink continues to write it under its former name, and
+//! the new name becomes an `ALIAS` column, which readers can use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,10 @@
-//! Creates the table and its missing columns, and checks that an existing table replaces rows by the sink's key.
+//! Prepares the table that a ClickHouse sink writes, when the sink connects.
 //!
-//! In a table that a sink has created, it also renames and widens columns. ClickHouse allows neither for the sorting key.
+//! It creates the table and its missing columns. It checks that an existing table replaces rows by the sink's key,
+//! because the sink relies on that when it repeats an insert.
+//!
+//! In a table that a sink has created, this file also renames and widens columns. ClickHouse allows neither for the
+//! sorting key.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! ClickHouse's types, and values in its format RowBinary.
+//! Chooses the ClickHouse type for each column of a sink, and encodes values in `RowBinary`, the format of its inserts.
 //!
 //! The server does not validate this format, so every value that it would change is refused here.
 

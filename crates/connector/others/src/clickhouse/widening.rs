@@ -1,4 +1,7 @@
 //! Decides whether ClickHouse can change the type of a column without losing a value.
+//!
+//! If a column of the input gets another type, the sink alters the table that it has created, but only to a wider type.
+//! For example, `Int64` can hold every `Int32`, whereas a decimal with fewer digits could not.
 
 use super::types_and_row_binary::argument;
 

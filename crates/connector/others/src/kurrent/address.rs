@@ -1,4 +1,7 @@
-//! Reads KurrentDB's connection strings. Errors do not quote them, because they can contain a password.
+//! Parses KurrentDB's connection strings, such as `kurrentdb://user:password@host:2113?tls=false`, for the source that
+//! imports its events.
+//!
+//! Errors do not quote the string, because it can contain a password.
 
 use daybook_connector_api::source::CaptureError;
 use percent_encoding::percent_decode_str;

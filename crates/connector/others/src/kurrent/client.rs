@@ -1,4 +1,7 @@
-//! A connection to the leader of a KurrentDB cluster. It only reads.
+//! The gRPC client with which the source reads a KurrentDB cluster.
+//!
+//! It reads or subscribes to `$all`, the order of all events, and lists the persistent subscriptions. It writes
+//! nothing. It connects to the leader, because a follower can lack the newest events when the import ends.
 
 use std::error::Error;
 use std::time::Duration;

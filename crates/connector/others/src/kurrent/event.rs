@@ -1,4 +1,7 @@
-//! An event of KurrentDB, and its position there.
+//! An event that the source has read from KurrentDB, and its position in `$all`, the order of all events there.
+//!
+//! This file also recognizes the events that need special treatment in an import: tombstones, which delete a stream,
+//! access lists, and the events of excluded streams.
 
 use std::fmt;
 

@@ -1,4 +1,7 @@
-//! Writes events to the log, in steps.
+//! Appends the events that the source reads from KurrentDB to the streams of this cluster, with their ids and versions.
+//!
+//! It writes in *steps*. Each step is one command with some events and the upstream position after them, so a restart
+//! neither loses nor repeats an event.
 //!
 //! Apply would refuse a single event and still accept its step. So each event is checked first, against a state that
 //! includes all earlier steps and that no other writer can change.

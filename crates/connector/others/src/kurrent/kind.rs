@@ -1,4 +1,7 @@
-//! The names and options of `CREATE SOURCE … FROM KURRENTDB`.
+//! Declares the kind of source `FROM KURRENTDB`: its names, its options, and how it is created.
+//!
+//! The node lists this declaration among its kinds of sources. The SQL layer uses it to parse `CREATE SOURCE`, and to
+//! refuse unknown options.
 
 use daybook_connector_api::source::UpstreamKind;
 use daybook_connector_statements::source::{MIRROR_OPTIONS, SourceKind, TLS_OPTIONS};

@@ -1,4 +1,8 @@
-//! Maps positions of KurrentDB's `$all` to positions here, by a binary search over a header of the imported events.
+//! Translates a position in KurrentDB's `$all` to the position of the same event after its import.
+//!
+//! A subscriber that moves to Daybook has a checkpoint from KurrentDB. Positions are byte offsets there, so the import
+//! cannot keep them. But each imported event has its former position in a header, and the order is the same. So a
+//! binary search finds the event, and no map is stored.
 
 use std::ops::{Bound, RangeBounds};
 

@@ -1,4 +1,7 @@
-//! Creates the persistent subscriptions during a promotion. Each starts after its upstream checkpoint.
+//! Copies the persistent subscriptions of KurrentDB, so that their consumers can continue in Daybook.
+//!
+//! This happens once, during the *promotion* that ends the import. Each subscription gets its settings, and starts
+//! after the event at its upstream checkpoint.
 
 use std::fmt::Display;
 use std::ops::Bound;

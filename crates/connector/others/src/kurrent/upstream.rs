@@ -1,4 +1,8 @@
-//! KurrentDB as a kind of source.
+//! Runs the source that imports KurrentDB, by implementing the trait that all kinds of sources share.
+//!
+//! A run connects, reads the events after its stored position, and then subscribes to new ones. If a user has requested
+//! a *promotion*, which ends the import, the run waits until no more events arrive, and copies the persistent
+//! subscriptions.
 
 use std::time::Duration;
 

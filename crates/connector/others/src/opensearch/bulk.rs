@@ -1,4 +1,7 @@
-//! Bulk requests. An answer with status 200 can contain failed items, so each item is judged.
+//! Writes and deletes the documents of an OpenSearch sink with bulk requests.
+//!
+//! An answer with the status 200 can contain failed items, so each item is examined. If the document is the cause, only
+//! its row is refused. If the server is overloaded, the item is sent again. Any other failure ends the connection.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,7 @@
-//! HTTP requests to one node, and the meaning of their statuses.
+//! Sends the HTTP requests of an OpenSearch sink to one node.
+//!
+//! It chooses a node that answers, and adds the credentials. It classifies each failure for the runtime, as an outage
+//! or as a problem that a user must correct.
 
 use bytes::Bytes;
 use daybook_connector_api::sink::{TLS_OPTIONS, TargetError, TargetOptions};

@@ -1,8 +1,9 @@
-//! Notices that documents are gone although their writes were confirmed.
+//! Notices that an OpenSearch index has lost documents whose writes it had confirmed to the sink.
 //!
-//! The position is in another index, so it remains when the documents disappear. That happens if their index is deleted or
-//! restored from a snapshot. With `index.translog.durability = async`, it also happens in a crash. So the position is stored
-//! with a history, which changes in each of these cases.
+//! The sink stores its position in another index, so that remains when the documents disappear. That happens if their
+//! index is deleted or restored from a snapshot. With `index.translog.durability = async`, it also happens in a crash.
+//! So the position is stored with a *history*: ids of the index and its shards that change in each of these cases. If
+//! the history has changed, the sink sends its rows again.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
-//! The index: its creation, its mapping, and the aliases of its writers.
+//! Prepares the index that an OpenSearch sink writes.
+//!
+//! It creates the index, and adds a field to its mapping for each column. It also manages the aliases through which the
+//! sink writes. Each connection has its own alias, named after its *epoch*, and removes those of earlier connections. A
+//! former leader can then no longer write.
 
 use arrow::datatypes::Field;
 use daybook_connector_api::sink::{Epoch, SinkMode, TargetError, TargetSpec, check_owner};

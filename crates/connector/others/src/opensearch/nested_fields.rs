@@ -1,4 +1,7 @@
-//! Makes the parts of the JSON values that a query builds searchable.
+//! Derives the OpenSearch mapping for JSON columns that a query builds, so that their parts can be searched.
+//!
+//! For `jsonb_build_object('city', city)`, the planner knows the *shape* of the value: an object with a text field
+//! `city`.
 //!
 //! An index refuses a document whose value does not fit its field, such as an object in a field for text. So only the parts
 //! with a known shape get fields, and the index adds none by itself.

@@ -1,4 +1,8 @@
-//! The document with the owner, epoch and position of an index. It is replaced only if no other writer has changed it.
+//! The document in which an OpenSearch sink stores how far it has written an index.
+//!
+//! It is in a separate index, and also names the sink that owns the index, and the *epoch*, which numbers that sink's
+//! connections. It is replaced only if no other writer has changed it since it was read, so a former leader cannot
+//! overwrite it.
 
 use daybook_connector_api::sink::{Epoch, TargetError};
 use reqwest::Method;

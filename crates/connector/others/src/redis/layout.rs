@@ -1,4 +1,8 @@
-//! How rows become keys, hashes and stream entries.
+//! Turns the rows of a Redis sink into commands.
+//!
+//! An upsert sets or deletes one key, which is the option `prefix` followed by the key of the row. Its value is a JSON
+//! object or a hash. An append adds an entry to a stream. This file also reads keys back in a form that can be compared
+//! with the input, for `VERIFY SINK` and for repairs.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! One connection to each primary, and the meaning of its errors.
+//! The connections of a Redis sink: one to each primary server. Each command goes to the node that has the hash slot of
+//! its key.
 //!
 //! The library's cluster client is not used, because it reconnects without notice. A sink must learn that a node has
 //! restarted or was replaced, since the node may have lost keys.

@@ -1,6 +1,8 @@
-//! The hash that lists all prefixes and streams with their sinks.
+//! Keeps two sinks from using overlapping keys in one Redis server.
 //!
-//! A load deletes the unknown keys of its prefix. So neither the prefix nor the stream of another sink may begin with it.
+//! A sink of upserts deletes the keys with its prefix that are not in its input. A sink with the prefix `user:` would
+//! therefore delete the keys of one with `user:eu:`. So one hash in Redis lists all prefixes and streams with their
+//! sinks, and a sink checks it before it writes.
 
 use std::collections::BTreeMap;
 

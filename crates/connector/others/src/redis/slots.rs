@@ -1,4 +1,7 @@
-//! Hash slots, as in the section "Key distribution model" of the Redis cluster specification.
+//! Computes the hash slot of a key, as in the section "Key distribution model" of the Redis cluster specification.
+//!
+//! The Redis sink needs it to send each key to the right node. It also keeps a state key in every slot, so this file
+//! finds a hash tag that puts a key into a given slot.
 
 use std::sync::LazyLock;
 

@@ -1,10 +1,11 @@
-//! Signs and sends requests as in Standard Webhooks 1.0, and interprets the answers.
+//! Signs and sends the requests of a webhook sink as in Standard Webhooks 1.0, and interprets the answers. A row that
+//! the receiver refuses is *parked*: it is set aside for a retry, and other rows continue.
 //!
 //! The status 500 can mean a fault of one row, or an outage. Such rows are parked while the receiver accepts others. If
-//! too many fail without an accepted row between them, it is an outage (decision 201).
+//! too many fail without an accepted row between them, it is an outage.
 //!
 //! A row can also make the receiver crash or exceed the timeout. The sink then gets no answer, or a gateway's status such as
-//! 504. That counts like the status 500 if the receiver answers a ping between two attempts for the row (decision 275).
+//! 504. That counts like the status 500 if the receiver answers a ping between two attempts for the row.
 
 use std::num::NonZeroU8;
 use std::sync::Arc;

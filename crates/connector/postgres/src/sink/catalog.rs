@@ -1,4 +1,9 @@
-//! Reads the definitions of any number of tables from PostgreSQL's catalog, with one query.
+//! Reads how the tables that a PostgreSQL sink writes are defined in the target: their columns, unique indexes, foreign
+//! keys, triggers and rules.
+//!
+//! The sink chooses its statements from these definitions when it connects. One query reads any number of tables.
+//! [`SHAPE`] is a short summary of a definition, with which each transaction checks that the table has not been altered
+//! or truncated since.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
-//! The connection to PostgreSQL, and the meaning of its errors.
+//! The connection of a sink to PostgreSQL, and the meaning of its errors.
+//!
+//! An error that a row causes, such as a violated constraint, must not end the transaction. So such a statement runs as
+//! an *attempt* inside a savepoint, and its caller can continue without that row. All other errors end the connection,
+//! and are classified as an outage or as a problem that a user must correct.
 //!
 //! A request is sent when its future is first polled. Joined futures therefore run in their order, in one round trip.
 

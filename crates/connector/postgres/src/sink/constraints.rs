@@ -1,4 +1,8 @@
-//! Decides whether the foreign keys and triggers of the target act on the sink's writes, and refuses those that change rows.
+//! Decides whether the foreign keys and triggers in the target of a PostgreSQL sink act on its writes.
+//!
+//! The sink sends a row only when it changes in the input. If a trigger or a cascade changed a row in the target, that
+//! row would stay wrong. So a sink of upserts bypasses them with `session_replication_role = replica`, if its user may.
+//! Otherwise it refuses a table that has such actions.
 
 use std::collections::BTreeSet;
 

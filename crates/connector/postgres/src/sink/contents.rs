@@ -1,4 +1,8 @@
-//! Reads the rows of the selected table, to verify them and to remove stale ones.
+//! Reads back the rows that a PostgreSQL sink has in its target.
+//!
+//! The runtime compares them with the input, for `VERIFY SINK` and when it sends a whole table again. It then deletes
+//! the rows that the input does not have. PostgreSQL computes a key and a digest both for the stored rows and for the
+//! rows of the input, so that its own conversions of values do not count as differences.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -16,7 +20,7 @@ impl Contents for PostgresTarget {
     async fn scan(&mut self, restart: bool) -> Result<Option<Vec<StoredRow>>, TargetError> {
         let mut session = self.session().await?;
         if restart {
-            // The scan would not see them. A new connection has none.
+            // The scan would not see the rows that wait in the temporary table. A new connection has no such rows.
             if session.delayed.tables().contains(&self.selected) {
                 return Err(TargetError::unavailable(
                     "a table must be loaded again while some of its rows are delayed",

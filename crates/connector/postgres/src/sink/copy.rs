@@ -1,4 +1,7 @@
-//! Adds a batch of new rows with binary `COPY`. If anything prevents that, the caller sends the batch as texts.
+//! The fast path of a PostgreSQL sink for a batch that only adds rows: binary `COPY`.
+//!
+//! It applies if the batch is large enough, all its keys are new, and its types have a known binary form. If that is
+//! not so, or if a row makes `COPY` fail, the caller sends the batch with ordinary statements, which can find that row.
 
 use std::pin::pin;
 

@@ -1,6 +1,10 @@
-//! The rows that a foreign key or a unique index accepts only together with other rows (decision 200).
+//! Writes the rows of a PostgreSQL sink that a foreign key or a unique index accepts only together with other rows.
 //!
-//! They wait in a temporary table of the target until the flush. The input then satisfies the constraints, so one statement
+//! A sink gets the net change of each key, and not the order in which the application satisfied its constraints. For
+//! example, two users have exchanged their unique names, and neither update can come first. Such rows are *delayed*
+//! until the *flush*, when the runtime has sent all rows of an LSN.
+//!
+//! They wait in a temporary table of the target. At the flush, the input satisfies the constraints, so one statement
 //! can write them all. If that fails, some rows really violate a constraint, and smaller statements find them.
 
 mod batches;

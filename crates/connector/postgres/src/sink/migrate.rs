@@ -1,7 +1,10 @@
-//! Creates tables, and keeps those that a sink has created like their inputs. Other tables only get missing columns.
+//! Creates the tables of a PostgreSQL sink, and alters them when their inputs change.
 //!
-//! A migration never changes or removes a value. If the old rows prevent a type or a constraint, the table gets a looser one,
-//! and the migration runs again after the load that replaces those rows.
+//! A comment marks a table that a sink has created. Such a table follows the renames, types, key and NOT NULL
+//! constraints of its input. A table that a user has created only gets missing columns.
+//!
+//! A migration never changes or removes a value. If the old rows prevent a type or a constraint, the table gets a
+//! looser one. The sink then *loads* the table, which sends all rows again, and the migration runs a second time.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,7 @@
-//! The names of the tables in the target, and the quoting of names and texts.
+//! The names of the tables that a PostgreSQL sink writes.
+//!
+//! A name comes from the option `table`, or for a sink with several tables from the name of each input. PostgreSQL
+//! resolves it to a schema and a table. This file also quotes names and texts for the statements of the sink.
 
 use std::fmt;
 

@@ -1,4 +1,10 @@
-//! The table `daybook_sinks` of each schema, which has the owner, the epoch and the position of each table (docs/formats/sinks.md).
+//! Reads and writes the table `daybook_sinks`, in which a PostgreSQL sink stores its state in the target
+//! (`docs/formats/sinks.md`).
+//!
+//! Each schema has one such table, with a row for each table that a sink writes. The row names the sink that owns the
+//! table, the *epoch*, which numbers that sink's connections, and the *position* up to which it has written. A new
+//! connection *claims* the row by storing its epoch. Every transaction checks the row, so a former leader cannot
+//! commit.
 
 use std::collections::BTreeMap;
 

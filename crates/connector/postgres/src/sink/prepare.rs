@@ -1,4 +1,5 @@
-//! Finds, creates and migrates the tables of a sink, and checks that it can write them.
+//! Prepares the tables of a PostgreSQL sink when it connects. It creates or migrates each table, and checks that the
+//! sink owns it and has the rights to write it.
 //!
 //! It is one transaction, so a failed check leaves nothing behind. The number of round trips grows only with the tables that
 //! need a migration.

@@ -1,4 +1,8 @@
-//! Sends many rows with one statement, as one array of texts per column, and finds the rows that make it fail.
+//! Sends many rows of a PostgreSQL sink with one statement, and finds the rows that make it fail.
+//!
+//! The parameters are one array of texts for each column, which needs neither a staging table nor state in the session.
+//! If a row causes an error, the rows are halved until it is alone. That row is *refused*, so the runtime sets it
+//! aside, and the others are written.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,7 +1,9 @@
-//! Advances the sequences of the target beyond all values that the application has used. No sequence moves backwards.
+//! Advances the sequences in the target of a PostgreSQL sink, so that an application can begin to write there.
+//! `ALTER SINK … FINISH` calls this. No sequence moves backwards.
 //!
-//! The rows alone do not show those values. If the orders 99 and 100 were deleted, the highest id is 98, but links and other
-//! systems still know the two ids. So the counters of the captured database count too.
+//! Each sequence must pass all values that the application has used, and the rows alone do not show those. If the
+//! orders 99 and 100 were deleted, the highest id is 98, but links and other systems still know the two ids. So the
+//! counters of the captured database count too.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,10 @@
-//! The transaction in which the rows of all tables and their positions are committed.
+//! The transaction in which a PostgreSQL sink commits the rows of all its tables, together with their positions.
 //!
-//! Before it writes a table, it locks that table and its row in `daybook_sinks`. It commits only if the row has this writer's
-//! epoch and last position, and if the table is still defined as it was at the start.
+//! The table `daybook_sinks` in the target has the position of each table, and the *epoch* of the sink's newest
+//! connection.
+//!
+//! Before the session writes a table, it locks that table and its row in `daybook_sinks`. It commits only if the row
+//! has this writer's epoch and last position, and if the table is still defined as it was at the start.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

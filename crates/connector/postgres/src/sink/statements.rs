@@ -1,7 +1,11 @@
-//! The statements that write and read a table.
+//! Builds the SQL with which a PostgreSQL sink writes, deletes and reads the rows of a table.
 //!
-//! The table is `t`, and the given rows are `u`. These have the texts `c0`, `c1` and so on, an `ordinal` that identifies the
-//! row, and the number of its `copies`, which is 0 for a delete.
+//! The statements depend on the table: it may have a unique index for `ON CONFLICT`, or be a *multiset*, which has no
+//! key and can have a row several times. Further queries find the values that the table's types would round or
+//! truncate.
+//!
+//! In all statements, the table is `t`, and the given rows are `u`. These have the texts `c0`, `c1` and so on, an
+//! `ordinal` that identifies the row, and the number of its `copies`, which is 0 for a delete.
 
 use super::names::{joined, list, literal, quoted};
 use super::table::{Column, Method, PreparedTable};

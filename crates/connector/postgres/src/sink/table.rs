@@ -1,4 +1,8 @@
-//! A table that is ready for the sink: how its columns relate to those of the input, and how its rows are written.
+//! What a PostgreSQL sink knows about one table of its target, after it has prepared that table.
+//!
+//! Each column of the input is paired with the column that stores it, which can have another type and so may not keep
+//! every value. The [`Method`] says how a row replaces the one with its key, which depends on the unique indexes. The
+//! statements of the sink are built from this description.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
-//! Finds the types that the columns of the inputs have in the target. Only names that the target has printed leave this file.
+//! Chooses the PostgreSQL type for each column that a sink writes.
+//!
+//! A column of a captured table gets the type that it has in its own database, such as an enum, if the target has that
+//! type too. Otherwise it gets the type of its values in Daybook. A type name from another system could contain SQL, so
+//! only names that the target itself has printed leave this file.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,8 @@
-//! Writes one batch to its table, and delays the rows that cannot be written before other rows.
+//! Writes one batch of a PostgreSQL sink to its table, inside the open transaction.
+//!
+//! A batch of new rows uses `COPY` if it can. Otherwise this refuses the rows whose values the table would change, and
+//! then runs the deletes and the upserts. A row that a foreign key or a unique index rejects is *delayed*: it waits in
+//! a temporary table, and is written later together with the rows that it depends on.
 
 use bytes::Bytes;
 use daybook_connector_api::sink::{RefusedRow, SinkBatch, TargetError};

@@ -1,6 +1,7 @@
-//! Converts the text form of a PostgreSQL array to a JSON array.
+//! Converts the text form of a PostgreSQL array to a JSON array, for the records of the source.
 //!
-//! `{1,NULL,"a \"b\"",{2}}`: elements are unquoted or quoted; inside quotes a backslash escapes the next character.
+//! For example, the integer array `{{1,2},{3,NULL}}` becomes `[[1,2],[3,null]]`. An element can be in quotes, inside
+//! which a backslash escapes the next character.
 
 use daybook_database::Shape;
 

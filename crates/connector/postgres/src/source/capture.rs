@@ -1,4 +1,14 @@
-//! Captures one source: interleaves changes and copied rows into one ordered sequence.
+//! The main loop of the PostgreSQL source, for one connection.
+//!
+//! A [`Capture`] merges two inputs into one ordered sequence of *steps*: the transactions of the change stream, and
+//! chunks of existing rows. Each step has records, and the *progress* from which the source continues after a restart.
+//! The caller writes the steps to the log, and confirms them.
+//!
+//! Between transactions, the loop also does its *upkeep*: it reads the catalog to find new, altered and dropped tables,
+//! updates the publications, checks the replication slot, and reports the status.
+//!
+//! A new source first stores its intent to create the slot, and only then creates it. So a slot that a crash leaves
+//! behind is known to belong to this source.
 
 mod idle_checks;
 mod wait_for_source;

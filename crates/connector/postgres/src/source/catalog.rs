@@ -1,4 +1,8 @@
-//! Reads table definitions from the catalog of the upstream database. These queries lock none of its tables.
+//! Reads the definitions of tables from the catalog of the PostgreSQL database that a source captures.
+//!
+//! Besides columns and keys, the source needs facts that reveal what the change stream omits. For example, a table gets
+//! a new file when it is rewritten, and a column's row in the catalog changes when it is altered. These queries lock no
+//! table of the application, so they neither wait for a migration nor delay one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

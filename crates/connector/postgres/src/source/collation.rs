@@ -1,4 +1,8 @@
-//! The collations of captured columns (decision 296).
+//! Finds the collation of each captured PostgreSQL column, and its equivalent in Daybook.
+//!
+//! Most databases sort text by a locale such as `en_US`, and not by bytes. The SQL table of the source gets the same
+//! collation, so that `ORDER BY name` returns the same order. If Daybook does not implement a collation, the source
+//! warns.
 
 use daybook_connector_statements::source::{DatabaseSource, KnownDifference};
 use daybook_value::Locale;

@@ -1,5 +1,5 @@
-//! Remembers the columns of a table, and decides after which changes its records no longer describe its rows
-//! (decision 237).
+//! Remembers the columns of each table that the PostgreSQL source captures, and decides after which migrations its
+//! earlier records are wrong. The source then copies the table again, and corrects its topic.
 //!
 //! `ALTER TABLE` can change every row, but the change stream contains none of them. Records are read by the numbers of
 //! their columns, so they remain right if a column is renamed or dropped, or added with one value for all rows. After

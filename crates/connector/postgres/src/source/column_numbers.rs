@@ -1,4 +1,5 @@
-//! Finds the number (`attnum`) of each column in a description of the change stream (decision 237).
+//! Finds the number (`attnum`) of each column when PostgreSQL's change stream describes a table. The source identifies
+//! columns by these numbers, because a migration can give a name to another column.
 //!
 //! The stream has the names and types of the columns in their order, but not their numbers. The catalog has the numbers,
 //! but shows a later time. For example, it has `1 id, 2 (dropped), 3 price`, and the stream says `id, price`. The second

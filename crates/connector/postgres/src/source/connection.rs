@@ -1,6 +1,10 @@
-//! A connection to the database, for queries or for its changes.
+//! A connection of the source to PostgreSQL, either for queries or for the change stream.
 //!
-//! Both kinds have the same settings, so that a value has the same text whether it is copied or comes as a change.
+//! This file chooses the primary among the hosts, and sets up TLS and the session. It uses the replication library,
+//! whose calls block the thread.
+//!
+//! Both kinds of connection have the same settings, so that a value has the same text whether it is copied or comes as
+//! a change.
 
 mod client_certificate;
 

@@ -1,4 +1,11 @@
-//! Reads a table's rows: the next ones after a key, or all of a table without one.
+//! The queries with which the PostgreSQL source copies the existing rows of a table.
+//!
+//! A table with a key is read in chunks, each after the last key of the previous one and in a short transaction of its
+//! own. A table without a key is read through one cursor.
+//!
+//! The source skips the changes of rows that it has not copied yet. So a snapshot is used only if it sees all those
+//! transactions, and otherwise the caller tries again later. The rows are returned with their snapshot, which decides
+//! about later changes.
 
 use daybook_connector_statements::source::quote_identifier;
 use daybook_database::{TableEncoding, Value};

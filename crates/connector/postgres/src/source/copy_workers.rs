@@ -1,4 +1,9 @@
-//! Copies existing rows, from several tables in parallel.
+//! Schedules the copying of existing rows for the PostgreSQL source, and turns these rows into records.
+//!
+//! The main loop gives the [`Copier`] a *turn* between two transactions of the change stream. A turn reads the next
+//! chunk of several tables in parallel, each on its own connection. It returns *steps*, which store the records
+//! together with the last copied key, so that a restart continues there. A table that is locked, or that must wait for
+//! a running transaction, is tried again later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! The parts of Debezium's format that are specific to PostgreSQL.
+//! The parts of Debezium's record format that are specific to PostgreSQL.
+//!
+//! The code that writes change records is shared with MySQL. This file gives it the conversion of PostgreSQL's values,
+//! and the field `source` of a record, which names the transaction and the position in the WAL.
 
 use std::fmt::{self, Display};
 

@@ -1,4 +1,8 @@
-//! The errors that PostgreSQL reports.
+//! Interprets the errors that PostgreSQL reports to the source.
+//!
+//! The replication library returns only a text, from which this file reads the SQLSTATE. That code says whether one
+//! table must stop or the connection has failed. It also says whether the message can quote a row, and must therefore
+//! stay out of the server's log.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::TableName;

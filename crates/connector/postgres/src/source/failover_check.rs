@@ -1,8 +1,12 @@
-//! Checks at every connection that the server has the history to which the stored position belongs (decision 194).
+//! Notices that a PostgreSQL server has failed over or was restored, and no longer has the transactions that the source
+//! has captured.
 //!
-//! After a failover or a restore, the same WAL position can have other contents. The slot shows the common part: it was
-//! confirmed only for WAL that this source had read. The rest, up to the stored position, is decoded again and must end
-//! with the transaction that the source captured last.
+//! The source runs this check at every connection. If the check fails, the source either copies its tables again to
+//! correct them, or stops.
+//!
+//! After a failover or a restore, the same WAL position can have other contents. The replication slot shows the common
+//! part: it was confirmed only for WAL that this source had read. The rest, up to the stored position, is decoded again
+//! and must end with the transaction that the source captured last.
 //!
 //! Invariant: no position is confirmed to a server before this check, because that would destroy its evidence.
 

@@ -1,4 +1,4 @@
-//! Decides which generated columns the source captures, and has PostgreSQL compute their values (decision 300).
+//! Decides which generated columns the source captures, and has PostgreSQL compute their values.
 //!
 //! A copy can select the column `total GENERATED ALWAYS AS (price * quantity) STORED`, but the change stream omits it. So
 //! the source sends the inputs of the changed rows back to the database, which evaluates the expression again:

@@ -1,4 +1,7 @@
-//! Makes the rows of the children of `INHERITS` a part of their parent, as they are in a query (decision 197).
+//! Finds the children of captured PostgreSQL tables that use `INHERITS`.
+//!
+//! A query of a parent includes the rows of its children, so the captured parent must have them too. The source
+//! therefore also publishes the children, and treats the parent and its descendants as one *family*.
 //!
 //! A key is unique only within one table, so the key of a parent also has PostgreSQL's system column `tableoid`.
 

@@ -1,5 +1,4 @@
-//! Keeps the source's locks from harming the application, and the application's locks from stopping the source
-//! (decision 238).
+//! Keeps the source's locks from harming the application, and the application's locks from stopping the source.
 //!
 //! A migration locks the table `a`, works for a while, and then locks `b`. If the source holds a lock on `b` and waits
 //! for `a` meanwhile, PostgreSQL finds a deadlock, and can end the migration. The changes of all tables would wait too,

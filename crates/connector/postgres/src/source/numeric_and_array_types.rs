@@ -1,6 +1,8 @@
-//! Chooses SQL types for `numeric` columns and arrays.
+//! Chooses the types that the `numeric` columns and the arrays of a captured PostgreSQL table get in Daybook's SQL.
 //!
-//! A SQL array has a fixed number of dimensions, so the source measures the values that it captures.
+//! A `numeric` follows its declared precision and scale. PostgreSQL does not enforce the declared dimensions of an
+//! array, but a SQL array in Daybook has a fixed number of them. So the source takes that number from the values that
+//! it captures.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,8 @@
-//! Finds what the source does not capture, although its options select it (decision 295).
+//! Lists what the PostgreSQL source does not capture, although its options select it.
+//!
+//! A user of `FOR ALL TABLES` assumes that the copy is complete. But the source can have to skip a table of an
+//! extension, a column without a grant, or the updates of a table without a replica identity. Each such *omission* gets
+//! a reason and a remedy, which the status of the source shows.
 
 use std::collections::BTreeMap;
 

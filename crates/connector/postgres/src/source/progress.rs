@@ -1,4 +1,8 @@
-//! The state that a capture needs to resume. It is stored as JSON with every step, so all but `tables` must be small.
+//! The *progress* of a PostgreSQL source: everything that it needs to continue after a restart.
+//!
+//! It has the position in the WAL, and for each table its known columns and how far its copy has come. It is stored as
+//! JSON, atomically with each group of records (a *step*). A step repeats only the tables that have changed, but all
+//! other fields, so these must be small.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,7 @@
-//! Manages publications, which select the tables whose changes the database streams.
+//! Manages the *publications* of the PostgreSQL source, which select the tables whose changes the database streams.
+//!
+//! At each check of the catalog, the source adds and removes tables so that its own publications match its options. If
+//! the user has named an existing publication, the source only reads it.
 //!
 //! Daybook's own publications list every table explicitly, so that a new table is never added unnoticed. There are two:
 //! a table without a replica identity is published for inserts only, because PostgreSQL would otherwise refuse the

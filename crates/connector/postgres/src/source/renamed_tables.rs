@@ -1,4 +1,7 @@
-//! Finds the captured tables that were renamed, replaced or dropped, by their oids (decision 241).
+//! Finds the tables of the PostgreSQL source that were renamed, replaced or dropped, by their oids.
+//!
+//! A renamed table keeps its topic, and a table that takes the name of another one takes over that topic. So the source
+//! must know which of these has happened.
 //!
 //! The change stream has the names of an earlier time, some of which the catalog has never shown. So a change belongs to
 //! the name that its oid has in the catalog.

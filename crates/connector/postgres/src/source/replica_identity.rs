@@ -1,4 +1,7 @@
-//! Decides whether the updates and deletes of a table can be published.
+//! Decides whether the PostgreSQL source can publish the updates and deletes of a table, or only its inserts.
+//!
+//! That needs a *replica identity*: the columns that identify the old row in the WAL, usually the primary key.
+//! Publishing a table without one would break the application.
 //!
 //! PostgreSQL accepts any table in a publication. It checks the replica identity only when the application changes a row,
 //! for the partition of that row, and then refuses the application's statement.

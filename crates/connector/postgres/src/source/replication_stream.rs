@@ -1,4 +1,8 @@
-//! The change stream. A separate task reads it and reports progress to the database, however long a step takes.
+//! Receives the *change stream*, the messages of PostgreSQL's logical replication, and confirms to the database how far
+//! they are stored.
+//!
+//! PostgreSQL ends a connection that does not report regularly. So a separate task reads the stream and sends these
+//! reports, however long the *capture*, which turns the messages into records, is busy.
 //!
 //! Waking the thread of the capture costs more than converting a row. The database sends a transaction only after its
 //! commit, and without pauses. So the task passes the messages on in groups, which end with a transaction or at a size.

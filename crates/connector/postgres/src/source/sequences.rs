@@ -1,4 +1,7 @@
-//! Reads the last values of sequences, which logical replication does not send.
+//! Reads the last values of the sequences of captured PostgreSQL tables, which logical replication does not send.
+//!
+//! When an application moves to the target of a sink, `ALTER SINK … FINISH` advances the sequences there to these
+//! values.
 //!
 //! The sequence of a masked or omitted column would reveal its last value, so it is not read.
 

@@ -1,4 +1,8 @@
-//! Sets `REPLICA IDENTITY FULL` on captured tables, as the option `replica_identity` asks (decision 238).
+//! Sets `REPLICA IDENTITY FULL` on the captured tables in PostgreSQL, if the option `replica_identity` asks for it.
+//!
+//! With that setting, an update or a delete logs the whole old row, which a table without a key needs. It takes an
+//! exclusive lock once and causes more WAL permanently, so it is not the default. A table that is locked is tried again
+//! at a later check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

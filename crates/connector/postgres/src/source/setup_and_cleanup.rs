@@ -1,4 +1,8 @@
-//! Checks the upstream database when a source is created, and cleans up there when it is dropped.
+//! What the statements about a PostgreSQL source do in its database, apart from the running source.
+//!
+//! `CREATE SOURCE` and `ALTER SOURCE` check the server's settings, the user's rights and the selected tables. The SQL
+//! tables of the source need the columns and types of those tables. `DROP SOURCE` removes the replication slot and the
+//! publications, so that the database does not retain its WAL.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

@@ -1,4 +1,5 @@
-//! The replication slot, which makes the database retain changes that are not yet captured.
+//! Creates, inspects and drops the *replication slot* of a PostgreSQL source, which makes the database retain the
+//! changes that are not yet captured.
 //!
 //! If it is dropped, invalidated or advanced by another client, changes are lost; `failover_check` decides what happens then.
 

@@ -1,4 +1,5 @@
-//! Keeps changes in the replication slot until a standby or the bucket has them (decision 287).
+//! Delays what the PostgreSQL source confirms to its replication slot, so that the database keeps each change until a
+//! standby of this cluster or the bucket has it too.
 //!
 //! Suppose that the source stores an event of an outbox and confirms it, and that the region is lost before the standby
 //! has that entry. The event is then gone from both systems. So the source notes, once a second, how far it has stored the

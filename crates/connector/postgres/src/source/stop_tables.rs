@@ -1,4 +1,7 @@
-//! Stops single tables, and continues them with a comparison (decision 196).
+//! Stops one table of the PostgreSQL source while the others continue, and resumes it later.
+//!
+//! A table stops if the catalog shows an *obstacle*, such as a missing grant, or if reading or writing it fails. Its
+//! changes are then omitted. When it continues, it is copied again, and its topic gets the difference.
 //!
 //! For a cause that the catalog shows, add an obstacle in `look_at_tables`. For any other, call
 //! [`Assembly::stop_table`].

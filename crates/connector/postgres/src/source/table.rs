@@ -1,4 +1,8 @@
-//! Describes a table of the catalog for its records, and measures its values.
+//! Converts the definition of a table in PostgreSQL's catalog to the [`TableEncoding`] with which its rows are written
+//! as records.
+//!
+//! That includes the *treatment* of each column: whether it is published, masked or omitted. This file also measures
+//! the *extent* of array values, which is their number of dimensions, because the column of the SQL table needs it.
 
 use std::collections::BTreeMap;
 

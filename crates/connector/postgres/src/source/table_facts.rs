@@ -1,4 +1,8 @@
-//! Reads the names, the relatives and the grants of all tables, which decide what is withheld (decision 195).
+//! Reads the names, the parents and the grants of all tables in a captured PostgreSQL database.
+//!
+//! The source must not publish a masked column after it was renamed, or a column that its user may not select. The
+//! change stream checks neither. These facts update the *lineage*, which records to which tables and columns each
+//! option of the source applies now. They also show which tables belong to an extension or a sink, and are skipped.
 
 use std::collections::BTreeMap;
 

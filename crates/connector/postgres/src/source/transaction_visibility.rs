@@ -1,4 +1,8 @@
-//! Which transactions a snapshot has seen: PostgreSQL's `pg_snapshot`, `xmin:xmax:in-progress,…`.
+//! Parses a snapshot of PostgreSQL (`pg_snapshot`), and says which transactions it sees.
+//!
+//! The source copies rows while it reads changes, and skips a change if the snapshot of the copied row already sees it.
+//! The text has the form `xmin:xmax:running,…`. For example, `10:14:12` sees the committed transactions below 14,
+//! except 12.
 
 use std::fmt;
 use std::str::FromStr;

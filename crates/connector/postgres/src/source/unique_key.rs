@@ -1,9 +1,10 @@
-//! Uses a unique index as the key of a table that has no primary key (decision 295).
+//! Lets the PostgreSQL source use a unique index as the key of a table that has no primary key. Its records then have
+//! keys, so its topic can be compacted, and it can be copied in chunks.
 //!
 //! PostgreSQL logs the columns of such an index only under `REPLICA IDENTITY FULL`, so only then can they be the key. If the
 //! index is replaced or dropped, the source treats that like the same change of a primary key.
 //!
-//! Invariant: such a key has no withheld column, because the records publish every column of their key.
+//! Invariant: such a key has no masked or omitted column, because the records publish every column of their key.
 
 use daybook_connector_statements::source::{DatabaseSource, Treatment};
 

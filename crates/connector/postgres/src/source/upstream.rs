@@ -1,4 +1,8 @@
-//! PostgreSQL as a kind of source.
+//! Connects the PostgreSQL source to the service that runs sources, by implementing the trait that all kinds share.
+//!
+//! A run opens the writer for the log, and feeds it from a [`Capture`], which reads the database. The other methods
+//! check a definition, describe the tables, update the status of a source that is not running, and clean up after
+//! `DROP SOURCE`.
 
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -1,4 +1,8 @@
-//! Converts the text form of each type to JSON, identically for copied and changed rows.
+//! Converts PostgreSQL's values to JSON, for the records of the source, and chooses the SQL type that reads each of
+//! them.
+//!
+//! Copied rows and streamed changes both have their values as text, and give the same JSON. [`Types`] has the types of
+//! the database, including its enums and domains.
 //!
 //! The conversion is lossless: a value without a JSON equivalent keeps its PostgreSQL text form.
 
@@ -170,7 +174,7 @@ impl Types {
         self.labels(column).iter().map(|(label, id, _)| (label.clone(), *id)).collect()
     }
 
-    /// The same with a number that sorts like `enumsortorder`.
+    /// For each label of an enum, a number that sorts like `enumsortorder`.
     pub fn label_ranks(&self, column: &CatalogColumn) -> BTreeMap<String, u32> {
         let rank = |order: f32| if order < 0.0 { !order.to_bits() } else { order.to_bits() | (1 << 31) };
         self.labels(column).iter().map(|(label, _, order)| (label.clone(), rank(*order))).collect()

@@ -1,8 +1,9 @@
-//! Keeps a sink from returning its target to the time of a backup (decision 286).
+//! Keeps a sink from undoing newer writes in its target after Daybook was restored from a backup.
 //!
-//! Suppose that a backup has 100 rows of a captured table, and that the database and the target now have 1,000. After the
-//! restore, a load would delete 900 correct rows. So the sink first waits until its sources have caught up. If no source
-//! can bring the lost writes back, the target is their only copy, and the sink waits for an operator.
+//! Suppose that a backup has 100 rows of a captured table, and that the database and the target now have 1,000. After
+//! the restore, making the target equal to that table would delete 900 correct rows. So the sink first waits until its
+//! sources have caught up. If no source can bring the lost writes back, the target is their only copy, and the sink
+//! waits for an operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

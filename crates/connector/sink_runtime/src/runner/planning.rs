@@ -1,4 +1,9 @@
-//! Derives from the definition of a sink what it reads, and the specs of the targets that it writes.
+//! Turns the definition of a sink into what its runner needs for one connection.
+//!
+//! A *plan* says how one table is read: as the changes of a view, as the records of a topic, or as a result that only
+//! grows. A *spec* describes the target of that table, with its columns, its key and its options. This file also
+//! resolves the secrets, finds the kind of target, and checks that the sink's connection allows each target.
+//! `CREATE SINK` uses the same code to check a definition.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,4 +1,14 @@
-//! Brings all tables of a sink to one LSN: chooses that LSN, finds the keys that have changed up to it, and sends their rows.
+//! Brings all tables of a sink to one LSN, so that its target shows a state that really existed.
+//!
+//! Each table is maintained by its own view, and these advance independently. A *round* of the sink therefore:
+//!
+//! 1. chooses the latest LSN that any table has reached, and asks the others to stop there;
+//! 2. reads from the history of each table which keys have changed since the last round, and adds the refused keys
+//!    whose retry is due;
+//! 3. sends the rows of these keys.
+//!
+//! If the history of a table no longer reaches back far enough, there is a *gap*, and all rows of that table are sent
+//! again.
 
 use std::collections::HashMap;
 
@@ -13,7 +23,7 @@ use crate::incomplete_tables::check_complete;
 /// The input of one round.
 pub(super) struct Changes {
     lsn: Lsn,
-    /// With their tables, in the order in which they are sent.
+    /// The changed keys, each group with the index of its table, in the order in which they are sent.
     steps: Vec<(usize, ChangedKeys)>,
     /// The tables that no longer have the changes that the target lacks, each with the cause.
     pub gaps: Vec<(usize, String)>,

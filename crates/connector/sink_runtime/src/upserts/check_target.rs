@@ -1,4 +1,4 @@
-//! Notices that a target has lost rows, and repairs it (decision 274).
+//! Notices that the target of a sink with upserts has lost rows, and repairs it.
 //!
 //! A target can keep the position of a sink and still lose rows: Redis evicts a key, or a user truncates a table. Reading
 //! the whole target regularly would be too costly. So the tables take turns, and each check does this for one of them:
@@ -11,7 +11,8 @@
 //!
 //! A target that cannot look up keys can notice a loss by itself. That leads directly to step 4.
 //!
-//! The checks of a large table need hours, and a connection can be much shorter. So the report has a cursor for each table.
+//! The checks of a large table need hours, and a connection can be much shorter. So the sink's *report* in the log has
+//! a cursor for each table, which is the key at which the checks continue.
 //!
 //! Invariant: a load removes the cursor of its table from the report, because an erasure can have removed the key in it.
 

@@ -1,4 +1,8 @@
-//! Looks up the rows of changed or scanned keys, and decides for each whether it is written, deleted, parked or left out.
+//! Looks up the rows of a sink's input by their keys, and passes them to the writer.
+//!
+//! The keys come from the changes of a view, or from the scan of a *load*, which sends a whole table. A key without a
+//! row becomes a delete. A key is *parked*, which sets it aside with a reason, if several rows have it or if a value
+//! does not fit its column. A load leaves out the rows that the target already has.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +16,7 @@ use crate::fault::Fault;
 use crate::parking::RowId;
 use crate::target_rows::{Comparison, expected_rows};
 
-/// A lookup holds the lock of the view, and undoes all later changes.
+/// Limits one lookup, because it holds the lock of the view while it undoes the changes after its LSN.
 const LOOKUP_KEYS_MAX: usize = if cfg!(test) { 50 } else { 16_384 };
 /// A round with more keys sends them in parts, because held changes can have more keys than fit into memory.
 const PART_KEYS_MAX: usize = if cfg!(test) { 1000 } else { 128 * 1024 };

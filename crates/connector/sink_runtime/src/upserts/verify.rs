@@ -1,4 +1,8 @@
-//! Compares a target with its input. The sink writes nothing while it compares a table, so both are at the same LSN.
+//! Runs `VERIFY SINK`: compares the rows in the target with the input of the sink.
+//!
+//! It counts the missing, different and extra rows, and can repair a table by sending it again. The sink writes nothing
+//! while it compares a table, so both sides are at the same LSN. After a restore of Daybook, the same comparison finds
+//! out whether the sink would undo newer writes in the target.
 
 use arrow::array::RecordBatch;
 use daybook_connector_api::sink::{Contents, TargetError};

@@ -1,9 +1,10 @@
-//! When a sink checks whether its target has lost rows, and the check for appends (decision 274).
+//! Schedules the checks with which a sink notices that its target has lost rows, and has the check for sinks that
+//! append.
 //!
-//! A target can keep the position of a sink and lose its rows, as after `TRUNCATE`. Appended rows have no key by which the
-//! sink could look for them. So it only notices that all of them are gone, or a loss that the target reports. It does not
-//! send them again, because the user may have removed them on purpose. Instead it parks one entry that says what is missing,
-//! until a user skips it.
+//! A target can keep the position of a sink and lose its rows, as after `TRUNCATE`. Appended rows have no key by which
+//! the sink could look for them. So it only notices that all of them are gone, or a loss that the target reports. It
+//! does not send them again, because the user may have removed them on purpose. Instead it *parks* one entry that says
+//! what is missing. That entry is listed with the refused rows until a user skips it.
 
 use std::time::Duration;
 

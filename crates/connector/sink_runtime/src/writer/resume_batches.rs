@@ -1,7 +1,11 @@
-//! Finds where the appends of a growing result continue.
+//! Decides where a new connection continues, for a sink that appends the rows of a view that only grows.
 //!
-//! Delivered rows are not kept. If the target and the log disagree, the sink therefore continues, and parks a notice that
-//! says which rows the target can lack or have twice.
+//! These rows are numbered, and are sent in batches that end at *marks*, which are LSNs. The log has the last batch,
+//! and the target has the number of the next row. Normally the sink continues at that row. After a restore of either
+//! system, that may be impossible.
+//!
+//! Delivered rows are not kept. If the target and the log disagree, the sink therefore continues, and adds a notice to
+//! its refused rows, which says which rows the target can lack or have twice.
 
 use daybook_command::SinkChange;
 use daybook_connector_api::sink::{Origin, SinkPosition};

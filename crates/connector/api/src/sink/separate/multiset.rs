@@ -1,5 +1,8 @@
-//! Presents a table without a key to a target that needs one. All copies of a row become one row with two more columns: a
-//! hash of its values, which is the key, and the number of copies.
+//! Lets a sink send a table without a key to a target that needs one.
+//!
+//! Such a table is a *multiset*: it can have the same row several times. All copies of a row become one row with two
+//! more columns: a hash of its values, which is the key, and the number of copies. Writing that number can be repeated
+//! without harm after a failure.
 //!
 //! Targets store the hashes, so their computation must not change (docs/reference/sinks/several-tables.md).
 

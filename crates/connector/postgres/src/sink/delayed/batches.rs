@@ -1,4 +1,9 @@
-//! Keeps the batches of delayed rows in a file without a name, because the runtime needs the original of a refused row.
+//! Keeps the original rows that a PostgreSQL sink has *delayed*, because a constraint accepts them only together with
+//! later rows.
+//!
+//! The delayed rows wait in a temporary table of the target, as texts. If one of them is refused in the end, the
+//! runtime needs its original values to set it aside for a retry. A whole table can be delayed, so the batches are kept
+//! in a local temporary file instead of in memory.
 
 use std::error::Error;
 use std::fs::{File, create_dir_all};

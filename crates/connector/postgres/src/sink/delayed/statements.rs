@@ -1,4 +1,11 @@
-//! The statements that fill the temporary table of delayed rows, and that write those rows to their tables.
+//! Builds the SQL for the rows that a PostgreSQL sink has *delayed*, because a constraint accepts them only together
+//! with later rows.
+//!
+//! They wait in one temporary table. Each has the number of its table (`input`), an `ordinal` in the order of arrival,
+//! its values as texts, and its number of `copies`, which is 0 for a delete. These statements fill that table, reduce
+//! it to the last change of each key, and write a range of ordinals to the real tables.
+//!
+//! Two *spellings* of a key are texts that PostgreSQL takes as equal, such as 1.0 and 1.00.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,4 +1,9 @@
-//! Turns each change of a child of `INHERITS` into a change of its captured ancestors too (decision 197).
+//! Turns each change of a child of `INHERITS` into a change of its captured ancestors too.
+//!
+//! In PostgreSQL, a query of a parent table includes the rows of its children, but the change stream names only the
+//! child. For the captured parent to give the same answers, the source writes such a change to the parent's topic too.
+//! A parent and its descendants are a *family*, and a *route* maps the columns of one member to those of the parent. If
+//! the members change, the parent is copied again and compared with its topic.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,10 @@
-//! Tracks the columns and the completeness of the captured tables, and describes them in the source's own topic.
+//! Keeps track of what the PostgreSQL source must report about its tables, besides their rows.
+//!
+//! - The change stream describes a table before its first change, and after each migration. The source remembers that
+//!   description, and publishes new ones in a topic of its own.
+//! - Values can show that a SQL column must change, as with an array of more dimensions, or a new label of an enum.
+//! - The log must know which topics have all their rows, so that queries and sinks do not rely on a partial copy.
+//! - A partition can log only the key of an old row, although the stream declares that row as whole.
 
 use std::sync::Arc;
 
@@ -52,7 +58,7 @@ impl Assembly {
         }
     }
 
-    /// Call it after the catalog was read.
+    /// Notes the partitioned tables whose partitions all log whole old rows by now. Call it after the catalog was read.
     pub(super) fn note_full_partitions(&mut self) {
         self.key_only_until.retain(|oid, until| {
             let Some(table) = self.tables.get(oid) else { return false };

@@ -1,4 +1,8 @@
-//! Begins and finishes the second copies of tables (decision 192).
+//! Begins and finishes the *comparisons* of the PostgreSQL source.
+//!
+//! A comparison copies a table a second time, and corrects the rows that differ in its topic. A user can request one.
+//! The source also starts one after a change that the stream omits, such as a dropped partition, and this file checks
+//! for those before later changes are emitted.
 //!
 //! Such a copy is read like a first one. A change that it does not include goes to the copy too, so the copy equals the
 //! table as soon as the stream has passed the snapshots of all its pieces.

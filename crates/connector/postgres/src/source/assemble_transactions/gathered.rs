@@ -1,4 +1,8 @@
-//! The output of transactions that has not become a step yet.
+//! A buffer for the records and events that the PostgreSQL source has built from the change stream, and has not passed
+//! to the writer yet.
+//!
+//! The source has one buffer for the open transaction, and one for complete transactions. Each counts its bytes, so
+//! that the source knows when it has enough for one entry of the log.
 
 use bytes::Bytes;
 use daybook_database::{OutboxEvent, Record};

@@ -1,4 +1,7 @@
-//! Adds the generated columns to the changes of the stream (decision 300).
+//! Adds the values of generated columns to the changes that the PostgreSQL source reads.
+//!
+//! The change stream omits these columns, so the source asks the database to evaluate their expressions again. That
+//! happens before the records are passed to the writer, in a unit that is called a *step*.
 //!
 //! One query for each row would be too slow. So a change first becomes a record without these values, and an
 //! [`UnfinishedRecord`] keeps its rows. Before the records become a step, one query for each column computes all values.

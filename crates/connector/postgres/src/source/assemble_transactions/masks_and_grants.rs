@@ -1,6 +1,12 @@
-//! Applies masks, column lists and grants to the tables of a running capture (decision 195).
+//! Keeps the PostgreSQL source from publishing values that its options mask or omit, or that its user may not select.
 //!
-//! The lineage has the names of the current catalog, so the columns of a change are matched by their positions.
+//! The options name tables and columns as they were called once. If `email` is masked and then renamed to `contact`,
+//! the mask must follow. The *lineage* records to which tables and columns each option applies now, and this file
+//! updates it from the catalog. A table stops if it is unclear what may be published, until the user names it in an
+//! option.
+//!
+//! The lineage has the names of the current catalog, but a change in the stream has those of its own time. So the
+//! columns of a change are matched by their positions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -98,7 +104,7 @@ impl Assembly {
         name.filter(|name| self.source.takes(name) || self.source.is_outbox(name))
     }
 
-    /// The tables that wait for a decision or a grant.
+    /// The tables that stay stopped until the user names them in an option, or grants a right.
     pub fn withheld_tables<'t>(&self, tables: impl Iterator<Item = &'t CatalogTable>) -> Obstacles {
         let obstacle = |table: &CatalogTable| self.obstacle(self.withholding.tables.get(&table.oid)?);
         tables.filter_map(|table| Some((table.name.clone(), obstacle(table)?))).collect()

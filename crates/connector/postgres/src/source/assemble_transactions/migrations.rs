@@ -1,4 +1,9 @@
-//! Follows `ALTER TABLE` in a running capture (decision 237).
+//! Follows `ALTER TABLE` while the PostgreSQL source runs.
+//!
+//! The change stream omits the statement, and only describes the table again before its next change. This file matches
+//! each such description with the catalog. A *reading* is one possible assignment of the streamed columns to the
+//! table's column numbers. If earlier records may no longer be right, the table is *compared*: it is copied again, and
+//! its topic gets the difference.
 //!
 //! The catalog is ahead of the change stream. A description in the stream is *doubtful* if its changes might not give the
 //! rows that the table has now: its columns have several readings, or it has another key or type. Such a change is left

@@ -1,7 +1,8 @@
-//! Completes a row whose key has changed.
+//! Completes a row of the PostgreSQL change stream after an update has changed its key.
 //!
-//! The stream omits the large values that an update did not change. A reader takes them from the previous row of the key,
-//! but a new key has none. So the source reads them from the table. If it cannot do that at once, it compares the table.
+//! The stream omits the large values that an update did not change. A reader takes them from the previous row of the
+//! key, but a new key has none. So the source reads them from the table. If it cannot do that at once, it copies the
+//! whole table again, and corrects the rows that differ.
 
 use daybook_connector_statements::source::ComparisonReason;
 use daybook_database::{TableEncoding, Value};

@@ -1,4 +1,8 @@
-//! The values of a streamed row, and the piece of a copy that it belongs to.
+//! Reads the values of a row in PostgreSQL's change stream. A value is a text, NULL, or absent, because the stream
+//! omits unchanged large values and most columns of an old row.
+//!
+//! While a table is being copied, the source also needs the *piece* of a changed row: the range of keys that was copied
+//! with one snapshot. That snapshot decides whether the copy already includes the change.
 
 use daybook_database::{Column, CopyPosition, TableEncoding, Value};
 use pg_walstream::{ColumnData, TupleData};

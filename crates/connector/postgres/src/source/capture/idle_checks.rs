@@ -1,4 +1,5 @@
-//! Skips the periodic checks of the catalog while the database is idle.
+//! Lets the PostgreSQL source skip its periodic checks of the catalog, which find new and altered tables, while the
+//! database is idle.
 //!
 //! A check reads the columns and the grants of all tables, which is expensive for both sides if there are hundreds. Only a
 //! transaction can change them, and the end of each transaction that has written changes `pg_current_snapshot()`. So if

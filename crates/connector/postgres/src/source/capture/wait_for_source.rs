@@ -1,4 +1,9 @@
-//! Answers the clients that wait until the source has everything that the database has committed (decision 193).
+//! Answers the clients that wait until the PostgreSQL source has everything that the database has committed, as in
+//! `WAIT FOR SOURCE`.
+//!
+//! Between two transactions, the source begins a *round* by asking where the WAL ends. The round is finished when
+//! everything before that is stored. The stream omits `ALTER TABLE`, so a round also checks whether the catalog has
+//! changed.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Presents a client certificate for the replication library, which cannot do that itself (decision 194). The same
-//! relay verifies the name of a server that is reached at a separate address.
+//! A relay through which the PostgreSQL source presents a client certificate, because its replication library cannot do
+//! that itself. The relay also verifies the name of a server that is reached at a separate address.
 //!
 //! The library connects without TLS to a port on the loopback interface, and a task passes its bytes to the server.
 //!
