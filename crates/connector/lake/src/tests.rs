@@ -1,4 +1,5 @@
-//! Partitions, the conversion of values, and the use of the server's identity.
+//! Tests what the sinks for files and Iceberg share: partitions by time, the conversion of values, and when they may
+//! use the server's own cloud credentials.
 
 use std::sync::Arc;
 

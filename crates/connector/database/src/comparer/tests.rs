@@ -1,4 +1,5 @@
-//! The difference between two sequences of changes, in memory and in files.
+//! Tests the comparison of a topic with a new copy of its table. Each side is a sequence of changes, and the result
+//! must be the records that make them equal. The rows are sorted both in memory and in files.
 
 use std::collections::BTreeMap;
 

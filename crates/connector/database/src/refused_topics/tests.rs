@@ -1,4 +1,5 @@
-//! A refusal survives a restart until the capture has handled it.
+//! Tests that a source remembers a topic that it could not write, also across a restart, until it has stopped that
+//! table.
 
 use super::*;
 

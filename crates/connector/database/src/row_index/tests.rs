@@ -1,4 +1,5 @@
-//! An index against a list of the same rows.
+//! Tests the index with which the MySQL source finds the rows that a cascade changes. Its searches must return the same
+//! rows as a plain list.
 
 use daybook_account::TemporaryFiles;
 use daybook_value::Collation;

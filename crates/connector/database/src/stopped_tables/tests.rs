@@ -1,4 +1,5 @@
-//! When a stopped table is tried again, and when its reason disappears.
+//! Tests when a source tries a stopped table again, when it forgets the failure, and which tables may stop while the
+//! others continue.
 
 use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceKind};
 

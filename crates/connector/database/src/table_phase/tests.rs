@@ -1,4 +1,5 @@
-//! The paths through the phases of a table.
+//! Tests the state machine of a captured table: which events lead it through copying, following its changes, being
+//! compared with its database, and being stopped.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The work for a step does not depend on the number of tables, and nothing is lost by that.
+//! Tests that each write of a source stores the progress of only those tables that have changed, and that a restart
+//! still reads the progress of all tables.
 
 use super::*;
 use crate::table_phase::tests::Position;

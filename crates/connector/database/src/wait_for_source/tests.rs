@@ -1,4 +1,5 @@
-//! A round is reported after its position is reached and stored.
+//! Tests that `WAIT FOR SOURCE` is answered only after the source has reached the end of the database's log, and has
+//! stored everything before it.
 
 use daybook_connector_api::source::CatchUps;
 use daybook_connector_statements::source::{Polled, SourceStatus};

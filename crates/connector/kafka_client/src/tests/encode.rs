@@ -1,4 +1,5 @@
-//! The hand-written encoders produce the same bytes as the library.
+//! Tests the parts of the Kafka client that encode or decode by hand. For example, its Produce requests must have the
+//! same bytes as those of the message library, in every version.
 
 use bytes::{Bytes, BytesMut};
 use daybook_types::{Offset, PartitionIndex, TopicId};

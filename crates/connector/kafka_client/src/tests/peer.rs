@@ -1,4 +1,5 @@
-//! Tests a connection against a scripted peer.
+//! Tests the Kafka client against a fake broker that follows a script. That broker can be old, answer byte by byte,
+//! send wrong answers, or close the connection.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! The choice of a version for a request.
+//! Tests that the Kafka client sends each request in the newest version that both it and the broker implement.
 
 use super::{Negotiated, VersionTable};
 use crate::connection::messages::api_versions_response::ApiVersion;

@@ -1,4 +1,5 @@
-//! The commit protocol at the moments that random kills rarely hit, and the limits of local paths.
+//! Tests the sink `INTO FILES` in situations that random kills rarely produce, such as an old writer that continues, or
+//! a commit that was interrupted. Also tests that a sink cannot leave its directory.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! The decisions that need no catalog. tests/sinks has the real catalog and the readers.
+//! Tests the parts of the Iceberg sink that need no catalog, such as manifests, expiry, merging and changes of the
+//! schema. `tests/sinks` tests it with a real catalog and real readers.
 
 use std::sync::Arc;
 use std::time::Duration;

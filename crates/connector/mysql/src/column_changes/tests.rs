@@ -1,4 +1,5 @@
-//! The definitions of a column before and after a statement.
+//! Tests which changes of a MySQL column keep its values, so that the source need not copy the table again, and which
+//! collation a column gets.
 
 use super::ColumnAttributes;
 use crate::table_definitions::CatalogColumn;

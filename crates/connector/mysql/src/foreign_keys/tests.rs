@@ -1,4 +1,5 @@
-//! Which tables depend on which keys.
+//! Tests how the MySQL source parses cascading foreign keys, and which tables are affected if it cannot follow one of
+//! them.
 
 use std::sync::Arc;
 

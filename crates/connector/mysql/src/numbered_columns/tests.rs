@@ -1,4 +1,5 @@
-//! Statements, and the catalog before and after them.
+//! Tests that the MySQL source follows each column through `ALTER TABLE`. A case has the statements, and the catalog
+//! before and after them, and checks whether the table must be copied again.
 
 use ComparisonReason::{Columns, Replaced};
 

@@ -1,4 +1,5 @@
-//! What a second Daybook cannot show: the connection strings, streams and versions of KurrentDB itself.
+//! Tests the import with inputs that only KurrentDB itself produces, such as its connection strings and streams with
+//! gaps in their versions. A second Daybook as the upstream cannot show these.
 
 use daybook_command::{CreateDefinition, DefinitionKind};
 use daybook_connector_api::source::SourceContext;

@@ -1,4 +1,5 @@
-//! One test for each known difficulty of change capture.
+//! Tests the source against a real PostgreSQL, with one test for each known difficulty of capturing changes. Examples
+//! are values that the stream omits, changed keys, and interrupted large transactions.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! Consumes the steps of a capture as the log would: stored steps survive a restart, the others are captured again.
+//! The fixture for the tests of the source against a real PostgreSQL. It takes the place of the log, and consumes the
+//! *steps*, in which the source emits its records and its position. Stored steps survive a restart, and the others are
+//! captured again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! An outbox's rows, and messages without a table, as events.
+//! Tests that the rows of an outbox table in PostgreSQL, and logical messages without a table, become events. That must
+//! also work if the application deletes the rows at once.
 
 use daybook_test_harness::postgres::Postgres;
 

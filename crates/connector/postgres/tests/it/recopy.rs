@@ -1,4 +1,5 @@
-//! Copying rows again, and publications changed by other sessions.
+//! Tests the cases in which the PostgreSQL source must copy a table again, because the change stream omits something:
+//! attached partitions, migrations, and publications that another session has changed.
 
 use std::time::Duration;
 

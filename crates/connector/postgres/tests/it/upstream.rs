@@ -1,4 +1,5 @@
-//! Checks before a source is created, and cleanup after it is dropped.
+//! Tests against a real PostgreSQL what `CREATE SOURCE` checks, how the source secures its connections, and that
+//! `DROP SOURCE` leaves nothing in the database.
 
 use daybook_connector_statements::source::{ConnectorPolicy, DatabaseSource};
 use daybook_postgres::source::{drop_upstream, examine};

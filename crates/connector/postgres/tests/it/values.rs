@@ -1,4 +1,5 @@
-//! Every type, copied and changed: the same bytes, and nothing lost.
+//! Tests against a real PostgreSQL that a value of each type gives the same JSON whether it is copied or arrives as a
+//! change, and that nothing of it is lost.
 
 use daybook_test_harness::postgres::Postgres;
 use serde_json::{Value, json};

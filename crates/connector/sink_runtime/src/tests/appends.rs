@@ -1,4 +1,5 @@
-//! Appends arrive once and in order.
+//! Tests sinks that append the records of a topic. Each row must reach the target once and in the order of its key,
+//! also if commits fail or rows are refused.
 
 use daybook_command::TrimPartition;
 use daybook_connector_api::sink::RefusedRow;

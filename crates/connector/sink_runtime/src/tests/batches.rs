@@ -1,4 +1,5 @@
-//! The rows of a growing result arrive once, however its view divides its steps, and are not kept afterwards.
+//! Tests sinks that append the rows of a view that only grows. Each row must arrive once, however the view divides its
+//! work into steps, and must not be kept afterwards.
 
 use daybook_command::TrimPartition;
 use daybook_connector_api::sink::RefusedRow;

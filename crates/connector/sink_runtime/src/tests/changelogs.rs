@@ -1,4 +1,5 @@
-//! The changelogs of views, and sinks with the mode `changelog`.
+//! Tests the changelog of a view, which is a topic with its changes, and sinks with the mode `changelog`. Every change
+//! must become one record, also across crashes and rebuilds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

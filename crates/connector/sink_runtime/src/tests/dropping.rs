@@ -1,4 +1,5 @@
-//! Dropping sinks whose input has lost records.
+//! Tests `DROP SINK` after retention has removed records of its input. If the sink has the only copy of results that
+//! were computed from them, the user must consent.
 
 use daybook_command::TrimPartition;
 use daybook_types::Offset;

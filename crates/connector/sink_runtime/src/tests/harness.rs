@@ -1,4 +1,5 @@
-//! A shard with views, sinks and a SQL session. The table `t` has a key, and `e` is append-only.
+//! The fixture for the tests of sinks: a real shard with views, sinks and a SQL session. It has the table `t`, which
+//! has a key, and the table `e`, which is append-only.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

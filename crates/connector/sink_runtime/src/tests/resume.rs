@@ -1,4 +1,5 @@
-//! Where a sink continues when the log and the target disagree.
+//! Tests where a sink continues after a fault or a restore, when the progress in the log and the position in the target
+//! disagree.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! One sink keeps several tables at one LSN, and loads only those that need it.
+//! Tests a sink with several tables. Every commit must have all of them at one LSN, and after a fault only the affected
+//! tables are sent again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

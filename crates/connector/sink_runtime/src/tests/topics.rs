@@ -1,4 +1,5 @@
-//! Sinks into topics of the same node.
+//! Tests sinks `INTO TOPIC`, which write to a topic of the same node. Each record must be written once across crashes,
+//! and the records of other writers must stay.
 
 use daybook_handle::ShardClient;
 use daybook_record::Record;

@@ -1,4 +1,5 @@
-//! Upserts through outages, crashes, refusals and changed definitions.
+//! Tests that the target of a sink with upserts equals its input after outages, crashes, refused rows and changed
+//! definitions. The target is in memory, and fails on request.
 
 use daybook_command::AppendBatch;
 use daybook_connector_statements::sink::{SinkControl, SinkState};

@@ -1,4 +1,5 @@
-//! A source never connected again if its pause ended while it was querying its upstream.
+//! Tests that a connector is woken although a nested `block_on` has consumed its wake-up. Without that, a source would
+//! never connect again if its pause ended during a query.
 
 use std::time::Duration;
 

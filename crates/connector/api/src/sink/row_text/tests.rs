@@ -1,4 +1,5 @@
-//! The texts of keys.
+//! Tests the texts by which Redis and OpenSearch identify a row: ordinary keys stay readable, and different keys never
+//! get the same text.
 
 use super::*;
 

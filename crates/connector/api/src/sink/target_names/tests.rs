@@ -1,4 +1,5 @@
-//! A name that a connection allows cannot stand for another target.
+//! Tests that a sink cannot reach a table or a directory that its connection does not allow, by writing the name in
+//! another way.
 
 use super::{check_path, files_below, fill_template, postgres_table, qualified_table};
 use crate::sink::{SinkTableName, TargetOptions};

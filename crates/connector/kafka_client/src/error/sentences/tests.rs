@@ -1,4 +1,5 @@
-//! The texts that sources and sinks report.
+//! Tests the text with which sources and sinks report an error code of Kafka: a sentence, followed by the name of the
+//! code.
 
 use super::*;
 

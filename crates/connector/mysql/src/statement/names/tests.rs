@@ -1,4 +1,5 @@
-//! The statements of users and of migration tools.
+//! Tests that the MySQL source finds the renames and the changes of grants in statements, as users and migration tools
+//! write them.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What errors may write to the server's log.
+//! Tests that an error of the PostgreSQL source reaches the server's log only if it cannot quote the values of a row.
 
 use super::{CaptureError, ServerError};
 
