@@ -15,13 +15,13 @@ use daybook_settings::Settings;
 /// All targets of sinks outside this node.
 pub(crate) const TARGET_KINDS: &[TargetKind] = &[
     daybook_postgres::sink::KIND,
-    daybook_connector_others::opensearch::KIND,
-    daybook_connector_others::redis::KIND,
+    daybook_connector_sinks::opensearch::KIND,
+    daybook_connector_sinks::redis::KIND,
     daybook_connector_kafka::sink::KIND,
-    daybook_connector_others::webhook::KIND,
+    daybook_connector_sinks::webhook::KIND,
     daybook_lake::files::KIND,
     daybook_lake::iceberg::KIND,
-    daybook_connector_others::clickhouse::KIND,
+    daybook_connector_sinks::clickhouse::KIND,
 ];
 
 /// All kinds of sources.
@@ -29,7 +29,7 @@ pub(crate) const UPSTREAM_KINDS: &[UpstreamKind] = &[
     daybook_postgres::source::KIND,
     daybook_mysql::KIND,
     daybook_connector_kafka::source::KIND,
-    daybook_connector_others::kurrent::KIND,
+    daybook_connector_kurrent::KIND,
 ];
 
 pub(crate) fn source_kinds() -> Vec<SourceKind> {

@@ -21,9 +21,9 @@ use daybook_types::{PartitionId, StreamVersion};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use crate::kurrent::client::Events;
-use crate::kurrent::event::{AllPosition, UpstreamEvent, is_excluded};
-use crate::kurrent::positions::position_header;
+use crate::client::Events;
+use crate::event::{AllPosition, UpstreamEvent, is_excluded};
+use crate::positions::position_header;
 
 const STEP_EVENTS_MAX: usize = 2000;
 const STEP_BYTES: usize = 512 * 1024;

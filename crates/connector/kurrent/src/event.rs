@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 use uuid::Uuid;
 
-use crate::kurrent::proto::event_store::client::streams::read_resp::read_event::RecordedEvent;
-use crate::kurrent::proto::event_store::client::uuid::Value;
+use crate::proto::event_store::client::streams::read_resp::read_event::RecordedEvent;
+use crate::proto::event_store::client::uuid::Value;
 
 const TICKS_PER_MS: i64 = 10_000;
 

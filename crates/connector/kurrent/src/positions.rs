@@ -11,8 +11,8 @@ use daybook_connector_statements::source::Promotion;
 use daybook_event_store::{AllFrom, Direction, Filter, Recorded};
 use daybook_types::Position;
 
-use crate::kurrent::event::AllPosition;
-use crate::kurrent::import::LastEvent;
+use crate::event::AllPosition;
+use crate::import::LastEvent;
 
 /// Events that are read at a time while a position is searched.
 const PAGE_EVENTS: usize = 32;

@@ -12,9 +12,9 @@ use daybook_connector_statements::source::{Promotion, SourceState};
 use daybook_handle::ServiceHandle;
 use daybook_queues::persistent_subscription::Subscriptions;
 
-use crate::kurrent::client::Client;
-use crate::kurrent::import::{Import, omits_acl, partitions};
-use crate::kurrent::{positions, subscriptions};
+use crate::client::Client;
+use crate::import::{Import, omits_acl, partitions};
+use crate::{positions, subscriptions};
 
 /// A promotion completes only after this time without a new event.
 const QUIET: Duration = Duration::from_secs(1);

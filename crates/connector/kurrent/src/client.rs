@@ -18,18 +18,18 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::kurrent::address::Address;
-use crate::kurrent::event::{AllPosition, UpstreamEvent};
-use crate::kurrent::proto::event_store::client::persistent_subscriptions::persistent_subscriptions_client::PersistentSubscriptionsClient;
-use crate::kurrent::proto::event_store::client::persistent_subscriptions::{ListReq, SubscriptionInfo, list_req};
-use crate::kurrent::proto::event_store::client::streams::read_req::options::all_options::AllOption;
-use crate::kurrent::proto::event_store::client::streams::read_req::options::stream_options::RevisionOption;
-use crate::kurrent::proto::event_store::client::streams::read_req::options::{
+use crate::address::Address;
+use crate::event::{AllPosition, UpstreamEvent};
+use crate::proto::event_store::client::persistent_subscriptions::persistent_subscriptions_client::PersistentSubscriptionsClient;
+use crate::proto::event_store::client::persistent_subscriptions::{ListReq, SubscriptionInfo, list_req};
+use crate::proto::event_store::client::streams::read_req::options::all_options::AllOption;
+use crate::proto::event_store::client::streams::read_req::options::stream_options::RevisionOption;
+use crate::proto::event_store::client::streams::read_req::options::{
     self, AllOptions, CountOption, FilterOption, ReadDirection, StreamOption, UuidOption, uuid_option,
 };
-use crate::kurrent::proto::event_store::client::streams::streams_client::StreamsClient;
-use crate::kurrent::proto::event_store::client::streams::{ReadReq, ReadResp, read_req, read_resp};
-use crate::kurrent::proto::event_store::client::{Empty, StreamIdentifier};
+use crate::proto::event_store::client::streams::streams_client::StreamsClient;
+use crate::proto::event_store::client::streams::{ReadReq, ReadResp, read_req, read_resp};
+use crate::proto::event_store::client::{Empty, StreamIdentifier};
 
 /// For connecting, and for the answer to a ping. It is also the time between pings.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,7 +6,7 @@
 use daybook_connector_api::source::UpstreamKind;
 use daybook_connector_statements::source::{MIRROR_OPTIONS, SourceKind, TLS_OPTIONS};
 
-use crate::kurrent::upstream::KurrentUpstream;
+use crate::upstream::KurrentUpstream;
 
 const OPTIONS: &[&str] = &["connection", "password", "exclude", "partitions", "subscriptions", "omit_acl"];
 

@@ -8,10 +8,10 @@ use daybook_event_store::{Direction, EventStore, NewEvent, ReadError, StreamFrom
 use daybook_test_shard::TestShard;
 use daybook_types::{StreamVersion, TimestampMs};
 
-use crate::kurrent::address::Address;
-use crate::kurrent::event::{AllPosition, UpstreamEvent};
-use crate::kurrent::import::Import;
-use crate::kurrent::positions::map_checkpoint;
+use crate::address::Address;
+use crate::event::{AllPosition, UpstreamEvent};
+use crate::import::Import;
+use crate::positions::map_checkpoint;
 
 #[test]
 fn connection_strings_are_read_like_those_of_clients() {
@@ -45,7 +45,7 @@ async fn gaps_and_repeated_ids_are_imported_but_a_repeated_version_stops_the_sou
     let store = EventStore::new(shard.handle(), Default::default());
     let source = SourceDefinition::parse(
         "CREATE SOURCE s FROM KURRENTDB (connection 'x', exclude 'tmp-')",
-        &[crate::kurrent::KIND.source],
+        &[crate::KIND.source],
     )
     .unwrap();
     let create = CreateDefinition { kind: DefinitionKind::Source, name: "s".into(), text: source.text(), uses: vec![] };

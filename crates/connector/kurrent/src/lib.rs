@@ -1,4 +1,7 @@
-//! `CREATE SOURCE … FROM KURRENTDB`: imports `$all` in order, with ids, versions and times.
+//! The source `FROM KURRENTDB`, with which an application moves its events from KurrentDB to Daybook.
+//!
+//! It reads `$all`, the order of all events there, and appends each event to the stream with the same name here, with
+//! its id, version and time. It writes in *steps*, each of which is one command. See `docs/design/sources.md`.
 //!
 //! Invariant: events and the upstream position after them are in one step, and only the source writes to their topics.
 //!

@@ -15,10 +15,10 @@ use daybook_queues::persistent_subscription::{
 };
 use daybook_types::StreamVersion;
 
-use crate::kurrent::client::Client;
-use crate::kurrent::event::{AllPosition, is_excluded};
-use crate::kurrent::positions::first_from;
-use crate::kurrent::proto::event_store::client::persistent_subscriptions::SubscriptionInfo;
+use crate::client::Client;
+use crate::event::{AllPosition, is_excluded};
+use crate::positions::first_from;
+use crate::proto::event_store::client::persistent_subscriptions::SubscriptionInfo;
 
 /// Warns about what a promotion would leave behind.
 pub(crate) async fn examine(context: &SourceContext, client: &Client) -> Result<Vec<String>, CaptureError> {
