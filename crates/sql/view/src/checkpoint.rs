@@ -44,7 +44,7 @@ pub(crate) const IDENTITY: &[u8] = b"table";
 
 /// Checkpoint metadata other than the position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Progress {
+pub(crate) struct CheckpointSummary {
     pub phase: Phase,
     pub has_stepped: bool,
     pub rows: u64,
@@ -55,7 +55,7 @@ pub(crate) struct Progress {
 /// The metadata loaded from a checkpoint.
 pub(crate) struct LoadedCheckpoint {
     pub position: Position,
-    pub progress: Progress,
+    pub progress: CheckpointSummary,
     pub topics: BTreeMap<TopicId, String>,
     pub rejected: RejectedRecords,
 }
@@ -86,7 +86,7 @@ pub fn is_table_before(dir: &Path, lsn: Lsn) -> bool {
         let meta = tables.table(META).ok()?;
         meta.get(IDENTITY).ok()??;
 
-        Progress::decode(meta.get(PROGRESS).ok()??).filter(|progress| progress.phase.is_exact())?;
+        CheckpointSummary::decode(meta.get(PROGRESS).ok()??).filter(|progress| progress.phase.is_exact())?;
         Some(Position::decode(meta.get(POSITION).ok()??).ok()?.lsn)
     };
     has_checkpoint(dir) && stored_lsn().is_some_and(|stored| stored < lsn)
@@ -107,7 +107,7 @@ pub(crate) fn read_meta(meta: &Table, options: &ViewOptions) -> Result<Option<Lo
     let (Some(position), Some(progress)) = (get(POSITION)?, get(PROGRESS)?) else { return Ok(None) };
     let malformed = || RunError::Rebuild("the stored state is malformed".to_owned());
     let position = Position::decode(position).map_err(|error| RunError::Rebuild(error.to_string()))?;
-    let progress = Progress::decode(progress).ok_or_else(malformed)?;
+    let progress = CheckpointSummary::decode(progress).ok_or_else(malformed)?;
     let topics = get(TOPICS)?.map_or_else(|| Some(BTreeMap::new()), decode_topics).ok_or_else(malformed)?;
     let max = options.rejected_max;
     let rejected =
@@ -127,14 +127,14 @@ impl LoadedCheckpoint {
     pub fn nothing(options: &ViewOptions) -> Self {
         Self {
             position: Position::default(),
-            progress: Progress::default(),
+            progress: CheckpointSummary::default(),
             topics: BTreeMap::new(),
             rejected: RejectedRecords::new(options.rejected_max),
         }
     }
 }
 
-impl Progress {
+impl CheckpointSummary {
     pub fn encode(self) -> Vec<u8> {
         let mut out = BytesMut::new();
         out.put_u8(FORMAT_VERSION);

@@ -19,7 +19,7 @@ pub(crate) struct Goal<'c> {
 
 /// Input that was read but is not published yet.
 #[derive(Default)]
-pub(crate) struct Step {
+pub(crate) struct StepBuffer {
     pub inputs: Vec<(SourceId, Input)>,
     pub offsets: InputOffsets,
     pub records: usize,

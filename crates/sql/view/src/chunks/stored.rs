@@ -17,7 +17,7 @@ use super::RelationChunks;
 use super::change_log::{ChangeLog, entries};
 use super::range_chunks::ChunkIds;
 use super::ranges::{ChunkRange, ChunkRanges};
-use crate::checkpoint::Progress;
+use crate::checkpoint::CheckpointSummary;
 use crate::row_codec::RowCodec;
 use crate::run_error::{RunError, lost, state_failed};
 
@@ -42,7 +42,7 @@ impl RelationChunks {
         inputs: &[Arc<Relation>],
         meta: &Table,
         codec: &Arc<RowCodec>,
-        progress: Progress,
+        progress: CheckpointSummary,
         erased: Option<Lsn>,
     ) -> Result<Arc<Self>, RunError> {
         let bytes = meta.get(CHUNKS).map_err(lost)?.filter(|_| cache.options().disk_bytes_max > 0);
@@ -62,7 +62,7 @@ impl RelationChunks {
     pub fn commit_into(
         &self,
         meta: &Table,
-        progress: Progress,
+        progress: CheckpointSummary,
         is_last: bool,
         batch: &mut TablesBatch,
     ) -> Result<(), RunError> {

@@ -16,7 +16,7 @@ use crate::phase::Phase;
 use crate::run_error::{RunError, relation_failed, step_failed};
 use crate::shared::Stop;
 use crate::status::ViewState;
-use crate::step::{Goal, Step};
+use crate::step::{Goal, StepBuffer};
 use crate::unavailable_input::next_available;
 use crate::upstream::Feed;
 use crate::wake_ups::TICK;
@@ -28,11 +28,16 @@ impl Live<'_> {
     /// Processes all records that are newly visible at the goal. `feeds` is empty, or has the input of each upstream.
     pub(super) fn advance(&mut self, goal: Goal<'_>, feeds: Vec<Feed>) -> Result<(), RunError> {
         self.apply_erasures()?;
-        self.complete_step(goal, feeds, Step::default())
+        self.complete_step(goal, feeds, StepBuffer::default())
     }
 
     /// Like [`Self::advance`], for a step that already has changes.
-    pub(super) fn complete_step(&mut self, goal: Goal<'_>, feeds: Vec<Feed>, mut step: Step) -> Result<(), RunError> {
+    pub(super) fn complete_step(
+        &mut self,
+        goal: Goal<'_>,
+        feeds: Vec<Feed>,
+        mut step: StepBuffer,
+    ) -> Result<(), RunError> {
         let began = Instant::now();
         self.state.begin_step(goal.cut.lsn);
         let changed = self.input.new_records(goal.cut)?;
@@ -95,7 +100,7 @@ impl Live<'_> {
     /// Runs the dataflow until it has processed everything that is due at the clock and the watermarks of the goal.
     ///
     /// At midnight, or when many windows close, that can be the whole state. Each run takes a part, which limits the memory.
-    fn finish_backlog(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+    fn finish_backlog(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         while self.state.dataflow().has_backlog() {
             self.finish_chunk(goal, step)?;
             if self.context.is_stopping() && !self.phase.is_exact() {
@@ -110,7 +115,7 @@ impl Live<'_> {
 
     /// Runs the dataflow until no operator has deferred input, and publishes the changes whenever they are large. The
     /// dataflow must have received exactly the input up to the position.
-    pub(super) fn finish_chunk(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+    pub(super) fn finish_chunk(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         self.publish_if_large(goal, step)?;
         while self.state.dataflow().has_deferred_input() {
             if self.context.is_stopping() {
@@ -131,7 +136,7 @@ impl Live<'_> {
     /// Processes the deferred input of the checkpoint from which the view has opened.
     ///
     /// If that input needs too much memory, no later correction of the data can reach it. Only a new build helps then.
-    fn finish_stored_chunk(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+    fn finish_stored_chunk(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         if !self.state.dataflow().has_deferred_input() {
             return Ok(());
         }
@@ -151,7 +156,13 @@ impl Live<'_> {
     }
 
     /// Passes the input of one upstream relation to the dataflow.
-    fn read_upstream(&mut self, goal: Goal<'_>, number: usize, feed: Feed, step: &mut Step) -> Result<(), RunError> {
+    fn read_upstream(
+        &mut self,
+        goal: Goal<'_>,
+        number: usize,
+        feed: Feed,
+        step: &mut StepBuffer,
+    ) -> Result<(), RunError> {
         if !self.phase.is_exact() {
             step.of += feed.snapshot_rows();
         }
@@ -170,7 +181,13 @@ impl Live<'_> {
         Ok(())
     }
 
-    fn consume(&mut self, goal: Goal<'_>, number: usize, change: ZBatch, step: &mut Step) -> Result<(), RunError> {
+    fn consume(
+        &mut self,
+        goal: Goal<'_>,
+        number: usize,
+        change: ZBatch,
+        step: &mut StepBuffer,
+    ) -> Result<(), RunError> {
         // The upstream view was corrected, so the rows that were published for this LSN are wrong too.
         if self.phase.is_exact() && goal.cut.lsn <= self.input.position().lsn {
             self.publish_part(goal, step)?;
@@ -194,7 +211,7 @@ impl Live<'_> {
         Ok(())
     }
 
-    fn read_partition(&mut self, goal: Goal<'_>, new: &NewRecords, step: &mut Step) -> Result<(), RunError> {
+    fn read_partition(&mut self, goal: Goal<'_>, new: &NewRecords, step: &mut StepBuffer) -> Result<(), RunError> {
         let shard = &self.context.shard;
         let Some(ranges) = self.input.cached_ranges(new) else {
             return self.read_records(
@@ -225,7 +242,7 @@ impl Live<'_> {
         goal: Goal<'_>,
         new: &NewRecords,
         (mut visible, mut read_to): (VisibleRecords, Offset),
-        step: &mut Step,
+        step: &mut StepBuffer,
     ) -> Result<(), RunError> {
         let context = self.context;
         while let Some(records) = next_available(&mut visible, &|| context.is_stopping())? {
@@ -260,7 +277,7 @@ impl Live<'_> {
         goal: Goal<'_>,
         new: &NewRecords,
         next: Offset,
-        step: &mut Step,
+        step: &mut StepBuffer,
     ) -> Result<(), RunError> {
         if !self.is_chunk_full(step) {
             return Ok(());
@@ -279,7 +296,7 @@ impl Live<'_> {
         goal: Goal<'_>,
         partition: PartitionId,
         records: DecodedRecords,
-        step: &mut Step,
+        step: &mut StepBuffer,
     ) -> Result<(), RunError> {
         step.records += records.count() as usize;
         step.input_bytes += records.expanded_bytes;
@@ -303,12 +320,12 @@ impl Live<'_> {
     }
 
     /// Whether the dataflow must run. The size of the input counts after its expansion.
-    pub(super) fn is_chunk_full(&self, step: &Step) -> bool {
+    pub(super) fn is_chunk_full(&self, step: &StepBuffer) -> bool {
         step.records >= self.context.options.chunk_records
             || step.input_bytes >= self.context.memory.step_bytes_max() / 4
     }
 
-    pub(super) fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+    pub(super) fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         let _measured = self.context.measure(Work::Result);
         let is_partial = self.is_chunk_full(step) || self.state.dataflow().has_deferred_input();
         step.records = 0;
@@ -348,7 +365,7 @@ impl Live<'_> {
     }
 
     /// Limits the memory of a step. The dataflow must have received exactly the input up to the position.
-    pub(super) fn publish_if_large(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+    pub(super) fn publish_if_large(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         self.output.freeze(goal)?;
         step.reservation.get_or_insert_with(|| self.context.memory.begin_large_step());
         let bytes_max = self.context.memory.step_bytes_max() / 2;
@@ -370,7 +387,7 @@ impl Live<'_> {
     }
 
     /// Applies part of a step. Only a frozen state is readable until the step completes.
-    fn publish_part(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+    fn publish_part(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         let _measured = self.context.measure(Work::Result);
         self.output.publish_part(goal, step, self.input.position().lsn, self.phase)?;
         self.phase = self.phase.within_step();
@@ -388,7 +405,7 @@ impl Live<'_> {
     }
 
     /// Completes the step and makes the view readable at its goal.
-    fn publish_step(&mut self, goal: Goal<'_>, step: Step) -> Result<(), RunError> {
+    fn publish_step(&mut self, goal: Goal<'_>, step: StepBuffer) -> Result<(), RunError> {
         let _measured = self.context.measure(Work::Result);
         let shared = &self.context.shared;
         self.input.compare_with_others(self.phase)?;

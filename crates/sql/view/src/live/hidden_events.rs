@@ -25,7 +25,7 @@ use super::Live;
 use super::state::Unstored;
 use crate::contained_events::{Contained, OPEN};
 use crate::run_error::{RunError, relation_failed};
-use crate::step::{Goal, Step};
+use crate::step::{Goal, StepBuffer};
 
 /// A stream whose range is being changed.
 struct ChangingStream<'n> {
@@ -36,7 +36,7 @@ struct ChangingStream<'n> {
 
 impl Live<'_> {
     /// Gives all streams that are due the events that they have at the goal. All records up to the goal must have been read.
-    pub(super) fn follow_hidden_events(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+    pub(super) fn follow_hidden_events(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         while let Some(contained) = &mut self.input.contained {
             let due = contained.due(goal.cut.time)?;
             if due.is_empty() {
@@ -62,7 +62,7 @@ impl Live<'_> {
         goal: Goal<'_>,
         mut stream: ChangingStream<'_>,
         visible: &VisibleEvents,
-        step: &mut Step,
+        step: &mut StepBuffer,
     ) -> Result<(), RunError> {
         let end = stream.entry.versions.end.min(visible.next);
         let start = stream.entry.versions.start.min(end);
@@ -109,7 +109,7 @@ impl Live<'_> {
         stream: &mut ChangingStream<'_>,
         versions: Range<StreamVersion>,
         weight: i64,
-        step: &mut Step,
+        step: &mut StepBuffer,
     ) -> Result<(), RunError> {
         let mut reader = StreamReader::new(&self.context.shard, stream.topic, stream.name, versions);
         loop {
@@ -127,7 +127,7 @@ impl Live<'_> {
     }
 
     /// Runs the dataflow if the step has enough input. That can store a checkpoint, so all entries must be up to date.
-    fn step_if_enough_events(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+    fn step_if_enough_events(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         if !self.is_chunk_full(step) && !self.state.dataflow().has_deferred_input() {
             return Ok(());
         }

@@ -31,7 +31,7 @@ use crate::run_context::RunContext;
 use crate::run_error::{RunError, USE_REMAINING_RECORDS, lost, relation_failed, state_failed};
 use crate::shared::SharedView;
 use crate::sink_batch_marks::of_view::Marks;
-use crate::step::{Step, table_name};
+use crate::step::{StepBuffer, table_name};
 use crate::upstream::Upstreams;
 
 pub(super) struct LiveInput<'a> {
@@ -265,7 +265,7 @@ impl<'a> LiveInput<'a> {
     }
 
     /// Estimates the total number of records and the number already read.
-    pub fn measure(&self, to: &Cut, phase: Phase, step: &mut Step) {
+    pub fn measure(&self, to: &Cut, phase: Phase, step: &mut StepBuffer) {
         for (partition, cut) in to.partitions() {
             let read = self.position.partition(partition).end;
             // The backlog of an existing view, or all input of a new one.
@@ -284,7 +284,7 @@ impl<'a> LiveInput<'a> {
         &mut self,
         partition: PartitionId,
         records: &DecodedRecords,
-        step: &mut Step,
+        step: &mut StepBuffer,
     ) -> Result<(), RunError> {
         for index in self.topics.get(&partition.topic).cloned().unwrap_or_default() {
             let input = &mut self.inputs[index];

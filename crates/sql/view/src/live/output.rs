@@ -13,7 +13,7 @@ use daybook_types::Lsn;
 use parking_lot::{MappedRwLockReadGuard, MappedRwLockWriteGuard, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::change_history::{Change, Shortened, Window, new_history};
-use crate::checkpoint::{FAILURES, HISTORY, IDENTITY, Progress, REJECTED, RESULT};
+use crate::checkpoint::{CheckpointSummary, FAILURES, HISTORY, IDENTITY, REJECTED, RESULT};
 use crate::chunks::RelationChunks;
 use crate::compiled::with_output_types;
 use crate::failing_rows::{FailingRecord, FailingRows};
@@ -30,7 +30,7 @@ use crate::run_error::{RunError, cannot_encode, lost, state_failed};
 use crate::shared::Stop;
 use crate::sink_batch_marks::of_view::Marks;
 use crate::sink_outbox::Outbox;
-use crate::step::{Goal, Step};
+use crate::step::{Goal, StepBuffer};
 use crate::table::StoredTable;
 
 const IS_OPEN: &str = "the view is open while it is followed";
@@ -52,7 +52,7 @@ impl<'a> LiveOutput<'a> {
         context: &'a RunContext,
         (tables, meta): (&Tables, &Table),
         dataflow: &Dataflow,
-        (lsn, progress): (Lsn, Progress),
+        (lsn, progress): (Lsn, CheckpointSummary),
         table: Option<StoredTable>,
     ) -> Result<Self, RunError> {
         let codec =
@@ -149,7 +149,7 @@ impl<'a> LiveOutput<'a> {
     }
 
     /// Adds changes of the result to those that `step` will publish.
-    pub fn buffer(&self, changes: ZBatch, step: &mut Step) -> Result<(), RunError> {
+    pub fn buffer(&self, changes: ZBatch, step: &mut StepBuffer) -> Result<(), RunError> {
         if !changes.is_empty() {
             step.changes_bytes += changes.rows.get_array_memory_size();
             step.changes.push(with_output_types(changes, self.codec.schema()).map_err(cannot_encode)?);
@@ -210,7 +210,7 @@ impl<'a> LiveOutput<'a> {
     pub fn publish_step(
         &mut self,
         goal: Goal<'_>,
-        step: Step,
+        step: StepBuffer,
         (after, position): (Lsn, &Position),
         (phase, is_readable): (Phase, bool),
     ) -> Result<(), RunError> {
@@ -245,7 +245,13 @@ impl<'a> LiveOutput<'a> {
     }
 
     /// Applies a part of a step that began after the LSN `after`. The rows are unreadable until the step completes.
-    pub fn publish_part(&mut self, goal: Goal<'_>, step: &mut Step, after: Lsn, phase: Phase) -> Result<(), RunError> {
+    pub fn publish_part(
+        &mut self,
+        goal: Goal<'_>,
+        step: &mut StepBuffer,
+        after: Lsn,
+        phase: Phase,
+    ) -> Result<(), RunError> {
         let changes = self.combine(std::mem::take(&mut step.changes), goal)?;
         step.changes_bytes = 0;
         self.has_changed = true;
@@ -371,7 +377,12 @@ impl<'a> LiveOutput<'a> {
     }
 
     /// The caller must commit `batch` and call [`Self::committed`], or drop this value.
-    pub fn commit_into(&self, meta: &Table, progress: Progress, batch: &mut TablesBatch) -> Result<(), RunError> {
+    pub fn commit_into(
+        &self,
+        meta: &Table,
+        progress: CheckpointSummary,
+        batch: &mut TablesBatch,
+    ) -> Result<(), RunError> {
         let is_last = self.context.shared.requests.stop() == Stop::Close;
         self.chunks.commit_into(meta, progress, is_last, batch)?;
         self.outbox().map_or(Ok(()), |mut outbox| outbox.commit_into(meta, batch))?;

@@ -16,7 +16,7 @@ use super::Live;
 use super::state::LiveState;
 use crate::failing_rows::FailingRows;
 use crate::run_error::{RunError, state_failed};
-use crate::step::{Goal, Step};
+use crate::step::{Goal, StepBuffer};
 use crate::upstream::Span;
 
 /// How many keys one batch removes.
@@ -56,7 +56,7 @@ impl Live<'_> {
         self.state = LiveState::open(context, tables, None, false)?;
 
         let goal = Goal { cut, is_exact: true, skips_lsns: true };
-        let mut step = Step::default();
+        let mut step = StepBuffer::default();
         let unreadable = |error: crate::SnapshotError| RunError::Reload(error.to_string());
         for rows in context.shared.snapshot(None).map_err(unreadable)? {
             let rows = rows.map_err(unreadable)?;

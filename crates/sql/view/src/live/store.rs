@@ -12,8 +12,8 @@ use super::input::LiveInput;
 use super::output::LiveOutput;
 use super::state::{LiveState, Unstored};
 use crate::checkpoint::{
-    DEFINITION, LoadedCheckpoint, META, PROGRESS, Progress, TOPICS, check_definition, encode_topics, open_tables,
-    read_meta,
+    CheckpointSummary, DEFINITION, LoadedCheckpoint, META, PROGRESS, TOPICS, check_definition, encode_topics,
+    open_tables, read_meta,
 };
 use crate::contained_events::ContainedEvents;
 use crate::disk_budget::DiskBudget;
@@ -135,7 +135,8 @@ impl<'a> Live<'a> {
 
         let (rows, result_bytes) = self.output.size();
         let time = self.context.now();
-        let progress = Progress { phase: self.phase, has_stepped: self.state.has_stepped(), rows, result_bytes, time };
+        let progress =
+            CheckpointSummary { phase: self.phase, has_stepped: self.state.has_stepped(), rows, result_bytes, time };
         self.output.commit_into(&meta, progress, &mut batch)?;
         batch.put(&meta, PROGRESS, progress.encode()).map_err(state_failed)?;
         batch.put(&meta, DEFINITION, self.context.compiled.definition_hash.to_be_bytes()).map_err(state_failed)?;

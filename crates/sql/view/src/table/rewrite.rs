@@ -14,8 +14,8 @@ use super::earlier_changes::CommonColumns;
 use super::{TableIdentity, open_records};
 use crate::change_history::{Shortened, ShortenedBy};
 use crate::checkpoint::{
-    ERASED_KEYS, FAILURES, IDENTITY, LoadedCheckpoint, META, OLDEST, PROGRESS, Progress, REJECTED, RESULT, SHORTENED,
-    open_tables, read_meta,
+    CheckpointSummary, ERASED_KEYS, FAILURES, IDENTITY, LoadedCheckpoint, META, OLDEST, PROGRESS, REJECTED, RESULT,
+    SHORTENED, open_tables, read_meta,
 };
 use crate::chunks::CHUNKS;
 use crate::invalid_and_late_records::RejectedRecords;
@@ -153,7 +153,7 @@ impl RunContext {
 
         // The rows are now those of no LSN before the erasure, so the table is readable only after its next step.
         let phase = if is_erased { progress.phase.within_step() } else { progress.phase };
-        new.finish(&old, &new_identity, Progress { phase, ..progress }, shortened, is_erased)
+        new.finish(&old, &new_identity, CheckpointSummary { phase, ..progress }, shortened, is_erased)
     }
 
     fn replace_dir(&self, staging: &Path) -> io::Result<()> {
@@ -209,7 +209,7 @@ impl Rewritten<'_> {
         mut self,
         old: &Tables,
         identity: &TableIdentity,
-        progress: Progress,
+        progress: CheckpointSummary,
         shortened: Option<Shortened>,
         is_erased: bool,
     ) -> Result<(), RunError> {
@@ -223,7 +223,8 @@ impl Rewritten<'_> {
             }
         }
 
-        let progress = Progress { rows: self.result.count(), result_bytes: self.result.total_bytes(), ..progress };
+        let progress =
+            CheckpointSummary { rows: self.result.count(), result_bytes: self.result.total_bytes(), ..progress };
         batch.put(&meta, PROGRESS, progress.encode()).map_err(state_failed)?;
         batch.put(&meta, IDENTITY, identity.encode()).map_err(state_failed)?;
         batch.put(&meta, REJECTED, self.context.shared.status.rejected().encode()).map_err(state_failed)?;

@@ -7,7 +7,7 @@ use daybook_types::Offset;
 
 use super::{LiveInput, NewRecords};
 use crate::run_error::RunError;
-use crate::step::Step;
+use crate::step::StepBuffer;
 
 impl LiveInput<'_> {
     /// Divides a read from the beginning of a partition into ranges, some of which have a chunk. `None` for any other read.
@@ -31,7 +31,7 @@ impl LiveInput<'_> {
         &mut self,
         new: &NewRecords,
         reader: &mut ChunkReader,
-        step: &mut Step,
+        step: &mut StepBuffer,
     ) -> Result<bool, RunError> {
         let Some(input) = self.cached_input(new) else { return Ok(false) };
         let Some(decoded) = reader.next_rows(self.context.options.chunk_records) else { return Ok(false) };

@@ -18,7 +18,7 @@ use super::LiveInput;
 use crate::contained_events::{Contained, NEVER, NOW, OPEN};
 use crate::phase::Phase;
 use crate::run_error::{RunError, USE_REMAINING_RECORDS, broken_invariant, relation_failed};
-use crate::step::Step;
+use crate::step::StepBuffer;
 
 /// Of `events()`.
 const STREAM_COLUMN: usize = 0;
@@ -58,7 +58,7 @@ impl LiveInput<'_> {
         input: usize,
         partition: PartitionId,
         mut decoded: Decoded,
-        step: &mut Step,
+        step: &mut StepBuffer,
     ) -> Result<(), RunError> {
         if self.contained.is_some() && matches!(*self.inputs[input].relation, Relation::Events { .. }) {
             self.add_initial_entries(partition, &decoded)?;
@@ -208,7 +208,7 @@ impl LiveInput<'_> {
         mut events: Vec<StreamEvent>,
         weight: i64,
         phase: Phase,
-        step: &mut Step,
+        step: &mut StepBuffer,
     ) -> Result<(), RunError> {
         // An erasure of fields changes a record, so its row can differ from the one that the operators have.
         let erasures = self.context.shard.erasures();
