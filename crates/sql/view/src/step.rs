@@ -11,8 +11,6 @@ use crate::memory_budget::LargeStep;
 #[derive(Clone, Copy)]
 pub(crate) struct Goal<'c> {
     pub cut: &'c Cut,
-    /// Whether the cut is an exact cut of the log.
-    pub is_exact: bool,
     /// Whether the step skips LSNs at which inputs changed.
     pub skips_lsns: bool,
 }

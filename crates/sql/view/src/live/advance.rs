@@ -79,7 +79,7 @@ impl Live<'_> {
             self.publish_part(goal, &mut step)?;
             self.checkpoint()?;
         }
-        if goal.is_exact { self.publish_step(goal, step) } else { self.publish_part(goal, &mut step) }
+        self.publish_step(goal, step)
     }
 
     /// Publishes `lsn` when the inputs have no new records up to it.

@@ -76,7 +76,7 @@ impl Live<'_> {
                         return Ok(true);
                     }
                     self.follow_clock(cut.lsn)?;
-                    self.advance(Goal { cut, is_exact: true, skips_lsns: false }, Vec::new())?;
+                    self.advance(Goal { cut, skips_lsns: false }, Vec::new())?;
                     self.checkpoint_if_due()?;
                 }
                 if cuts.len() <= steps_max {
@@ -100,7 +100,7 @@ impl Live<'_> {
                 if self.phase.was_exact() && skips_lsns {
                     tracing::info!(view = %self.context.shared.name(), from = %self.input.position().lsn, to = %cut.lsn, "view skips to the latest position");
                 }
-                self.advance(Goal { cut: &cut, is_exact: true, skips_lsns }, Vec::new())?;
+                self.advance(Goal { cut: &cut, skips_lsns }, Vec::new())?;
                 Ok(true)
             }
         }
@@ -331,7 +331,7 @@ impl Live<'_> {
             self.follow_clock(cut.lsn)?;
         }
 
-        self.advance(Goal { cut, is_exact: true, skips_lsns }, feeds)?;
+        self.advance(Goal { cut, skips_lsns }, feeds)?;
         self.checkpoint_if_due()?;
         Ok(true)
     }
@@ -348,7 +348,7 @@ impl Live<'_> {
             let (lsn, time) = last.map_or(next, |cut| (cut.lsn, cut.time));
 
             let cut = Cut::new(lsn, time, self.input.position().partitions.clone());
-            self.advance(Goal { cut: &cut, is_exact: true, skips_lsns: is_behind }, Vec::new())?;
+            self.advance(Goal { cut: &cut, skips_lsns: is_behind }, Vec::new())?;
         }
         Ok(())
     }

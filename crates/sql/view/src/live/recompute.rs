@@ -55,7 +55,7 @@ impl Live<'_> {
         self.output.replace_failures(FailingRows::open(&tables)?);
         self.state = LiveState::open(context, tables, None, false)?;
 
-        let goal = Goal { cut, is_exact: true, skips_lsns: true };
+        let goal = Goal { cut, skips_lsns: true };
         let mut step = StepBuffer::default();
         let unreadable = |error: crate::SnapshotError| RunError::Reload(error.to_string());
         for rows in context.shared.snapshot(None).map_err(unreadable)? {
