@@ -1,7 +1,36 @@
-//! A view's recent changes, used for reads at earlier LSNs and for subscriptions.
+//! The recent changes of a relation (a materialized view or a table with a key).
 //!
-//! Views and sinks can also read the earlier changes that they hold. The rows of a stored change can leave the memory, and
-//! are then read from the store.
+//! # The problem
+//!
+//! A relation stores only its latest rows. But a query can ask for an earlier LSN, and subscriptions, sinks and
+//! dependent views each need the changes after their own position. One shared list of changes serves all of them, so a
+//! reader needs no queue, and a slow reader cannot delay the relation.
+//!
+//! # Terms
+//!
+//! - A *change* has the rows that one step has added (positive weights) and removed (negative weights).
+//! - The *window* has the latest changes, within the limits of the option `retain`. It is not related to time windows
+//!   or window functions in SQL.
+//! - A change that leaves the window becomes a *held change* if a view or a sink has not stored it yet
+//!   (`change_history/held.rs`). Queries never read held changes.
+//! - A *piece* describes a change, or one part of a large change. Its rows can be in memory or only on disk.
+//!
+//! # Example
+//!
+//! ```text
+//!       held changes       |     window
+//!    90   95 95 95   100   |   104   107        the rows are those of LSN 110
+//!                          ^ oldest = 100
+//! ```
+//!
+//! A query at LSN 105 takes the latest rows and undoes the change at 107. A query at LSN 97 fails with
+//! `HistoryGap::Before`. A sink at LSN 90 still gets all later changes, beginning with the three pieces of the step
+//! at 95. If the step at 107 had combined several writes, LSN 105 would fail with `HistoryGap::Skipped`.
+//!
+//! A step that is applied in parts does not fit in the window. It empties the window, and its pieces go directly to the
+//! held changes.
+//!
+//! Invariant: the window has every change after `oldest`, without a gap.
 
 mod erased;
 mod held;
@@ -47,12 +76,12 @@ pub struct Change {
 pub(crate) struct Window {
     /// The oldest readable LSN.
     oldest: Lsn,
-    /// Each is a whole step. Those without rows in memory come first.
+    /// Each piece here is a whole step. The pieces whose rows were evicted from memory come first.
     changes: VecDeque<Piece>,
     bytes: usize,
     /// The part of `bytes` that is in memory.
     loaded_bytes: usize,
-    /// `None` if all rows stay in memory.
+    /// Reads the rows of evicted changes. `None` if all rows stay in memory.
     store: Option<WindowStore>,
     retain: Retain,
     /// The LSNs of the changes on disk. The oldest may already have been removed from `changes`.
@@ -62,12 +91,12 @@ pub(crate) struct Window {
     /// The encoded rows of the changes since the last checkpoint, as far as they fit.
     encoded: BTreeMap<Lsn, Arc<EncodedRows>>,
     encoded_bytes: usize,
-    /// The changes up to `oldest`.
+    /// The changes up to `oldest` that views and sinks still need.
     pub held: HeldChanges,
-    /// Only a table stores it.
+    /// When and why changes were last removed before they had reached the age in `retain`. Only a table stores this.
     pub shortened: Option<Shortened>,
-    /// The last erasure of a table. No change removes its rows, so the earlier changes serve only queries. A reader that
-    /// followed them would keep those rows.
+    /// The LSN of the last erasure of a table. An erasure removes rows without adding a change, so a reader that
+    /// continued from an earlier position would keep those rows. Only queries may use the changes before this LSN.
     pub erased_at: Lsn,
 }
 
@@ -183,7 +212,7 @@ impl Window {
         self.dirty_bytes + self.held.dirty_bytes()
     }
 
-    /// All memory that it uses.
+    /// The memory of the window and of the held changes.
     pub fn memory_bytes(&self) -> usize {
         let list_bytes = (self.changes.len() + self.held.piece_count()) * size_of::<Piece>();
         list_bytes + self.loaded_bytes + self.encoded_bytes.min(ENCODED_BYTES_MAX) + self.held.dirty_bytes()

@@ -1,13 +1,30 @@
-//! The rows of a stored relation in the column cache (decision 188).
+//! Keeps a columnar copy of the rows of a table or view in the column cache, so that scans need not decode them from
+//! the store of the relation.
 //!
-//! The storage keys are divided into ranges. A range can have a *base*, which is a chunk with all its rows at one moment.
-//! Each later change is appended to the *log* of the range, in memory. From time to time the log is moved into the *patch*,
-//! which is a second chunk with the added rows and a bitmap of the removed rows of the base.
+//! # The problem
 //!
-//! Invariant: whenever the lock of the relation is free, the rows of a range with chunks are those of its base, its patch
-//! and its log together. This does not depend on LSNs. A scan at an earlier LSN undoes the later changes, like any read.
+//! The store has each row under its *storage key*, which is its encoded key, or the encoded row if there is no key.
+//! That suits lookups and updates, but makes a scan of a few columns slow. A *chunk* is a columnar file in the cache.
+//! It is fast to scan, but cannot be changed, and writing it again for each update would cost too much.
 //!
-//! Locks are taken in this order: `working`, that of the relation, `ranges`.
+//! # How it works
+//!
+//! The storage keys are divided into *ranges*. A range with chunks has three layers:
+//!
+//! 1. The *base* is a chunk with all rows of the range at one moment.
+//! 2. The *patch* is a second chunk with the rows that were added since, and a bitmap of the base's rows that remain.
+//! 3. The *log* has the later changes, in memory. From time to time it is moved into a new patch. (It is not the log of
+//!    the shard.)
+//!
+//! For example, the base has the rows `a, b, c`. The patch removes `b` and adds `d`. The log has `-a` and `+e`. A scan
+//! returns `c` from the base, `d` from the patch and `e` from the log. When about a tenth of the rows has changed and a
+//! query reads the range, it gets a new base. A range without chunks is read from the store.
+//!
+//! Invariant: whenever the lock of the relation is free, the rows of a range with chunks are those of its base, its
+//! patch and its log together. This does not depend on LSNs. A scan at an earlier LSN undoes the later changes, like
+//! any read.
+//!
+//! Locks are taken in this order: `working`, the lock of the relation, `ranges`.
 
 mod change_log;
 mod load;
@@ -39,7 +56,7 @@ use crate::row_codec::{EncodedRows, RowCodec};
 /// The last column of each chunk. It finds a removed row without the other columns. SQL cannot give a column this name.
 const HASH_COLUMN: &str = "\0hash";
 
-/// The chunks of one opening of a relation.
+/// The chunks of one relation. A new value is created whenever the relation opens its state.
 pub(crate) struct RelationChunks {
     cache: ColumnCache,
     codec: Arc<RowCodec>,
@@ -50,7 +67,7 @@ pub(crate) struct RelationChunks {
     /// For a table, the last erasure that its rows reflect.
     erased: Option<Lsn>,
     ranges: Mutex<ChunkRanges>,
-    /// Only its holder divides and combines ranges, or gives them chunks.
+    /// Only the thread that holds this lock divides and combines ranges, or gives them chunks.
     working: Mutex<()>,
     /// Whether the last checkpoint lacks a chunk.
     has_new_chunks: AtomicBool,

@@ -1,7 +1,33 @@
-//! Changes to definitions that are not in the log yet, with what follows from them for dependent views (decision 76).
+//! Collects changes to definitions before they are proposed to the log, and works out what they mean for the views and
+//! sinks that depend on them. Sessions use a draft for statements such as `CREATE OR REPLACE`, `ALTER` and `DROP`.
 //!
-//! A materialized view keeps its state if its plan is unchanged. Otherwise it gets a new state, which is built before the
-//! changes are proposed: see [`replacement`].
+//! # The problem
+//!
+//! The state of a materialized view can be the only copy of records that retention has removed. A change of one
+//! definition must therefore neither discard the state of other views needlessly, nor leave a view with a state that no
+//! longer fits its query. Apply cannot decide this, because it does not interpret SQL.
+//!
+//! # Terms
+//!
+//! - The *binding* of a materialized view is stored with its statement. It names the state of the view, and records
+//!   what each name in its query meant when that state was created.
+//! - A name is *redefined* if the draft has given it another meaning.
+//! - A *replacement* is a new state that is built under a temporary name, while the old one still serves reads
+//!   (`draft/replacement.rs`).
+//!
+//! # The procedure
+//!
+//! 1. Each method changes the draft's own copy of the catalog, and notes which names it has redefined.
+//! 2. The materialized views that use those names are planned again, inputs first. A view with an equal plan keeps its
+//!    binding and its state. Any other view gets a binding without a state, and is then redefined itself.
+//! 3. A view may be invalid between two changes, because a later statement of the transaction can replace it. `finish`
+//!    fails if any view, policy or sink is still invalid.
+//! 4. The session builds the replacements, and then proposes all changes in one entry.
+//!
+//! For example, the materialized view `totals` reads the plain view `paid`. If `paid` is replaced by the same query,
+//! `totals` keeps its state. If `paid` gets another `WHERE` condition, the plan of `totals` differs, and it gets a
+//! replacement. A materialized view that reads `totals` usually keeps its state, and processes the difference between
+//! the two results.
 
 mod alter;
 mod renames;
@@ -39,11 +65,11 @@ pub struct Draft {
     base: Arc<SqlCatalog>,
     definitions: Arc<SqlCatalog>,
     changes: Vec<Arc<DefinitionChange>>,
-    /// One for each rename of a relation, in order.
+    /// The names that relations have lost through renames, in the order of those renames.
     vacated: Vec<FormerName>,
     /// The names that have a new meaning, which their dependents do not reflect yet.
     redefined: BTreeSet<String>,
-    /// The views that have got a new statement.
+    /// The plain and materialized views that the draft has given a new statement.
     replaced_views: BTreeSet<DefinitionId>,
 }
 
@@ -201,6 +227,7 @@ impl Draft {
         }
     }
 
+    /// Plans the users of all redefined names again, inputs first. Fails with `BreaksView` if one of them is invalid.
     fn update_dependents(&mut self) -> Result<(), DraftError> {
         if self.redefined.is_empty() {
             return Ok(());
@@ -270,6 +297,7 @@ impl Draft {
         self.store(view, Binding { replaces, indexes, ..new }.text(statement), checked.uses)
     }
 
+    /// Whether the state that runs with the binding `old` is also valid for the binding `new`.
     fn has_same_plan(&self, view: &CatalogItem, old: &Binding, new: &Binding) -> Result<bool, SqlError> {
         let Some((old_plan, old_shape)) = self.running_plan(old) else { return Ok(false) };
         let planner = self.planner().keeping_events(old.keeps_events);
@@ -333,7 +361,7 @@ impl Draft {
         Ok(())
     }
 
-    /// Makes the entry of the draft the last change of a definition.
+    /// Stores a definition again without changing it, so that the entry of this draft counts as its last change.
     fn store_again(&mut self, old: &CatalogItem) -> Result<(), DraftError> {
         let text = old.current_text().to_owned();
         let uses = old.uses.clone();

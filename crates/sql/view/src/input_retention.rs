@@ -1,7 +1,26 @@
-//! Which records retention keeps for tables and views (decision 185).
+//! Computes which records retention must keep, because a table or a view has not stored them yet.
 //!
-//! Each member reports the offsets that its checkpoints contain. A record is held until a majority of the members that keep
-//! the relation has stored it, and the last restore point in the bucket too.
+//! # The problem
+//!
+//! After a crash, a relation continues from its last checkpoint, and reads the later records again. If retention had
+//! removed them, their effect would be lost permanently. The checkpoint of one member is not enough, because that
+//! member can lose its disk, and a restore begins with the checkpoints in the bucket.
+//!
+//! # How it works
+//!
+//! 1. On each member, the SQL process computes `StoredOffsets`: for each partition, the first offset that one of its
+//!    relations would read again.
+//! 2. `RetentionHolds` lives in the node process. It collects these reports from all members, and remembers the one
+//!    that belongs to the last restore point in the bucket.
+//! 3. `RetentionHolds::held` takes the highest offset that a majority of the members has stored, and lowers it to that
+//!    of the restore point. Retention keeps the records from there on.
+//!
+//! For example, three voters report the offsets 900, 700 and 200. Two of them have stored everything below 700, so
+//! retention may remove that. If the third then finds its input gone, it copies the state of another member. If the
+//! last restore point has the offset 500, retention stops at 500 instead.
+//!
+//! Retention waits for tables without a limit, because they keep rows whose records have expired. It waits for views
+//! only up to the limits that also apply to sinks.
 //!
 //! Invariant: a report that is missing, or that is older than a reader of the topic, counts as offset 0.
 
@@ -31,13 +50,13 @@ const NOT_HELD: Offset = Offset(i64::MAX);
 /// For each partition, the first offset that one member would read again after a crash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Codec)]
 pub struct StoredOffsets {
-    /// The last change of a table or a materialized view that it reflects.
+    /// The LSN of the last change to the definition of a table or a materialized view that this report reflects.
     definitions: Lsn,
     /// False if the member maintains no tables and views.
     is_kept: bool,
-    /// Of the tables with keys that are not stalled.
+    /// The offsets of the tables with a key that are not stalled.
     of_tables: BTreeMap<TopicId, StoredTopic>,
-    /// Of all tables with keys, and of the views that read the topic itself.
+    /// The offsets of all tables with a key, and of the views that read the topic itself.
     of_all: BTreeMap<TopicId, StoredTopic>,
     /// The topics of the placed relations that this member has not stored, each with whether one needs every record.
     of_absent: BTreeMap<TopicId, bool>,
@@ -64,9 +83,9 @@ pub struct RetentionHolds {
 #[derive(Clone, Debug, Default)]
 struct Known {
     own: Option<Arc<StoredOffsets>>,
-    /// Those of the last restore point that this member has stored.
+    /// The offsets in the last restore point that this member has uploaded.
     in_bucket: Option<Arc<StoredOffsets>>,
-    /// Both of them, encoded.
+    /// The encoding of `own` and `in_bucket`, which is sent to the other members.
     report: Bytes,
     others: BTreeMap<NodeId, Bytes>,
 }
@@ -87,9 +106,9 @@ pub struct Copies {
 /// The first offsets that retention keeps.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct HeldOffsets {
-    /// Without a limit.
+    /// The offsets that tables need. Retention waits for them without a limit.
     pub for_tables: BTreeMap<PartitionId, Offset>,
-    /// Up to the limits for sinks.
+    /// The offsets that tables and views need. Retention waits for them up to the limits that apply to sinks.
     pub for_all: BTreeMap<PartitionId, Offset>,
 }
 
@@ -150,7 +169,8 @@ impl RetentionHolds {
         Some(HeldOffsets { for_tables, for_all: held_for(|stored| &stored.of_all, &own, &members, bucket.as_deref()) })
     }
 
-    /// Those of `topics` for which no majority of the voters has a current report that contradicts `lacks`.
+    /// Returns those of `topics` for which `lacks` can be true on half of the voters or more. A voter without a current
+    /// report counts as lacking.
     pub fn lacking(
         &self,
         copies: &Copies,
@@ -198,7 +218,8 @@ impl Known {
     }
 }
 
-/// `own` names the topics and their readers. `members` must not be empty.
+/// For each partition that a reader in `own` reads, the first offset that a majority of `members` or the `bucket` has
+/// not stored. `members` must not be empty.
 fn held_for(
     readers: Readers,
     own: &StoredOffsets,

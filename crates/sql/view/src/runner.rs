@@ -1,4 +1,25 @@
-//! The job of one view in the pool: opens stored state, follows the log and shuts down.
+//! The job that maintains one relation (a materialized view or a table with a key), from its start until it is closed,
+//! dropped or stalled. `views/jobs.rs` starts it in the pool of threads.
+//!
+//! The runner opens the last checkpoint as a `Live`, and gives it *turns*. In each turn, the relation processes its new
+//! input. Between turns, the job waits for a wake-up without holding a thread.
+//!
+//! After an error, the state in memory can be half updated. The runner therefore always drops the `Live`, and the kind
+//! of the `RunError` decides what happens before it opens the relation again:
+//!
+//! | Error | What the runner does |
+//! |---|---|
+//! | `Reopen`, `Blocked` | It pauses, and continues from the last checkpoint. |
+//! | `OutOfMemory`, `UnfitValue` | The same, but it skips to the latest LSN, where the data may be corrected. |
+//! | `DiskShortage` | It waits until enough space is free. |
+//! | `Reload`, `RestartBackfill` | It discards the state, because a new build loses nothing. |
+//! | `Rebuild` | It discards the state only if the log still has all input (`rebuild.rs`). |
+//! | `InputLost`, `Incomplete` | It copies the state of another member (`other_members.rs`). |
+//! | `Rewrite` | It writes the rows of a table again (`table/rewrite.rs`). |
+//! | `Stalled`, `InvalidRow`, a panic | It ends. Queries fail with the reason, and the state stays on disk. |
+//!
+//! For example, if the disk fails during a checkpoint, the error is `Blocked`. The view reports that it is stalled,
+//! tries again every ten seconds, and resumes by itself when the disk works.
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
@@ -176,6 +197,7 @@ impl Runner {
         }
     }
 
+    /// Reports the relation as stalled, and pauses before the next attempt. Fails if it is asked to stop meanwhile.
     fn rest_blocked(&self, reason: &str) -> Result<(), RunError> {
         if daybook_handle::is_new_error(&format_args!("{}: {reason}", self.context.shared.name())) {
             tracing::error!(view = %self.context.shared.name(), %reason, "view stalled; retrying");
@@ -188,7 +210,8 @@ impl Runner {
         if is_stopped { Err(RunError::Stopped) } else { Ok(()) }
     }
 
-    /// Another attempt would write to the disk again, so the view only measures it until `awaited_bytes` are free.
+    /// Waits until `awaited_bytes` are free. It only measures the disk meanwhile, because another attempt would fill it
+    /// again.
     fn wait_for_disk(&self, reason: &str, awaited_bytes: u64) -> Result<(), RunError> {
         tracing::error!(view = %self.context.shared.name(), %reason, "view stalled");
         self.context.shared.note_error(reason);
@@ -201,7 +224,7 @@ impl Runner {
         Err(RunError::Stopped)
     }
 
-    /// Each iteration is one turn in the pool.
+    /// Opens the relation, and gives it turns until it fails or is asked to stop.
     async fn follow(&self) -> Result<(), RunError> {
         self.wait_for_topic().await?;
         if let Some(topic) = &self.context.definition.topic {
@@ -238,7 +261,8 @@ impl Runner {
         }
     }
 
-    /// Returns whether there may be more to do.
+    /// Gives the relation one turn, unless an erasure or a verification has made its state invalid. Returns whether
+    /// there may be more to do.
     fn take_turn(&self, live: &mut Live<'_>) -> Result<bool, RunError> {
         if self.context.is_temporary && self.context.shared.registration.has_erased_rows() {
             return Err(RunError::Stalled("records of its input were erased; subscribe again".to_owned()));
@@ -254,6 +278,7 @@ impl Runner {
         live.take_turn()
     }
 
+    /// Registers the topics and the timer that must wake the relation for its next turn.
     fn watch_inputs(&self, live: &mut Live<'_>, upstreams: &[Arc<SharedView>]) {
         let inherited = upstreams.iter().flat_map(|view| view.interest.topics.lock().clone());
         let topics = live.topics().into_iter().chain(inherited);

@@ -1,7 +1,26 @@
-//! The rows of a growing result that its sink has not delivered yet. The view of that sink keeps no other rows (decision 205).
+//! The *outbox* of an appending sink: the rows of its query that it has not delivered yet. (It is not the outbox table
+//! of a source.)
 //!
-//! A *run* has the rows that were added after one mark and up to the next. Its rows are sorted by their values, so their order
-//! does not depend on the steps that have produced them. A batch is one run, or several if the sink did not use a mark.
+//! # The problem
+//!
+//! A sink can append the result of a query that only adds rows, such as closed time windows. Its view need not keep a
+//! row after it is delivered. But the sink can crash in the middle of a batch and continue on another member, whose
+//! view has combined the input into other steps. To deliver each row exactly once, both members must find the same rows
+//! in the same order.
+//!
+//! # How it works
+//!
+//! The sink writes *marks* to the log. A mark is an LSN at which the view ends a step on every member
+//! (`sink_batch_marks.rs`). A *run* has the rows that were added after one mark and up to the next. Within a run, rows
+//! are sorted by their values, so their order does not depend on the steps that have produced them. A batch is one run,
+//! or several if the sink did not use a mark.
+//!
+//! For example, the marks are 100 and 120. One member adds the row `b` at LSN 105, and `a` at LSN 110. Another member
+//! adds both in one step. On both, the run after mark 100 is `a, b`. When the sink has committed mark 120, `forget`
+//! drops that run, and the next checkpoints remove it from the store.
+//!
+//! If a step skips a mark, this member cannot divide the rows there. It records the mark as *missed*, and does not
+//! answer for a batch that begins or ends at it.
 //!
 //! Invariant: between two marks that the view has not missed, all members have the same rows in the same order.
 
@@ -79,7 +98,7 @@ pub(crate) struct Outbox {
 struct Summary {
     /// The rows up to this mark are no longer needed.
     delivered: Lsn,
-    /// By the mark after which each begins.
+    /// The runs, by the mark after which each begins.
     runs: BTreeMap<Lsn, Run>,
     /// The marks that a step has skipped.
     missed: BTreeSet<Lsn>,
@@ -97,7 +116,7 @@ struct Run {
 /// The key of an entry is the mark of its run, followed by the storage key of its row.
 #[derive(Clone, Default)]
 struct Entry {
-    /// It can be negative in the middle of a step.
+    /// How often the row was added. The number can be negative in the middle of a step.
     copies: i64,
     /// Empty if the storage key has the whole row.
     long_row: Bytes,

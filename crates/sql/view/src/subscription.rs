@@ -1,7 +1,32 @@
-//! Subscriptions to the changes of a view or a stored table (decision 208).
+//! Gives one subscriber the changes of a materialized view or a stored table, in the order of their LSNs. Sessions use
+//! it for `SUBSCRIBE`.
 //!
-//! A subscription reads the relation's window of recent changes. A slow subscription gets an error once the window has
-//! moved past it, and never blocks the relation. A subscription to some keys is woken only by changes of those keys.
+//! # The problem
+//!
+//! An application can have thousands of subscribers, and each follows a few rows. A subscriber must get every change or
+//! an error. But it must not cost a queue, must not delay the relation if it is slow, and must not wake for writes to
+//! other rows.
+//!
+//! # How it works
+//!
+//! A subscription is only a position (`at`) in the *window*, which is the list of recent changes that the relation
+//! keeps anyway. Each call of `take` does this:
+//!
+//! 1. It checks that the relation still has the same *history*, which is the id of an uninterrupted sequence of
+//!    changes. An erasure or a new build changes that id, and ends the subscription.
+//! 2. If the subscription has a *selection* of keys, it takes the changes that the router has put into its inbox
+//!    (`subscription/router.rs`).
+//! 3. If the next step has left the window because it was too large, it reads that step from disk
+//!    (`subscription/continuation.rs`).
+//! 4. Otherwise it copies the next changes from the window. If the window has moved past the position, it fails with
+//!    `FellBehind`.
+//! 5. If a failing row affects the selected rows, it delivers the changes before that LSN, and then the error.
+//!
+//! For example, a subscription to `user_id = 7` is at LSN 100. The writes at LSNs 101 to 499 concern other users, and
+//! do not wake it. The write at LSN 500 reaches its inbox. It returns that change, and its position becomes 500.
+//!
+//! When a view is replaced, the subscription moves to the new view, and gets the difference as one change
+//! (`subscription/switch.rs`).
 
 mod continuation;
 mod router;
@@ -41,7 +66,7 @@ pub struct Subscription {
     /// The columns at its start. After a migration, those that it does not read are NULL.
     schema: SchemaRef,
     continuation: Option<Box<Continuation>>,
-    /// `None` if it follows all rows.
+    /// Its selection and its inbox. `None` if it follows all rows.
     route: Option<Route>,
     needed: NeededRows,
     /// Every change up to here was taken.
@@ -51,9 +76,11 @@ pub struct Subscription {
     /// The last progress reported.
     reported: Option<Lsn>,
     from: Lsn,
-    /// The changes of a copied state may not continue the rows that the subscriber has.
+    /// How often the relation had replaced its state by a copy when the subscription began. The changes of a later copy
+    /// may not continue the rows that the subscriber has.
     copies: u64,
-    /// Neither do those of another history. `None` until the relation is readable.
+    /// The id of the history that the subscriber follows. The changes of another one do not continue its rows. `None`
+    /// until the relation is readable.
     history: Option<u64>,
     taken: VecDeque<Arc<Change>>,
     lsn: watch::Receiver<Lsn>,
@@ -324,7 +351,8 @@ impl Subscription {
         if self.taken.is_empty() { Err(failure.error(&view).into()) } else { Ok(Taken::Part) }
     }
 
-    /// Of the changes that were taken after `from`, returns those from `end` on to the window.
+    /// Keeps only the taken changes before the LSN `end`, and moves the position back to the last of them, or else to
+    /// `from`.
     fn keep_taken_before(&mut self, from: Lsn, end: Lsn) {
         self.taken.retain(|change| change.lsn < end);
         self.at = self.taken.back().map_or(from, |change| change.lsn);

@@ -1,10 +1,30 @@
-//! Reads the stored rows of tables and of other materialized views (decisions 75 and 177).
+//! Gives a running view the rows of its *upstreams*: the tables with a key and the other materialized views that its
+//! query reads.
 //!
-//! A view holds the changes of each input, and follows them while they continue what it has consumed. If they do not, a view
-//! that reads only stored rows is built again. A view that also reads a topic cannot be, so it stores the consumed rows and
-//! compares them with a snapshot.
+//! # The problem
 //!
-//! When an input is replaced, the rows of the replaced view are the consumed rows.
+//! The operators of a view contain the effect of the rows that they have *consumed*. To stay correct, they must get
+//! exactly the difference between those rows and the upstream's rows at the end of the next step. Usually that is the
+//! upstream's list of changes. But each relation has its own checkpoints, and an upstream can be replaced, erased,
+//! built again or copied from another member. Its changes then no longer continue what the view has consumed.
+//!
+//! # How a step gets its input
+//!
+//! Each uninterrupted sequence of changes has a random id, which is called its *history*. The view stores that id and a
+//! cursor in its checkpoint. For each upstream, `Upstream::feed` takes the first case that applies:
+//!
+//! 1. The history is the same, and the upstream still has the changes after the cursor. They are the input.
+//! 2. The view has a copy of the consumed rows (`upstream/consumed.rs`). The input is the difference between that copy
+//!    and a snapshot of the upstream. Only a view that also reads a topic keeps such a copy, because it may not be able
+//!    to build its state again.
+//! 3. The view has consumed nothing yet. The input is a snapshot.
+//! 4. The upstream has just replaced a view that is still readable. The input is the difference between the rows of the
+//!    old view and those of the new one.
+//! 5. Otherwise the step fails with `RunError::Reload`, and the view is computed again from the stored rows.
+//!
+//! For example, `report` has consumed `totals` up to LSN 99, and `totals` is replaced at LSN 100. The new `totals` has
+//! another history. If only the row `(ann, 10)` has become `(ann, 12)`, case 4 gives `report` one retraction and one
+//! insertion.
 
 mod consumed;
 mod feed;
@@ -49,16 +69,16 @@ pub(crate) struct Upstreams {
 
 struct Upstream {
     input: ViewInput,
-    /// For the columns that the plan reads.
+    /// Encodes the columns that the plan reads.
     codec: Arc<RowCodec>,
-    /// `None` if the view can be built again.
+    /// A copy of the consumed rows. `None` if the view reads no topic, and so can be built again.
     consumed: Option<ConsumedRows>,
     /// The history whose changes were consumed. `None` before and during a comparison.
     history: Option<u64>,
     cursor: Cursor,
     /// The size of the changes since the last checkpoint.
     held_bytes: usize,
-    /// What the last step has read.
+    /// The relation and the history that the last step has read.
     followed: Option<History>,
 }
 
@@ -71,7 +91,7 @@ struct Cursor {
 }
 
 impl Upstreams {
-    /// `histories` are those of the last checkpoint.
+    /// Restores the history and the cursor of each upstream from `histories`, which the last checkpoint has stored.
     pub fn open(context: &RunContext, tables: &Tables, histories: Option<Bytes>) -> Result<Self, RunError> {
         let mut histories = histories.unwrap_or_default();
 
@@ -118,7 +138,8 @@ impl Upstreams {
         self.all.is_empty()
     }
 
-    /// Whether a stored state knows which rows it has consumed from each of them.
+    /// Whether the view knows which rows it has consumed from each upstream. It does not if it was stopped while it
+    /// read a snapshot without keeping a copy.
     pub fn can_continue(&self) -> bool {
         self.all.iter().all(|upstream| upstream.consumed.is_some() || upstream.history.is_some())
     }
@@ -132,12 +153,12 @@ impl Upstreams {
         self.all.iter().any(|upstream| upstream.held_bytes > HELD_BYTES_MAX)
     }
 
-    /// The input of each for a step from `from` to `to`. `None` if one cannot be read at `to`.
+    /// The input from each upstream for a step from `from` to `to`. `None` if one of them cannot be read at `to`.
     pub fn feeds(&self, spans: &[Span], from: Lsn, to: Lsn) -> Result<Option<Vec<Feed>>, RunError> {
         self.all.iter().zip(spans).map(|(upstream, span)| upstream.feed(&span.view, from, to)).collect()
     }
 
-    /// All rows of each at `lsn`, for operators without state. `None` if one cannot be read there.
+    /// All rows of each upstream at `lsn`, for operators that were emptied. `None` if one of them cannot be read there.
     pub fn all_rows(&self, spans: &[Span], lsn: Lsn) -> Result<Option<Vec<Feed>>, RunError> {
         let rows = |(upstream, span): (&Upstream, &Span)| -> Result<Option<Feed>, RunError> {
             let history = upstream.history_at(&span.view, span.view.kept.read().as_ref(), lsn)?;
@@ -202,7 +223,8 @@ impl Upstream {
         Some(unread.take_while(|piece| piece.lsn <= to).collect())
     }
 
-    /// It is computed again only if the last step has read another opening of the state.
+    /// Finds the columns that the plan reads in `view`. The result of the last step is used again, unless `view` has
+    /// opened its state again since.
     fn projection(&self, view: &SharedView, kept: &Published) -> Result<Arc<Projection>, RunError> {
         match self.followed.as_ref().filter(|followed| Arc::ptr_eq(&followed.opening, &kept.codec)) {
             Some(followed) => Ok(Arc::clone(&followed.projection)),
@@ -210,7 +232,7 @@ impl Upstream {
         }
     }
 
-    /// `None` if `view`, which has published `kept`, cannot be read at `lsn`.
+    /// The present history of `view`, whose published state is `kept`. `None` if it cannot be read at `lsn`.
     fn history_at(
         &self,
         view: &Arc<SharedView>,

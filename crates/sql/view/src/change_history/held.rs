@@ -1,9 +1,18 @@
-//! The changes that have left the window of a relation, and that a view or a sink has not stored yet (decision 177).
+//! The changes that a view or a sink still needs, although they are too old or too large for the *window*, which is the
+//! list of recent changes that a relation keeps for queries.
 //!
-//! They are on disk, and a large step is in several pieces. Their size has a limit. A reader that is behind by more loses
-//! them, and loads its input again.
+//! A dependent view keeps no copy of its input. After a crash, it needs every change since its last checkpoint. A sink
+//! needs every change since its last commit. `holds.rs` computes the earliest of these positions, which is called the
+//! *hold*. This file keeps the changes after it on disk.
 //!
-//! Invariant: if there are any pieces, they and the window have all changes after `oldest`.
+//! A large step arrives in several *pieces*, so that it need not fit in memory. The LSN at which it ends is not certain
+//! until its last piece, so the earlier pieces have the LSN `UNFINISHED` until then.
+//!
+//! For example, a paused sink has committed LSN 90. The change at LSN 95 expires from the window, and moves here. When
+//! the sink has committed LSN 95, `trim` removes it. If the held changes exceed `sql.held_changes_bytes_max` first, the
+//! oldest are removed anyway, and the sink has to load its target again.
+//!
+//! Invariant: if there are any pieces, they and the window together have all changes after `oldest`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -39,9 +48,11 @@ pub(crate) struct Piece {
     pub after: Lsn,
     pub skips_lsns: bool,
     pub is_empty: bool,
-    /// `None` if the rows are only on disk. Its other fields can be those of an unfinished step.
+    /// `None` if the rows are only on disk. Use only the batch of this change, because its LSN can still be
+    /// `UNFINISHED`.
     pub rows: Option<Arc<Change>>,
-    /// The opening of the store, and the key in it. `None` for a change of the window that is in memory.
+    /// Where the rows are stored: a random id that changes whenever the store is opened, and the number of the piece.
+    /// `None` for a change of the window that is in memory.
     pub location: Option<(u64, u64)>,
     /// What it counts against the limit of the held changes.
     pub bytes: usize,
@@ -111,12 +122,13 @@ impl Piece {
 }
 
 impl HeldChanges {
-    /// It has no changes, but gives those of the window the same locations.
+    /// Returns an empty list for a frozen copy of the window. It computes the same locations as this one.
     pub fn without_pieces(&self) -> Self {
         Self { opening: self.opening, ..Self::default() }
     }
 
-    /// It holds everything until [`Self::hold`] is set.
+    /// Reads the list of the stored pieces. All of them are kept until [`Self::hold`] is set, because the readers are
+    /// not known yet.
     pub fn open(store: &HeldStore, bytes_max: usize) -> Result<Self, RunError> {
         let opening = uuid::Uuid::new_v4().as_u64_pair().1;
         let mut held = Self { hold: Some(Lsn(0)), bytes_max, opening, ..Self::default() };
@@ -154,7 +166,8 @@ impl HeldChanges {
         self.pieces.len()
     }
 
-    /// The location of a change that is stored in the window. No held piece has it.
+    /// The location of a change that is stored in the window. The bits of its LSN are inverted, so that it cannot equal
+    /// the number of a held piece.
     pub fn location_in_window(&self, lsn: Lsn) -> (u64, u64) {
         (self.opening, !lsn.0)
     }
@@ -266,7 +279,7 @@ impl HeldChanges {
         self.pieces.front().and_then(|first| first.location).map_or(self.next, |(_, number)| number)
     }
 
-    /// The last piece of a step tells the earlier ones where the step has ended.
+    /// Appends a piece. If it ends a step, the earlier pieces of that step get its LSN and time.
     fn add(&mut self, piece: Piece) {
         if piece.lsn != UNFINISHED {
             for earlier in self.pieces.iter_mut().rev().take_while(|earlier| earlier.lsn == UNFINISHED) {

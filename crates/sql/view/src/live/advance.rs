@@ -1,4 +1,37 @@
-//! Takes one step: reads the input up to a cut, runs the operators and publishes the changes.
+//! Takes one step of a relation: reads its input up to a cut of the log, runs the operators and publishes the changes.
+//! `pass.rs` chooses that cut, which is called the *goal*.
+//!
+//! # The problem
+//!
+//! A step must become visible all at once, but its size has no limit. It can be one record, or the first read of a
+//! topic with a billion records. It must fit in memory in both cases, and a crash must not discard hours of work.
+//!
+//! # Terms
+//!
+//! - A *chunk* is the input for one run of the dataflow. Its records and bytes are limited. (It is not a chunk of the
+//!   column cache, from which `read_partition` can also take rows.)
+//! - A *part* is a set of result changes that is applied before its step has ended. After the first part, the phase of
+//!   the relation is no longer `Exact`, and queries can only read a frozen copy of the earlier rows.
+//! - *Deferred input* is input that an operator has kept for a later run, because its output would be too large. The
+//!   *backlog* is work that has become due with the clock or a watermark.
+//!
+//! # One step
+//!
+//! 1. Set the clock, and finish the deferred input that an earlier checkpoint has left.
+//! 2. Read the changes of each upstream table or view, and then the new records of each partition.
+//! 3. Whenever a chunk is full, run the dataflow and advance the position. If the buffered changes are large, apply
+//!    them as a part, and take a checkpoint if one is due.
+//! 4. Retract the events that have become hidden (`hidden_events.rs`).
+//! 5. Raise the watermarks, and run the dataflow until it has no backlog. The watermarks come last, because the records
+//!    of this step can be older than them.
+//! 6. Apply the remaining changes, and make the goal readable.
+//!
+//! For example, a step with 3 records runs the dataflow once, and publishes one change. A step with a million records
+//! runs it about 60 times with the default chunk size, and applies a part whenever its changes exceed half of its
+//! memory.
+//!
+//! Invariants: at each checkpoint, the dataflow has received exactly the input up to the position. If a restart could
+//! not repeat a step exactly, that step is stored before the views and sinks of this relation can see it.
 
 use std::time::Instant;
 
@@ -21,11 +54,12 @@ use crate::unavailable_input::next_available;
 use crate::upstream::Feed;
 use crate::wake_ups::TICK;
 
-/// The approximate memory of a changed row in addition to its values, once it is applied to the result.
+/// The approximate memory that a changed row needs in addition to its values, once it is applied to the result.
 const APPLIED_ROW_BYTES: usize = 64;
 
 impl Live<'_> {
-    /// Processes all records that are newly visible at the goal. `feeds` is empty, or has the input of each upstream.
+    /// Takes a step to `goal`. `feeds` has the input from each upstream table or view. It is empty if there is none, or
+    /// if only the clock has advanced.
     pub(super) fn advance(&mut self, goal: Goal<'_>, feeds: Vec<Feed>) -> Result<(), RunError> {
         self.apply_erasures()?;
         self.complete_step(goal, feeds, StepBuffer::default())
@@ -71,7 +105,7 @@ impl Live<'_> {
             self.pace.note_step(began.elapsed());
         }
 
-        // Each scan copies the rows that are not stored yet.
+        // Each scan of a table copies the rows that are not stored yet. So a large step stores them before it ends.
         if self.context.shared.is_table
             && !self.phase.is_exact()
             && self.state.dirty_bytes() > self.context.options.live_dirty_bytes_max
@@ -150,7 +184,7 @@ impl Live<'_> {
         }
     }
 
-    /// Whether a new build loses nothing.
+    /// Whether the view reads only tables and other views. It can then be built again from their rows without a loss.
     fn reads_only_stored_rows(&self) -> bool {
         self.context.compiled.reads_stored_tables && self.context.compiled.inputs.is_empty()
     }
@@ -174,13 +208,15 @@ impl Live<'_> {
             self.consume(goal, number, change, step)
         })?;
 
-        // The earlier history can be gone after a restart.
+        // The view now follows another history of this upstream. After a restart, the earlier one can be gone, so the
+        // last checkpoint is no longer enough to continue.
         if self.input.upstreams_mut().end_reading(number, history, goal.cut.lsn) {
             self.state.note(Unstored::OnlyCopy);
         }
         Ok(())
     }
 
+    /// Adds one change of the upstream with the index `number` to the step, and runs the dataflow if the chunk is full.
     fn consume(
         &mut self,
         goal: Goal<'_>,
@@ -211,6 +247,7 @@ impl Live<'_> {
         Ok(())
     }
 
+    /// Reads the new records of one partition. A first read takes their rows from the column cache where it can.
     fn read_partition(&mut self, goal: Goal<'_>, new: &NewRecords, step: &mut StepBuffer) -> Result<(), RunError> {
         let shard = &self.context.shard;
         let Some(ranges) = self.input.cached_ranges(new) else {
@@ -325,6 +362,7 @@ impl Live<'_> {
             || step.input_bytes >= self.context.memory.step_bytes_max() / 4
     }
 
+    /// Runs the operators over the buffered input, records the failing rows, and buffers the changes of the result.
     pub(super) fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         let _measured = self.context.measure(Work::Result);
         let is_partial = self.is_chunk_full(step) || self.state.dataflow().has_deferred_input();
@@ -364,7 +402,8 @@ impl Live<'_> {
         self.reads_only_stored_rows() && is_retry && (is_partial || has_failing_rows)
     }
 
-    /// Limits the memory of a step. The dataflow must have received exactly the input up to the position.
+    /// Applies the buffered changes as a part if the step uses too much memory. The dataflow must have received exactly
+    /// the input up to the position, because a checkpoint can follow.
     pub(super) fn publish_if_large(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         self.output.freeze(goal)?;
         step.reservation.get_or_insert_with(|| self.context.memory.begin_large_step());
@@ -442,7 +481,8 @@ impl Live<'_> {
         Ok(())
     }
 
-    /// Stores the progress since the last checkpoint, if possible.
+    /// Ends a step early because the relation was asked to stop. In an orderly shutdown, it first stores the parts that
+    /// were applied, so that the next start continues from there.
     pub(super) fn stop_in_between(&mut self) -> RunError {
         let is_closing = self.context.shared.requests.stop() == Stop::Close;
         if is_closing

@@ -1,6 +1,38 @@
-//! Chooses the steps of a relation: one for each LSN at which its input has changed, or one that skips LSNs.
+//! Chooses the steps by which a relation catches up with the log. The runner calls `pass` once in each turn, and
+//! `advance.rs` executes the steps that it chooses.
 //!
-//! A step ends at an LSN at which the topics and all upstream relations can be read. It does not skip the mark of a sink.
+//! # The problem
+//!
+//! A relation (a materialized view or a table with a key) must equal its query at every LSN at which it can be read.
+//! The simplest way is one step for each LSN that has changed its input. But a relation that is far behind would then
+//! never catch up, and a view that reads other relations can only stop where all of them can be read.
+//!
+//! # Terms
+//!
+//! - A *cut* says where each partition ended at one LSN. A *step* takes the relation from one cut to a later one.
+//! - A step *skips* LSNs if it combines several writes. The relation can never be read at a skipped LSN.
+//! - An *upstream* is a table or view whose stored rows this view reads. Its *span* is the range of LSNs in which it is
+//!   the input. That range is limited only around a replacement.
+//! - A *mark* is an LSN at which an appending sink ends a batch. The view must end a step there too.
+//!
+//! # One pass
+//!
+//! 1. Check that the relation may advance: its links match the current definitions, the columns that it reads exist,
+//!    and its sink does not have too many undelivered rows.
+//! 2. Ask the log for the cuts after the position at which an input topic or a watermark has changed.
+//! 3. If the view has upstreams, add the LSNs at which they have changed, and stop at the last LSN that all of them
+//!    have reached (`limited_pass`).
+//! 4. If these steps are few and fast enough (`pace.rs`), take them one by one. Add a step wherever the clock makes a
+//!    row enter or leave.
+//! 5. Otherwise take one step that skips LSNs. It ends at the first mark, at an LSN for which a reader waits, or else
+//!    at the latest LSN.
+//!
+//! For example, a view is at LSN 100, its topic has changed at 103 and 107, and the log is at 110. The pass takes a
+//! step to 103 and one to 107. It then publishes 110 without running the operators. If the topic had changed 5,000
+//! times, one step would go directly to the latest LSN.
+//!
+//! After a restart, a relation with readers skips nothing until it has reached the LSN at which it was opened. One of
+//! its readers can have stored a position at any of those LSNs, and needs to find it again.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -116,7 +148,8 @@ impl Live<'_> {
         }
     }
 
-    /// Whether the steps of this pass have been so slow that the next pass should combine the `remaining` ones.
+    /// Whether the steps of this pass have been so slow that the pass should end, and let the next one combine the
+    /// `remaining` steps.
     fn should_combine(&self, remaining: usize) -> bool {
         remaining > self.single_steps_max() && !self.input.repeats_steps()
     }
@@ -153,8 +186,10 @@ impl Live<'_> {
         self.input.follow_migrations(columns).map(|()| true)
     }
 
-    /// Adds a step at each mark among `cuts`. If a view is far behind, the log can have forgotten the watermarks of its
-    /// other steps, so windows that were closed at the mark would close after it.
+    /// Adds the cut of each mark to `cuts`, so that a step ends there.
+    ///
+    /// If a view is far behind, the log can have forgotten the watermarks of old entries. The sink stores those of its
+    /// marks. Without a step at the mark, a time window that was closed there would close later, in the wrong batch.
     fn with_marks(&self, mut cuts: Vec<Cut>) -> Vec<Cut> {
         let end = cuts.last().map(|last| last.lsn).unwrap_or_default();
         cuts.extend(self.input.marked_cuts(end, self.phase));
@@ -163,8 +198,11 @@ impl Live<'_> {
         cuts
     }
 
-    /// For a view that cannot go as far as the log, because it reads stored relations or was replaced.
-    /// `cuts` are those of the topics after the position, if they are known. If they exceed `steps_max`, more can follow.
+    /// Does the pass of a view that cannot simply go as far as the log, because it reads other relations or was
+    /// replaced. Returns whether the view has advanced.
+    ///
+    /// `cuts` are the cuts of its topics after the position, or `None` if the log no longer knows them. If there are
+    /// more than `steps_max`, the list can be incomplete.
     fn limited_pass(
         &mut self,
         links: &Links,
@@ -185,7 +223,8 @@ impl Live<'_> {
         let readable_from = last.min(*self.context.readable_from.lock());
         let first = spans.iter().map(|span| span.first).fold(own_first.max(readable_from), Lsn::max);
         let reached = spans.iter().map(|span| *span.view.lsn.borrow()).fold(last, Lsn::min);
-        // Asking again after each answer would keep both views busy for as long as any topic is written.
+        // An idle upstream advances only on request. If this view asked again after each answer, both would stay busy
+        // for as long as any topic is written.
         let requested = *self.context.shared.interest.requested.borrow();
         if reached < last && (!self.phase.is_exact() || self.input.position().lsn < requested.max(first)) {
             spans.iter().for_each(|span| span.view.request(last));
@@ -241,7 +280,8 @@ impl Live<'_> {
         mark.map_or((first, last), |mark| (first.min(mark), mark))
     }
 
-    /// The view is stalled for as long as one of its inputs is. Returns whether it has to wait.
+    /// Marks the view as stalled while one of its upstreams is stopped, and as running again afterwards. Returns
+    /// whether the view has to wait.
     fn reflect_stalls(&mut self, spans: &[Span]) -> bool {
         let shared = &self.context.shared;
         let stopped = spans.iter().find(|span| span.view.is_stopped());
@@ -306,6 +346,8 @@ impl Live<'_> {
         }
     }
 
+    /// Takes one step to `lsn`, whatever lies in between. Returns false if the log no longer knows the cut there, or if
+    /// an upstream cannot be read there.
     fn skip_to(&mut self, lsn: Lsn, spans: &[Span]) -> Result<bool, RunError> {
         let position = self.input.position();
         if self.phase.is_exact() && lsn == position.lsn {
@@ -318,7 +360,7 @@ impl Live<'_> {
         self.step_to(&cut, spans, skips_lsns)
     }
 
-    /// Returns false if an upstream relation cannot be read at the cut.
+    /// Takes one step to `cut` with the changes of all upstreams. Returns false if one of them cannot be read there.
     fn step_to(&mut self, cut: &Cut, spans: &[Span], skips_lsns: bool) -> Result<bool, RunError> {
         let from = self.input.position().lsn;
         let feeds = match self.input.upstreams().feeds(spans, from, cut.lsn) {

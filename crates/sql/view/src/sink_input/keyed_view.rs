@@ -1,4 +1,27 @@
-//! Reads a view or a stored table by the key of a sink: which keys have changed, and which row each of them has at an LSN.
+//! Reads a materialized view or a stored table for a sink that sends upserts or a changelog.
+//!
+//! # The problem
+//!
+//! A relation publishes its changes as rows with weights. A target needs something else: for each key, the row to store
+//! or a deletion. The key of the sink can differ from that of the relation, and the relation continues to advance while
+//! the sink reads.
+//!
+//! # How a sink reads
+//!
+//! 1. A new sink *loads* its target with the rows that `scan` returns for one LSN.
+//! 2. `changed_keys` lists the steps after the position of the sink, and `read_keys` extracts the keys that they touch.
+//!    A sink of upserts combines all steps. A changelog gets each step separately, unless it is far behind.
+//! 3. `rows` looks up each key in the latest rows, through an index if the two keys differ. It then undoes the changes
+//!    after the wanted LSN, so that all rows of a batch belong to the same LSN.
+//!
+//! For example, a sink is at LSN 100. The row `(7, 'new')` becomes `(7, 'paid')` at LSN 103, and `(7, 'sent')` at
+//! LSN 108. For a batch that ends at LSN 105, the only changed key is 7. The lookup finds `(7, 'sent')`, undoes the
+//! change at 108, and returns `(7, 'paid')`. A key without a row gets the count 0, and the sink deletes it.
+//!
+//! If the relation no longer has the changes after the position, or has skipped an LSN whose rows the target may have,
+//! the methods fail with `TooOld` or `Skipped`. The sink must then load its target again.
+//!
+//! A `Piece` is one change of the relation, or one part of a large change.
 
 use std::sync::Arc;
 
@@ -32,7 +55,7 @@ const STEPS_MAX: usize = 128;
 pub struct KeyedView {
     pub view: ViewHandle,
     pub(super) keys: RowKeys,
-    /// Its storage keys are those of the result or of the index.
+    /// Encodes rows, and computes the keys under which the result or the index stores them.
     codec: RowCodec,
     uses_index: bool,
     copies: u64,
@@ -40,8 +63,8 @@ pub struct KeyedView {
     reads_every_step: bool,
     /// Before this LSN, a captured table can have NULL in place of the values of a column. `None` if it still has.
     values_from: Option<Lsn>,
-    /// The same for the columns that have replaced others. Earlier steps are combined, because their readers would take
-    /// the NULL for the value that the former column had.
+    /// The first LSN at which all columns that have replaced other columns have their values. The steps before it are
+    /// combined, because a reader would take their NULL for the value of the former column.
     pub(super) successors_from: Lsn,
     /// For a captured table, the first LSN at which each column has its values.
     columns_from: Option<Vec<Lsn>>,
@@ -49,9 +72,9 @@ pub struct KeyedView {
     opening: Option<Arc<RowCodec>>,
     /// Whether the next changes must include all unfit keys. The scan of a load can lack the rows of those keys.
     begins_load: bool,
-    /// Set if the sink has recently read another relation.
+    /// The difference to the relation that the sink has read before this one, if it has recently changed its input.
     pub(super) handover: Option<Arc<Handover>>,
-    /// Whether its changes precede those of this relation.
+    /// Whether the sink must read the changes in `handover` before those of this relation.
     pub(super) continues_earlier_input: bool,
 }
 
@@ -59,8 +82,8 @@ pub struct KeyedView {
 #[derive(Clone)]
 pub struct ChangedKeys {
     pub lsn: Lsn,
-    /// Those that [`KeyedView::read_keys`] has read, and that the caller has not taken. Each has the number of rows that
-    /// it has gained in the changes that were read since it was last taken.
+    /// The keys that [`KeyedView::read_keys`] has read, and that the caller has not taken yet. Each has the number of
+    /// rows that it has gained since it was last taken.
     pub keys: HashMap<RowKey, i64>,
     pub has_steps: bool,
     unread: std::vec::IntoIter<Piece>,
@@ -231,13 +254,14 @@ impl KeyedView {
         })
     }
 
-    /// The column of a table can move. Its type is included, because the stored keys of parked rows depend on it.
+    /// Identifies a column of the key: in a view by its position, and in a table by its id, because a migration can
+    /// move it. The type of a table's column is included, because the stored keys of parked rows depend on it.
     fn key_column_id(&self, column: usize) -> u64 {
         let of_table = self.view.shared.table.as_ref().and_then(|table| table.columns.get(column));
         of_table.map_or(column as u64, |column| xxh3_64(format!("{} {}", column.id, column.data_type).as_bytes()))
     }
 
-    /// An erasure replaces a view, but a table keeps its identity.
+    /// For a table, a hash of its creation and its last erasure. A view needs none, because an erasure replaces it.
     fn table_version(&self) -> Option<u64> {
         let shared = &self.view.shared;
         let erased = shared.kept.read().as_ref()?.table.as_ref()?.identity.erased;
@@ -250,7 +274,7 @@ impl KeyedView {
         self.readable(shared.kept.read().as_ref(), lsn_min.max(shared.named_since())).map(|kept| kept.lsn)
     }
 
-    /// Makes the current state the one that later changes must continue.
+    /// Prepares for a new load. The changes that are read afterwards must continue the present state of the relation.
     pub fn restart(&mut self) {
         self.begins_load = true;
         self.continues_earlier_input = false;
@@ -280,8 +304,11 @@ impl KeyedView {
         self.view.scan_from(latest, cursor, rows_max)
     }
 
-    /// The keys that have changed after `after` and up to `lsn`: one item, or one for each step that can be read. The
-    /// target may have rows of `sent` and of any LSN up to `sent_before`, so a step that skips one of those is a gap too.
+    /// Finds the keys that have changed after `after` and up to `lsn`. Returns one item, or one for each step if the
+    /// reader needs single steps.
+    ///
+    /// The target may already have rows of the LSN `sent`, and of any LSN up to `sent_before`. If a step has skipped
+    /// one of these, its changes do not show all keys that must be corrected, so this fails.
     pub fn changed_keys(
         &mut self,
         after: Lsn,

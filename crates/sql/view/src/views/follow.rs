@@ -1,9 +1,38 @@
-//! Makes the running views match the definitions.
+//! Makes the running relations (materialized views and tables with a key) match the definitions in the log. It runs on
+//! every member, after each change of the definitions or of the placement.
 //!
-//! A running view is identified by its state, not by its name. State is removed here only if no definition names it, or if
-//! `moves.rs` has released it.
+//! # The problem
 //!
-//! Planning can take long, so the running views are not locked meanwhile. Only one thread follows the definitions at a time.
+//! One entry can create, drop, rename and replace many relations. Each must keep its state if that is still valid, and
+//! must learn of a replacement before it passes the LSN of that entry. Planning can take long, and the relations that
+//! the entry does not affect must not wait for it.
+//!
+//! # Terms
+//!
+//! - A *state* is the stored data of a relation. It has its own name and directory, which a rename does not change.
+//!   Running relations are therefore matched by their states, and not by their names.
+//! - A *run* is one job that maintains a state with one plan. A new plan or new options start a new run.
+//! - The *links* of a relation name its inputs, sinks and indexes under one version of the definitions. A relation does
+//!   not advance while its links are outdated (`links.rs`).
+//!
+//! # The procedure
+//!
+//! 1. `continue_unchanged` renews the links of all relations that the change does not affect, so that they advance.
+//! 2. `plan_changed` plans each relation whose `Basis` has changed, inputs first. The running relations are not locked
+//!    meanwhile.
+//! 3. `update` keeps each run whose plan and options are the same. Otherwise it closes the run, and starts another one
+//!    with the same directory.
+//! 4. A replaced view stays readable for a minute, for the readers that have not reached the switch. Its sinks get a
+//!    handover (`handover.rs`).
+//! 5. Each view registers its hold on the changes of its inputs. Only then do the relations get their new links, so
+//!    that none discards a change that a new reader needs.
+//! 6. The states that no definition names are removed.
+//!
+//! For example, `ALTER MATERIALIZED VIEW a RENAME TO b` finds the same state under the name `b`, with an equal plan.
+//! The run continues, and only gets a new name and new links.
+//!
+//! Invariants: a state is removed only if no definition names it, or if `moves.rs` has released it. Only one thread
+//! follows the definitions at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,11 +80,11 @@ pub(super) struct Planned {
 /// A new plan, or the reason why the view is stalled.
 type NewPlan = Result<(Planned, Compiled), String>;
 
-/// A view is planned again when this changes.
+/// Everything on which the plan of a relation depends. The relation is planned again when this changes.
 #[derive(Clone, PartialEq)]
 struct Basis {
     text: String,
-    /// The option of a table.
+    /// The option `retain` of a table, which is not a part of its statement.
     retain: Option<String>,
     is_elsewhere: bool,
     visible: Definitions,
@@ -245,6 +274,8 @@ impl Inner {
         plans
     }
 
+    /// Plans a relation in its own memory account, and turns a panic into an error. A relation that is suspended
+    /// because it has ended the process is not planned.
     fn plan_in_account(
         &self,
         basis: Basis,
@@ -271,7 +302,7 @@ impl Inner {
         expired.into_iter().for_each(|(_, old)| self.remove(set, old));
     }
 
-    /// Also removes the view that it has replaced.
+    /// Stops a relation and removes its state. If the view that it has replaced is still kept, that is removed too.
     fn remove(&self, set: &mut Set, running: Running) {
         let is_predecessor = |(_, old): &(Instant, Running)| matches!(&old.shared.links().role, Role::Replaced { successor, .. } if Arc::ptr_eq(successor, &running.shared));
         if let Some(at) = set.replaced.iter().position(is_predecessor) {
@@ -425,6 +456,8 @@ impl Inner {
 }
 
 impl Set {
+    /// Finds the inputs, indexes, sinks and role of a relation under `definitions`. Its inputs must already be in the
+    /// set.
     fn links_of(
         &self,
         running: &Running,

@@ -1,6 +1,30 @@
-//! What a relation does about records that were removed before it read them.
+//! Decides what a relation does when records of its input were removed before it read them.
 //!
-//! `rebuild.rs` has the rules for building it again, and `other_members.rs` those for copying it.
+//! # The problem
+//!
+//! Retention, compaction and scavenges wait for a view only up to a limit. A read can therefore find that offsets are
+//! missing. That is harmless in some cases, such as a new view over an old topic. In others, the view would silently
+//! replace a result that clients have read by one that lacks records, or differ from the same view on another member.
+//!
+//! # The rules
+//!
+//! A relation counts the offsets that it has *missed*, with a checksum, and reports both to the other members. Before
+//! it publishes a result that has missed more, it waits for their reports, and copies the state of a member that has
+//! missed fewer (`other_members.rs`). Apart from that:
+//!
+//! | Situation | What happens |
+//! |---|---|
+//! | The first build of a view finds records missing | It uses the remaining records. |
+//! | A later build lacks records that the lost state contained | The view copies another member's state, or stalls. |
+//! | Retention has passed the position of a view | The view copies another member's state, or stalls. |
+//! | Compaction has made the next cut unreadable | The view skips to a later cut. |
+//! | Tombstones have expired before the view read them | It is built again if that loses nothing, and otherwise copies or stalls. |
+//! | Compaction has removed versions that the view needs | The view continues, and lists the loss among its rejected records. |
+//! | Retention has passed the position of a table | The table continues, and its queries get a warning. |
+//!
+//! For example, a view counts the records of a topic, and has read up to offset 500. While its member is down,
+//! retention removes the offsets below 800. Continuing would make the count too low by 300, so `unreadable` returns
+//! `RunError::InputLost`, and the runner looks for a member that has read them.
 
 use daybook_handle::{MissedOffsets, PartitionCut, QueryError, ViewReport, VisibleError};
 use daybook_table::Rejected;
@@ -58,7 +82,8 @@ impl LiveInput<'_> {
         Ok(PartitionCut { end: end.max(from.end), open: open.collect() })
     }
 
-    /// Handles unreadable records: rebuilds the view if that loses nothing, and otherwise gives up its state.
+    /// Turns the error of a read into the action that the runner must take: retry, build the view again if that loses
+    /// nothing, or report that its input is lost.
     pub fn unreadable(&self, error: VisibleError, phase: Phase) -> RunError {
         match error {
             // Retry with a later cut.
@@ -101,7 +126,8 @@ impl LiveInput<'_> {
         }
     }
 
-    /// Waits until no other member can arrive at a better state. Members wait only for better ones, so never for each other.
+    /// Waits until no other member can still arrive at a state that has missed fewer offsets. Fails with `Incomplete`
+    /// if one has such a state. A member waits only for those that have missed fewer, so two never wait for each other.
     pub fn compare_with_others(&mut self, phase: Phase) -> Result<(), RunError> {
         // A first build adopts the result that clients have already read, even if its own files were more complete.
         if !phase.was_exact()
@@ -243,8 +269,11 @@ impl LiveInput<'_> {
         self.note_removed(partition, read_to..end, phase.was_exact() || read_to > Offset(0) || had_them)
     }
 
-    /// A table does not stall without these records, because no statement could then repair it. Its queries get a warning,
-    /// unless another member has the records and the table is copied from there.
+    /// Records that a table will never get the records at `offsets`. `is_loss` is false if they were already gone when
+    /// the table was created.
+    ///
+    /// The table does not stall, because no statement could then repair it. It is copied from another member if one has
+    /// the records. Otherwise its queries get a warning.
     fn note_removed(
         &mut self,
         partition: PartitionId,

@@ -1,4 +1,28 @@
-//! Tells changelogs, sinks and scheduled views which erasures they have to handle, and reports them.
+//! Passes erasures on to the *outputs* of relations, and reports how far each has come. An output is a changelog, a
+//! sink, one table of a sink with several tables, or the topic of a view that is refreshed on a schedule.
+//!
+//! # The problem
+//!
+//! An erasure removes records from their topics, and tables and views then remove the rows. But an output has already
+//! written copies of those rows somewhere else. It must not rewrite its target before its own input is clean, or it
+//! would write the erased values again.
+//!
+//! # One round
+//!
+//! `views/erasure.rs` calls `clean_outputs` in each round, with a `Survey` of all relations. For each output:
+//!
+//! 1. It finds the erasures of its input topics that the output has not handled.
+//! 2. An erasure is *ready* when the table or view that the output reads has applied it. Until then it is *blocked*.
+//! 3. It offers the ready erasures to the sink, which collects them with `take_follow_ups` once it has caught up.
+//! 4. The sink proposes a *follow-up*, which is a further erasure whose id is derived from the first one and the
+//!    output. Its presence in the log records that the output is done. For a topic, it also removes all earlier values.
+//!
+//! For example, a customer is erased from the topic `orders`. The view `totals` is built again. Its changelog then
+//! writes all current rows once more, and proposes a follow-up that removes the earlier values from the changelog
+//! topic. The views of that topic handle the follow-up like any other erasure.
+//!
+//! Each output is a *location* in the report of the erasure. Data that Daybook cannot remove, such as rows that were
+//! appended to files, is reported as out of reach.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,16 +51,17 @@ const TABLE_HAS_LEFT: &str =
 /// A changelog, a sink, one table of a sink with several tables, or the topic of a view that is computed on a schedule.
 pub(super) struct Output<'s> {
     pub location: String,
-    /// Of the view with the changelog, or of the sink.
+    /// The definition of the sink, or of the view that has the changelog or the schedule.
     definition: &'s CatalogItem,
-    /// That of `topic`, or else of the sink.
+    /// Identifies the output in the ids of its follow-ups. It is the id of `topic` if that is set, and otherwise the id
+    /// of the sink.
     id: Uuid,
-    /// `None` for a sink that reads records, and for a scheduled view.
+    /// The table or view whose rows the output writes. `None` for a sink that reads records, and for a scheduled view.
     pub view: Option<&'s SurveyedView>,
     pub inputs: BTreeSet<TopicId>,
-    /// The topic that has the last row of each key.
+    /// The topic to which the output writes the last row of each key, if its target is such a topic.
     pub topic: Option<(TopicId, String)>,
-    /// What remains in the target of a sink.
+    /// Says which erased data stays in the target of a sink. `None` if the sink can remove all of it.
     pub remains: Option<String>,
     /// Set if the sink has several tables.
     table: Option<SinkTableName>,
@@ -163,7 +188,8 @@ impl Views {
         })
     }
 
-    /// The same for all sinks with several tables. It includes the tables that have left a sink, which are not outputs.
+    /// Finds the tables and columns that sinks with several tables no longer update. It includes the tables that have
+    /// left a sink, which are not outputs.
     pub(super) fn abandoned_tables(&self, survey: &Survey) -> Vec<AbandonedData> {
         let definitions = &survey.definitions;
         let mut found = Vec::new();
@@ -307,7 +333,8 @@ impl Output<'_> {
         self.definition.kind == DefinitionKind::MaterializedView
     }
 
-    /// It cannot have the records of earlier erasures.
+    /// The LSN of the first erasure that can concern this output. It has never received the records of earlier
+    /// erasures.
     fn since(&self) -> Lsn {
         let created = self.definition.created;
         let outdated = self
@@ -317,7 +344,8 @@ impl Output<'_> {
         outdated.and_then(|view| view.last.as_ref()).map_or(created, |last| last.lsn.min(created))
     }
 
-    /// Oldest first. Omits those that this output has caused itself, or a cycle of topics would never finish.
+    /// The erasures that this output has not handled, oldest first. It omits those that the output has caused itself,
+    /// because a cycle of topics would otherwise never finish.
     fn unhandled(&self, survey: &Survey) -> Vec<Arc<Erasure>> {
         let erasures = &*survey.erasures;
         let since = self.since();
@@ -370,7 +398,7 @@ fn output_of_scheduled<'s>(survey: &'s Survey, definition: &'s CatalogItem) -> O
     })
 }
 
-/// Empty unless the sink has several tables.
+/// One output for each table of a sink with several tables. Empty for any other sink.
 fn outputs_of_tables<'s>(survey: &'s Survey, definition: &'s CatalogItem) -> Vec<Output<'s>> {
     let Ok(sink) = definition.sink() else { return Vec::new() };
     let output = |table: &Arc<CatalogItem>| {
