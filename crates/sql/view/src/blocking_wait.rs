@@ -1,11 +1,15 @@
-//! Blocks a thread on a future, up to a deadline.
+//! Blocks the current thread on a future, up to a deadline.
+//!
+//! The steps of a view are synchronous code on the threads of its own pool, outside Tokio. They sometimes have to wait
+//! for something asynchronous, such as a request to stop or the answer to a proposal.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::Instant;
 
-/// Waits on this thread, without a runtime, which may be gone already while a view ends.
+/// Polls `future` on this thread until it is ready. Returns `None` if the time `until` comes first. It needs no
+/// runtime, because that can already be gone while a view ends.
 pub(crate) fn park_on<T>(mut future: std::pin::Pin<&mut impl Future<Output = T>>, until: Instant) -> Option<T> {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut context = Context::from_waker(&waker);

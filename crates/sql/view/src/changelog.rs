@@ -1,6 +1,10 @@
-//! The option `topic` of a materialized view. It defines a sink with the mode `changelog` (decision 182).
+//! The option `topic` of a materialized view, which makes the view write the changes of its result to a topic.
 //!
-//! The runtime of sinks runs it. This file derives its definition, checks its topic, and recognizes its records.
+//! Such a *changelog* is an ordinary sink with the mode `changelog`, so the runtime of sinks writes it, and views need
+//! no second mechanism for delivery and recovery. But it has no definition in the log. Every member derives one from
+//! the view, and the position of the changelog is stored in a header of its records.
+//!
+//! This file derives that definition, checks and creates the topic, and recognizes the records of a changelog.
 
 use std::collections::BTreeMap;
 

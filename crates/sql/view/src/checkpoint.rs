@@ -1,6 +1,10 @@
-//! View checkpoints. Operator state, result, change window and position are written in one atomic batch.
+//! The metadata of a checkpoint of a table or view: the names of its keys, and their encoding.
 //!
-//! The format is described in `docs/formats/views.md`. `rebuild.rs` handles state that cannot be used.
+//! Each relation has its own key-value store. A checkpoint writes the state of its operators, its rows, its recent
+//! changes and its position in the log in one atomic batch (`live/store.rs`). After a restart, the relation therefore
+//! continues from that position without reading any record twice.
+//!
+//! The format is described in `docs/formats/views.md`. `rebuild.rs` handles a checkpoint that cannot be used.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,7 +38,7 @@ pub(crate) const SHORTENED: &[u8] = b"shortened";
 pub(crate) const ERASED_KEYS: &[u8] = b"erased keys";
 pub(crate) const HISTORY: &[u8] = b"history";
 pub(crate) const HISTORIES: &[u8] = b"histories";
-/// Each of these is followed by the relation's id.
+/// The prefixes of the keys that exist once for each input. The id of the input follows the prefix.
 pub(crate) const DECODER: &str = "decoder ";
 pub(crate) const SUCCESSORS: &str = "successors ";
 

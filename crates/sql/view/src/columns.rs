@@ -1,4 +1,8 @@
-//! Compares and converts the columns of two versions of a relation.
+//! Compares and converts the columns of two versions of a table or view.
+//!
+//! A view is planned once, but a migration or a replacement can later give its input other columns or types. These
+//! functions decide whether a type is still the same for the plan, select columns by name, and convert values to the
+//! planned type if that loses nothing.
 
 use std::sync::Arc;
 

@@ -1,4 +1,13 @@
-//! A view's query compiled for maintenance: its plan, inputs and dataflow.
+//! Plans the query of a materialized view, and describes the result.
+//!
+//! `Compiled` has the optimized plan, and what it reads: topics, the stored rows of tables, and other views.
+//! `planner.rs` creates it, and a running view makes its dataflow (the incremental operators) from it whenever it
+//! opens. A table with a key gets a trivial plan, so that it can run like a view.
+//!
+//! `Shape` is the summary that other views and sinks need: the columns, the key, and hashes that say whether two plans
+//! can use the same stored state.
+//!
+//! The *finality* of a result says which of its rows can no longer change, such as those of closed time windows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -33,7 +42,7 @@ pub(crate) type Restrict<'a> = &'a dyn Fn(Arc<dyn Names>) -> Arc<dyn Names>;
 
 /// A planned query.
 pub(crate) struct Compiled {
-    /// Its joins have the written order.
+    /// The optimized plan. Its joins still have the order in which they were written.
     pub plan: LogicalPlan,
     /// See [`Binding::join_order`].
     pub join_order: Vec<u32>,
@@ -192,7 +201,8 @@ impl Compiled {
         })
     }
 
-    /// Plans a table with keys. Its state follows changes of the definition by itself, so the hash is constant.
+    /// Plans a table with a key. Its `definition_hash` is constant, because a table adapts its stored rows to a new
+    /// definition by itself.
     pub fn of_table(relation: &Arc<Relation>) -> Result<Self, SqlError> {
         // A context has all functions, and would be most of the memory of a small table.
         static CONTEXT: LazyLock<QueryContext> = LazyLock::new(|| QueryContext::new(Arc::new(NoNames)));

@@ -1,4 +1,6 @@
-//! Which versions of each limited stream the operators of a view contain, and when each stream must be checked again.
+//! Remembers which events of each stream a view over `events()` has given to its operators, and when it must check each
+//! stream again. A deletion or a limit such as `$maxCount` hides events later, and the view must then retract exactly
+//! those that it contains (`live/hidden_events.rs`).
 //!
 //! A stream is *limited* if it has metadata or a tombstone. Any other stream has no entry, and the view contains all its
 //! events. The entries are stored in the same batch as the operators, so they also describe a retraction that is half done.

@@ -1,4 +1,8 @@
-//! Where the processor time of a table or a view goes: its operators, and the work around them.
+//! Reports how much processor time each operator of a table or view has used, so that a user can find the slow one.
+//!
+//! The thread of the relation measures the time with a `WorkMeter`. This file arranges the readings as the tree of
+//! operators, and adds the work outside them, such as reading input and taking checkpoints. The parts add up to the
+//! total.
 
 use std::collections::BTreeMap;
 

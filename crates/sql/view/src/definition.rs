@@ -1,4 +1,7 @@
-//! The maintenance options of `CREATE MATERIALIZED VIEW`.
+//! Parses and checks the options of `CREATE MATERIALIZED VIEW … WITH (…)`, such as `retain`, `topic` and `on_error`.
+//!
+//! The result is a `ViewDefinition`, which tells the runner how to maintain the view. A table with a key runs like a
+//! view, so it gets one too.
 
 use daybook_query::{CreateView, SqlError};
 use daybook_table::schema_type_of_option;

@@ -1,4 +1,5 @@
-//! How far a relation is behind, and which relation is the cause.
+//! Finds out how far a table or view is behind its topics, and which relation is the cause. Status reports and the
+//! error of a query that has timed out use this.
 //!
 //! Suppose that `report` reads `totals`, which reads the table `calls`. If `totals` is slow, both views are equally far behind,
 //! and a query of `report` times out. The relation to correct is `totals`: it is behind although its own input is not.

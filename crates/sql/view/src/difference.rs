@@ -1,4 +1,11 @@
-//! The change that turns one multiset of rows into another. It needs a hash and a count in memory for each new row.
+//! Computes the change that turns one multiset of rows into another: old rows to retract, and new rows to insert.
+//!
+//! This is needed when a reader cannot follow the changes of a relation, for example because that relation was
+//! replaced. For the old rows `a, b, b` and the new rows `b, c`, the result is `-a, -b, +c`.
+//!
+//! Neither side has to be sorted or to fit in memory. The first scan of the new rows counts them by their hashes. The
+//! old rows are then checked against these counts, and a second scan finds the new rows that remain. So the memory is a
+//! hash and a count for each new row.
 
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;

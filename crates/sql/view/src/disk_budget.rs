@@ -1,4 +1,5 @@
-//! Stops a growing view before it takes the disk space that the log and the other relations need (decision 230).
+//! Stops a growing view before it takes the disk space that the log and the other relations need. A mistake in a join
+//! can turn megabytes of input into gigabytes of state.
 //!
 //! All relations share the disk with the log. When it fills, the view to stop is the one that has grown recently, which
 //! need not be the largest. So a view asks before each checkpoint, and is refused only if it has grown and little space is

@@ -1,4 +1,5 @@
-//! View errors.
+//! The errors that callers of this crate get: when the views cannot start, when a table or view cannot be read at an
+//! LSN, and when a subscription ends. The errors that a running view handles itself are in `run_error.rs`.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,7 +1,12 @@
-//! The rows that a view's query cannot compute (decision 77).
+//! Stores the *failing rows* of a view: the rows over which an expression of its query fails, as in a division by zero.
 //!
-//! Their number is the sum of the weights of all failures. The list has each row that a correction can remove, and the
-//! latest of the others, so that skipping rows of an append-only table needs bounded space.
+//! Such a row leaves the computation, and is counted here with its weight. When the row is corrected or deleted, its
+//! retraction fails in the same way with a negative weight, and cancels the entry. So the errors of a view depend only
+//! on its present input. `daybook.errors` lists them, and `failure_history.rs` decides which reads fail because of
+//! them.
+//!
+//! The list has each row that a correction can remove. Rows of an append-only table can never be corrected, so only the
+//! latest of those are listed, and the space stays bounded.
 
 use std::collections::BTreeMap;
 use std::fmt;

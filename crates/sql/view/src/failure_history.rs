@@ -1,13 +1,17 @@
-//! Which rows of a view cannot be read at which LSNs, because it or a view that it reads has failing rows (decisions 77
-//! and 231).
+//! Records which rows of a table or view could not be read at which LSNs.
 //!
-//! The stored result is always that of the other input rows. The option `on_error` only decides whether clients may read
-//! the affected part of it.
+//! If an expression of a view fails for an input row, the view continues without that *failing row*. The result rows
+//! that it would have *affected*, such as the total of its group, are then wrong, and reading them must fail unless the
+//! view has `on_error = 'skip'`. A query can read an earlier LSN, and a subscription passes many LSNs. So the present
+//! failures are not enough, and this file keeps *periods*, such as "the rows with `shop = 7`, from LSN 100 until LSN
+//! 120".
 //!
-//! A table has such periods for each column with values that do not fit (decision 255). They concern only the readers of
-//! that column.
+//! A view has periods for its own failing rows, and for those that it inherits from its inputs. A table has periods for
+//! each column with *unfit* values, which are values that the type of the column cannot hold. They concern only the
+//! readers of that column.
 //!
-//! Invariant: the periods cover each row at each LSN at which it was affected. Old periods can cover more.
+//! Invariant: the periods cover each row at each LSN at which it was affected. Old periods are merged, and can cover
+//! more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
@@ -33,7 +37,7 @@ const NO_END: Lsn = Lsn(u64::MAX);
 #[derive(Debug, Default)]
 pub(crate) struct FailureHistory {
     own: Periods,
-    /// Those of the views that it reads.
+    /// The periods that the view inherits from the tables and views that it reads.
     pub inherited: Periods,
     unfit: UnfitHistory,
     pub skips_errors: bool,
@@ -42,7 +46,8 @@ pub(crate) struct FailureHistory {
 /// The unfit rows of a table.
 #[derive(Debug, Default, Codec)]
 struct UnfitHistory {
-    /// The rows of these periods have the tags of their columns.
+    /// The periods of each column. Their rows name columns by tags instead of positions, because a migration can move a
+    /// column.
     columns: BTreeMap<ColumnId, Periods>,
     /// The last erasure whose values are gone from the periods.
     erased: Lsn,
@@ -215,7 +220,8 @@ impl SharedView {
         all
     }
 
-    /// The same for only the unfit rows of a table. Each period comes with its column, and has the placeholder as its value.
+    /// Like [`Self::failure_periods`], but only for the unfit rows of a table. Each period comes with its column, and
+    /// has the placeholder as the value of that column.
     pub fn unfit_periods(
         &self,
         lsns: RangeInclusive<Lsn>,

@@ -1,4 +1,5 @@
-//! Keeps the last complete state of a relation readable during a large step (decision 257).
+//! Keeps the last complete state of a table or view readable during a large step, so that queries need not wait for the
+//! bulk work of a source.
 //!
 //! Suppose that a transaction at LSN 101 updates a million rows. The table applies it in parts, so for many seconds its rows
 //! are those of no LSN, and their lock is often taken. Before the first part, the runner therefore *freezes* the state at

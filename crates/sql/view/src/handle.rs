@@ -1,4 +1,9 @@
-//! The handle through which other components read a view.
+//! `ViewHandle`, through which sessions, sinks and system tables read one materialized view or stored table.
+//!
+//! A typical reader chooses an LSN, waits until the relation has reached it (`wait`), and then scans the rows or looks
+//! up a key at exactly that LSN. The handle also reports the size, lag and state of the relation. It only reads what
+//! the runner of the relation has published in `SharedView`. Further methods are in the files of their subjects, such
+//! as `subscription.rs` and `index/range.rs`.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Gives a sink the difference between the relation that it has read and the one that it reads now (decision 308).
+//! Gives a sink the difference between the relation that it has read and the one that it reads now.
 //!
 //! A sink continues at its position by reading the changes of its input after that LSN. If a view is replaced, the new view
 //! does not have these changes, because it has its own history. Without them, the sink would have to send all rows again.

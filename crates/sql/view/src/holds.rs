@@ -1,7 +1,12 @@
-//! Which changes of a relation its readers still need (decision 177).
+//! Computes which changes of a table or view its readers still need.
 //!
-//! A view holds the changes of its inputs after its last checkpoint. A sink holds those after its last commit. That
-//! position is in the log, so every member keeps them for the next leader.
+//! A dependent view keeps no copy of its input, and a sink sends only what has changed. After a crash, both continue
+//! from a stored position, and need all changes since then. Each reader therefore has a *hold*: an LSN after which the
+//! relation keeps its changes on disk, up to a size limit (`change_history/held.rs`).
+//!
+//! A view holds the changes after its last checkpoint. A sink holds those after its last commit. That position is in
+//! the log, so every member keeps them, and the sink can move to another member. For example, with a view at LSN 120
+//! and a sink at LSN 90, the relation keeps the changes after LSN 90.
 
 mod size;
 pub(crate) mod subscribers;
@@ -30,7 +35,7 @@ pub(crate) struct Holders(Mutex<Readers>);
 #[derive(Default)]
 struct Readers {
     views: Vec<Weak<Hold>>,
-    /// By name. A sink that is missing here holds all changes.
+    /// The position of each sink, by its name. A sink that is missing here holds all changes.
     sinks: BTreeMap<String, Lsn>,
     subscribers: Weak<Subscribers>,
     /// Set while this member writes the changelog of the relation.
@@ -53,7 +58,8 @@ impl Hold {
         self.0.lock().is_some_and(|lsn| lsn > Lsn(0))
     }
 
-    /// For a view that will not run again. Its handles can outlive it.
+    /// Ends the hold of a view that will not run again. Dropping it is not enough, because handles can outlive the
+    /// view.
     pub fn release(&self) {
         *self.0.lock() = None;
     }

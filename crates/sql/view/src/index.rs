@@ -1,9 +1,14 @@
-//! The indexes of a view or a table. They change with the result and are stored in the same batch, so they are never behind it.
+//! The secondary indexes of a materialized view or a stored table. Queries, subscriptions and sinks use them to find
+//! rows by other columns than the key.
 //!
-//! An entry has the indexed values of a row, and a copy of that row or its storage key. Writing it is idempotent, so an
-//! index is filled from a snapshot while the view advances. The entries are in the order of the values.
+//! The key of an *entry* begins with the number of its index and the indexed values of a row, so the entries are in the
+//! order of those values. Its value has a copy of the row, or the *storage key* under which the relation stores that
+//! row.
 //!
-//! Invariant: unless an index is being removed, the result has the row of each of its entries.
+//! Entries change together with the rows, and are stored in the same checkpoint, so an index is never behind. Writing
+//! an entry is idempotent. A new index can therefore be filled from a snapshot while the relation advances.
+//!
+//! Invariant: unless an index is being removed, the relation has the row of each of its entries.
 
 pub(crate) mod builder;
 mod entry;

@@ -1,4 +1,8 @@
-//! What a view reads, and how far it has read.
+//! Describes what a table or view reads, and how far it has read it.
+//!
+//! A view can read topics directly, or through tables and other views. These methods follow that chain. Monitoring uses
+//! the result to show the lag of a view, and to warn before retention removes its input. A topic that receives the rows
+//! of a view records their origin from it, so that an erasure can find them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,7 @@
-//! Counts a view's invalid and late input records and keeps the most recent ones.
+//! Counts the records that a table or view has *rejected*, and keeps the latest ones for the user to inspect.
+//!
+//! A record is rejected if it cannot be decoded, is older than the watermark, or was removed before it was read. The
+//! relation continues without it. The list has a fixed length, and is stored with each checkpoint.
 
 use std::collections::VecDeque;
 

@@ -1,10 +1,12 @@
-//! Stored relations, which are materialized views and tables with keys: incremental maintenance, reads at an LSN and
-//! subscriptions.
+//! Stored relations, which are materialized views and tables with a key: their incremental maintenance, reads at an
+//! LSN, and subscriptions. The design is described in `docs/design/views.md` and `docs/design/time.md`, and for tables
+//! in `docs/design/tables.md`.
 //!
-//! [`Views`] runs every materialized view that is defined, on a pool of threads in which no view can stall another
-//! view. A view goes from cut to cut of the log ([`daybook_handle::Cut`]): it reads what became visible, decodes it
-//! ([`daybook_table`]), steps its dataflow ([`daybook_dataflow`]) and keeps the result as rows with their multiplicity. A
-//! [`ViewHandle`] reads the result as of an LSN and follows its changes.
+//! [`Views`] runs every relation that is defined, on a pool of threads in which none can block another. A *cut*
+//! ([`daybook_handle::Cut`]) says where each partition ended at one LSN, and a *step* takes a relation from one cut to
+//! a later one. It reads the records that became visible, decodes them ([`daybook_table`]), runs its operators
+//! ([`daybook_dataflow`]), and applies their changes to its stored rows. A [`ViewHandle`] reads these rows as of an
+//! LSN, and follows their changes.
 //!
 //! Invariants: a read at an LSN equals the batch query over the log at that LSN. State, result and their cut are
 //! written to disk in one batch. A view that cannot stay correct stops in a named state and refuses reads.

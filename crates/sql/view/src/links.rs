@@ -1,7 +1,11 @@
-//! What changes about a view while it runs: the views that it reads, its indexes, and its part in a replacement.
+//! The *links* of a running table or view: the facts about it that other definitions can change while it runs. These
+//! are the relations that it reads (its *upstreams*), its sinks, its indexes, and its role in a replacement.
+//! `views/follow.rs` gives it new links after each change of the definitions.
 //!
-//! A view does not advance while its links are older than the definitions. It therefore sees each switch before it
-//! reaches the LSN of that switch. The links of a view that a change does not affect are renewed before any view is planned.
+//! Suppose that an input is replaced at LSN 100. Its reader must use the old input up to LSN 99, and the new one
+//! afterwards. A relation therefore does not advance while its links are older than the definitions, and so learns of
+//! each switch before it reaches that LSN. If a change does not affect a relation, its links are renewed before any
+//! planning, so that it hardly waits.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

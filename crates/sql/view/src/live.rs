@@ -1,4 +1,8 @@
-//! A stored relation while it is open. It has three parts, and only this module and its steps connect them.
+//! A materialized view or a table with a key while it is open. Its runner (`runner.rs`) calls `take_turn` whenever
+//! there may be work. A turn follows the log, takes a checkpoint if one is due, and does periodic maintenance once in
+//! each *tick*, which is about a second.
+//!
+//! An open relation has three parts, and only this module and its submodules connect them:
 //!
 //! - [`LiveInput`] knows what it reads, and how far it has read.
 //! - [`LiveState`] has the operators and the store.

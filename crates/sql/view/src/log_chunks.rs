@@ -1,6 +1,12 @@
-//! Finds the chunks of tables that only grow and of events, and keeps them current in the background (decision 187).
+//! Connects append-only tables and `events()` to the column cache.
 //!
-//! Every such table gets chunks. An event topic gets them once SQL has read it, because many are never queried.
+//! These relations have no stored rows, so a query has to decode the records of their topics. The cache keeps the
+//! decoded rows of ranges of offsets in columnar files (*chunks*). `LogChunks` finds the chunks for a query, a new view
+//! or a sink. A background task asks the cache to add chunks for new records, and to remove those whose records are
+//! gone.
+//!
+//! Every large append-only table gets chunks. An event topic gets them only once SQL has read it, because many are
+//! never queried.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

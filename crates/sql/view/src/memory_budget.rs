@@ -1,9 +1,12 @@
-//! One limit for the memory of all stored relations (decision 180).
+//! Divides one memory limit, `sql.view_memory_bytes_max`, among all tables and views. A limit for each would not bound
+//! the total when their number grows.
 //!
-//! While the total fits, a relation may use any amount. Otherwise small ones keep what they have, and the others share the
-//! rest equally. Each evicts its own state, after a checkpoint and in each tick.
+//! Each relation reports its use with `claim`, and learns how much it may keep. While the total fits, it may use any
+//! amount. Otherwise small ones keep what they have, and the others share the rest equally. For example, with a limit
+//! of 100 MB and relations of 10, 80 and 90 MB, the two large ones may keep 45 MB each. Each relation evicts its own
+//! state, after a checkpoint and about once a second.
 //!
-//! The large steps that are running share a quarter of the limit for their buffers.
+//! The steps with much input that are running share a quarter of the limit for their buffers.
 
 use std::collections::HashMap;
 use std::sync::Arc;

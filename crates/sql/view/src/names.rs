@@ -1,4 +1,11 @@
-//! Name resolution for view queries, based on definitions only and independent of any session.
+//! Resolves the names in the query of a materialized view for the planner, and records what the query has used.
+//!
+//! A view must get the same plan on every member and after every restart. So names are resolved from the definitions
+//! alone, and never from a session. A new view uses the current definitions. An existing view is *bound*: it uses the
+//! statements and columns that its inputs had when its state was created, which are stored in its `Binding`. A later
+//! rename or a new column therefore cannot change its plan.
+//!
+//! The tables that this returns can only be planned with. The running view feeds their rows to its operators itself.
 
 mod bound_columns;
 

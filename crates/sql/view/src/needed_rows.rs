@@ -1,4 +1,9 @@
-//! Decides whether a read fails because of the failing rows of a view, or the unfit rows of a table (decisions 231 and 255).
+//! Decides whether a read fails because some rows of a table or view are wrong.
+//!
+//! In a view, a row is wrong if an expression has failed for one of its input rows (a *failing row*). In a table, a row
+//! is *unfit* if a value does not fit its column, and it then has a *placeholder* such as NULL. The relation describes
+//! these *affected* rows by their known values, such as `shop = 7`. A reader says here which rows and columns it needs,
+//! so that a query with `WHERE shop = 8` still succeeds.
 //!
 //! A handle needs all rows and columns unless its reader says otherwise. So a reader that knows nothing of this never gets
 //! a placeholder, or a total that lacks a row.

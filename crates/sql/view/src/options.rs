@@ -1,4 +1,6 @@
-//! Options for view maintenance.
+//! The limits and intervals with which all tables and views of a node are maintained. The node fills them from its
+//! settings, and passes them to `Views::start`. `OtherMembers` is how the node lets a view fetch the state of another
+//! member.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -27,7 +29,8 @@ pub struct ViewOptions {
     pub checkpoint_interval: Duration,
     /// The size of uncommitted state that triggers an immediate checkpoint.
     pub dirty_bytes_max: usize,
-    /// The same limit for a live view. It must be small, because the view pauses during a checkpoint.
+    /// The size of uncommitted state that triggers a checkpoint of a view that is readable. It must be small, because
+    /// the view pauses during a checkpoint.
     pub live_dirty_bytes_max: usize,
     /// The maximum backlog, in LSNs with changes, that is processed one LSN per step. Beyond it, the view skips to the
     /// latest position.
@@ -38,7 +41,7 @@ pub struct ViewOptions {
     pub chunk_records: usize,
     /// The default history limits for views that do not set `retain`.
     pub retain: Retain,
-    /// The same for tables. Queries of earlier positions replay the topic.
+    /// The default history limits for tables. A query of an earlier position replays the topic instead.
     pub table_retain: Retain,
     /// The changes that the views and sinks of one relation can hold on disk, beyond its history.
     pub held_bytes_max: usize,
@@ -49,7 +52,7 @@ pub struct ViewOptions {
     /// How often the leader advances the watermarks of tables.
     pub watermark_interval: Duration,
     pub clock: Arc<dyn Clock>,
-    /// Without this, a view neither compares nor copies its state.
+    /// Reaches the other members. Without it, a view neither compares its state with theirs nor copies one.
     pub other_members: Option<Arc<dyn OtherMembers>>,
     /// If false, all materialized views are suspended: they keep their state and can be dropped, but are not even planned.
     pub runs_views: bool,

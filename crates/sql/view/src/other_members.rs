@@ -1,7 +1,13 @@
-//! Keeps a view equal on all members although its input is removed over time (decision 0035).
+//! Copies the state of a table or view from another member of the cluster.
 //!
-//! A result depends only on the position and on the offsets that the view has missed. A view that misses any is not
-//! published before it has compared them with the other members, and copies the state of one that has missed fewer.
+//! Each member computes its relations itself. That gives equal results only while all have the same input, but
+//! retention can remove records before a slow or new member has read them. So a result depends on its position, and on
+//! the offsets that it has *missed*. Each member reports their number and checksum. A relation that has missed any is
+//! not published before it has compared them with the other members, and it copies the state of one that has missed
+//! fewer.
+//!
+//! A member also copies a relation that was newly placed on it, or whose input would take long to read. The copy is
+//! written to a staging directory, and replaces the old state only when it is complete.
 
 use std::fs;
 use std::path::Path;
@@ -27,7 +33,7 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// After this many failed copies, a relation that has moved here is built from the log.
 const ARRIVAL_COPIES_MAX: usize = 3;
-/// How long such a relation waits for the first reports after a start.
+/// How long a relation that has moved here waits for the first reports of the other members after a start.
 const REPORTS_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Fewer records are read in about a second, so a member that lacks a relation does not wait for a copy.
 const REPLAYED_OFFSETS_MAX: i64 = 100_000;
@@ -189,7 +195,8 @@ impl RunContext {
     }
 }
 
-/// An earlier copy from the same member can have diverged, so the readers of a copy must not continue it.
+/// Gives a copied state a new history id, so that its readers do not simply continue with its changes. An earlier copy
+/// from the same member can have had the same id, and other rows.
 fn begin_history(dir: &Path) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let tables = Tables::open(dir, TablesOptions::default())?;
     let mut batch = TablesBatch::default();
@@ -202,6 +209,7 @@ fn begin_history(dir: &Path) -> Result<(), Box<dyn std::error::Error + Send + Sy
     Ok(tables.commit(batch, true)?)
 }
 
+/// The member that has a readable copy with the fewest missed offsets.
 pub(crate) fn best(others: &[(NodeId, Option<ViewReport>)]) -> Option<(MissedOffsets, NodeId)> {
     others.iter().filter_map(|(node, view)| Some((view.filter(|view| view.is_live)?.missed, *node))).min()
 }

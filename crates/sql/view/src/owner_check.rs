@@ -1,6 +1,11 @@
-//! Asks whether the owner of a view or a sink may still run it. The engine answers, because it knows the rights (decision 170).
+//! Asks whether the owner of a view or a sink still has the rights to run it.
 //!
-//! Invariant: until the engine has started, no definition that can depend on an owner is allowed. A restart therefore opens no gap.
+//! A view or a sink reads its inputs with the rights of its owner. If the owner loses one, no further rows may leave
+//! through it. Rights are known to the SQL engine in a higher layer, which starts after the views. It registers its
+//! check here.
+//!
+//! Invariant: until the engine has started, no definition that can depend on an owner is allowed. So no row leaves
+//! unchecked after a restart.
 
 use std::sync::Weak;
 

@@ -1,4 +1,7 @@
-//! Whether a relation is being built, is readable, or is in the middle of a step. Its checkpoint stores this.
+//! Whether a table or view is being built, is readable, or is in the middle of a large step.
+//!
+//! A large step is applied in parts, and a checkpoint can be taken between them. The rows are then those of no single
+//! LSN, so clients must not read them. The checkpoint stores the phase, so that this also holds after a restart.
 
 /// How the position of a relation relates to the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,4 +1,8 @@
-//! Decides which members should keep each table, materialized view and index, and may run each sink (decision 215).
+//! Decides which members of a cluster should keep each table, materialized view and index, and may run each sink.
+//!
+//! By default, everything is on all members. The option `members` restricts a definition to the members with a *label*.
+//! Further members are then added where that is necessary. For example, if a view has the label `reports`, the members
+//! with that label also get the tables that it reads. `views/moves.rs` makes a member follow the result.
 //!
 //! The result depends only on the replicated state, so all members agree on it without a message.
 //!

@@ -1,4 +1,12 @@
-//! Plans materialized views over a set of definitions, which need not be in the log.
+//! Plans materialized views over a set of definitions. These can be the definitions in the log, or those of an open
+//! transaction.
+//!
+//! `bind` plans a new view, and returns its *binding*, which records what each name in its query means now. The binding
+//! is stored with the view. `plan` later plans the view from that binding alone, so that each member and each restart
+//! gets the same plan.
+//!
+//! If a view reads another materialized view, it needs only the *shape* of that view: its columns and its key. Shapes
+//! are taken from the running views where possible, so that a chain of views is not planned again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,9 +25,9 @@ pub(crate) struct Planner {
     pub definitions: Arc<SqlCatalog>,
     /// [`Binding::keeps_events`] of the views that it binds.
     pub keeps_events: bool,
-    /// By the name of the state. These views are not planned again.
+    /// The shapes of the running views, by the names of their states. These views are not planned again.
     running: Arc<BTreeMap<String, Arc<Shape>>>,
-    /// By the name of the view.
+    /// The shapes of the views that this planner has planned itself, by their names.
     planned: Arc<Mutex<BTreeMap<String, Arc<Shape>>>>,
 }
 
@@ -37,7 +45,8 @@ impl Planner {
         self.bind_through(select, time_zone, &|names| names)
     }
 
-    /// The binding does not record `restrict`, so only a temporary view can have it.
+    /// Like [`Self::bind`], with the row policies that `restrict` adds. The binding does not record them, so only a
+    /// temporary view can use this.
     pub fn bind_through(
         &self,
         select: &StoredQuery,

@@ -1,4 +1,7 @@
-//! The threads that run all views (decision 83).
+//! The threads that run all tables and views.
+//!
+//! A node can have thousands of relations, so a thread for each is too much. But a pool of fixed size would let a few
+//! slow views block all others, because one step can take hours and cannot always yield.
 //!
 //! A view is a future, and one poll of it is a *turn*. An idle view holds no thread. A turn may block or compute without
 //! limit: if views are waiting and no turn has begun for [`STALL_MAX`], a thread is added. The number of threads is

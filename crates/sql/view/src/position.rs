@@ -1,4 +1,7 @@
-//! How far a view has read its inputs.
+//! How far a table or view has read the partitions of its input topics. The position is stored with each checkpoint.
+//!
+//! A *cut* of a partition has its end offset, and the first offset of each transaction that was still open. The records
+//! of those transactions count as unread.
 //!
 //! Usually the position is a cut of the log at one LSN. During a large read it is intermediate: each partition has its
 //! own cut, up to the last record read, and together they match no LSN. In both cases the view continues with the

@@ -1,4 +1,8 @@
-//! The stored parts of an open relation, as its readers see them.
+//! Everything that readers see of an open table or view: its rows, indexes, recent changes (`window`) and failing rows.
+//!
+//! The runner of the relation changes it under the write lock `SharedView::kept`. Queries, subscriptions, sinks and
+//! dependent views take the read lock, so all parts that they see belong to the same LSN. Variables of this type are
+//! usually called `kept`.
 
 use std::sync::Arc;
 
@@ -34,7 +38,7 @@ pub(crate) struct Published {
     pub lsn: Lsn,
     /// Whether the result is as of one LSN, and not somewhere between two.
     pub is_exact: bool,
-    /// For a view: see [`Self::history`].
+    /// The id of a view's sequence of changes. A table has its own: see [`Self::history`].
     pub view_history: u64,
     /// `None` for a view.
     pub table: Option<StoredTable>,

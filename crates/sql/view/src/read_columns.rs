@@ -1,4 +1,5 @@
-//! The columns that a view reads from its tables, and what migrations have done to them since (decision 242).
+//! Finds out what migrations have done to the columns that a view reads from its tables. The result tells the running
+//! view whether it can continue, must wait or must stall.
 //!
 //! A view is planned from the statements that its tables had when it was created. For example, `SELECT sum(amount) FROM
 //! orders` reads the column with the id 2. The table can change later:

@@ -1,4 +1,5 @@
-//! Decides what happens to stored state that cannot be used, for example after damage or an upgrade.
+//! Decides what happens to the stored state of a table or view that cannot be used, for example after damage or an
+//! upgrade. The runner calls this after `RunError::Rebuild`.
 //!
 //! State is discarded only if the log can produce it again. Otherwise it is the only copy of what the removed records
 //! contributed: it stays on disk, and the view stalls unless another member has it.
@@ -12,7 +13,7 @@ use crate::run_error::{RunError, USE_REMAINING_RECORDS};
 use crate::state_dir::{FIRST_BUILD_FILE, set_aside};
 use crate::status::ViewState;
 
-/// The same for a table.
+/// The remedy for a table that has lost a part of its input.
 const CREATE_TABLE_AGAIN: &str = "To use the remaining records, drop the table and create it again";
 
 impl RunContext {

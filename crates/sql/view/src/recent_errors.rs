@@ -1,4 +1,7 @@
-//! The errors that a table or a view remembers after it has recovered. They are in the memory of each member.
+//! Keeps the last errors of a table or view, so that a user can still see them after it has recovered.
+//!
+//! They are only in the memory of each member. A text that can quote a row is never kept, because an erasure could not
+//! reach it there. Of such an error, only the SQLSTATE remains.
 
 use daybook_connector_statements::recent_errors::RecentError;
 use daybook_types::TimestampMs;

@@ -1,7 +1,13 @@
-//! Decides whether the log still has the input of a view (decision 146).
+//! Decides whether the log still has all records from which a view was computed.
 //!
-//! The log records when each topic was created and when it last lost records. A binding records the topics of a view,
-//! and the LSN at which its state was created. The answer therefore does not depend on the files of the view.
+//! If it has, the state of the view can be discarded and built again. If retention, compaction or a deletion has
+//! removed some, that state is the only copy of their effect. Statements that replace a view, erasures and the recovery
+//! from damage all ask this first.
+//!
+//! The log records when each topic was created, and when it last lost records. The definition of a view records its
+//! topics, and the LSN at which its state was created. For example, a view from LSN 100 is incomplete if its topic was
+//! trimmed at LSN 150, but not if that happened at LSN 50. So the answer is available even if the files of the view are
+//! lost. Only where these LSNs do not decide it, the topics are read.
 
 use std::collections::{BTreeMap, BTreeSet};
 

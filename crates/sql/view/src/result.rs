@@ -1,7 +1,10 @@
-//! A view's result: rows with their multiplicities.
+//! The rows of a materialized view or a stored table, each with the number of its copies (its *multiplicity*).
 //!
-//! Rows are stored under storage keys (see `RowCodec`). Changes since the last checkpoint are in memory.
-//! Other rows stay in memory while they fit, and are otherwise read from the table on demand.
+//! Rows are encoded as bytes, and stored under a *storage key*. That is the encoded key of the relation, or the whole
+//! row if it has no key (see `RowCodec`). Each step adds its weights to the multiplicities.
+//!
+//! The entries that have changed since the last checkpoint are *dirty*, and are only in memory. Other rows stay in
+//! memory while they fit, and are otherwise read from the key-value store on demand.
 //!
 //! Invariant: no row has a negative multiplicity.
 

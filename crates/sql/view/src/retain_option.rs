@@ -1,4 +1,7 @@
-//! History retention of a view or a table: `WITH (retain = '10 minutes')`.
+//! Parses the option `retain` of a view or a table, as in `WITH (retain = '10 minutes, 64 MB')`.
+//!
+//! It limits the recent changes that the relation keeps. These decide how far back a query with `AS OF` can read its
+//! stored rows, and how far a subscription can fall behind.
 
 use std::time::Duration;
 

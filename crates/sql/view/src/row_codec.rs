@@ -1,7 +1,11 @@
-//! Rows of a result as bytes: equal bytes are equal rows.
+//! Converts the rows of a table or view between Arrow batches and the bytes in which they are stored. Equal rows have
+//! equal bytes, so a retraction can find its row by comparing bytes.
 //!
-//! A table has the compact [`RowFormat`], which survives migrations. A view can have columns of any type, and has Arrow's
-//! row format. That one sorts like the values, so all keys have it too.
+//! It also computes the *storage key* under which a row is stored: the encoded key of the relation, or the whole row if
+//! there is no key.
+//!
+//! A table has the compact [`RowFormat`], whose bytes stay valid after most migrations. A view can have columns of any
+//! type, and uses Arrow's row format. That format sorts like the values, so all keys use it too.
 
 use std::borrow::Cow;
 use std::sync::Arc;

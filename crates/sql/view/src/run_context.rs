@@ -1,4 +1,8 @@
-//! What the parts of one running relation use: its definition, plan, directory and limits. It outlives each opening.
+//! What all parts of one running table or view need: its definition, plan, directory, limits and access to the log.
+//!
+//! `views/jobs.rs` creates the context when it starts the relation. After an error, the runner drops everything that it
+//! has opened, and opens the last checkpoint again. The context stays, so it also carries what the next attempt must
+//! know, such as the first LSN at which a step may end.
 
 use std::path::PathBuf;
 use std::pin::pin;

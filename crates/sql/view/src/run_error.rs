@@ -1,4 +1,6 @@
-//! Why a relation stops processing, and how the errors of its parts are classified. `runner.rs` acts on the result.
+//! The reasons why a running table or view stops processing. Each variant of `RunError` stands for one way to recover,
+//! such as retrying from the last checkpoint or building the state again, and `runner.rs` acts on it. The functions
+//! here classify the errors of the operators, the decoder and the store.
 
 use daybook_dataflow::DataflowError;
 use daybook_kv::TablesError;

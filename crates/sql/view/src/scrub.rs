@@ -1,4 +1,8 @@
-//! Verifies the stored state of running views. A view with damage replaces its state as `rebuild.rs` describes.
+//! Lets the node's *scrub*, a background job that reads all files to find damage early, check the files of tables and
+//! views.
+//!
+//! The store remembers any damage that it finds. Its relation is then woken, and replaces its state as `rebuild.rs`
+//! describes.
 
 use daybook_types::Lsn;
 

@@ -1,4 +1,6 @@
-//! State shared between a view's runner and its readers. Each part has one owner, which writes it.
+//! The state that one table or view shares between its *runner*, which is the job that maintains it, and everything
+//! else: queries, subscriptions, sinks, dependent views and the set of all views. A `ViewHandle` is a pointer to it.
+//! Each part has one owner, which writes it:
 //!
 //! | Part | Written by |
 //! |---|---|
@@ -49,7 +51,7 @@ pub(crate) struct SharedView {
     pub table: Option<Box<TableDefinition>>,
     /// The topic its changes are written to.
     pub topic: Option<String>,
-    /// `None` until the runner has opened the stored state.
+    /// The rows, indexes and recent changes that readers see. `None` while the runner has not opened the stored state.
     pub kept: RwLock<Option<Published>>,
     pub frozen: FrozenStates,
     /// The latest readable LSN. Waiters also wake when the view's state changes.

@@ -1,5 +1,13 @@
-//! What a sink reads: the keys of a materialized view or a stored table, a query without state over records (decision 95), or
-//! the new rows of a result that only grows (decision 205).
+//! Plans what a sink reads. Sessions call this to check `CREATE SINK`, and the runtime of sinks calls it to start one.
+//!
+//! The result is a `SinkPlan` with the columns, the key, and one of three ways to get rows:
+//!
+//! - A sink of upserts or a changelog reads the changed keys of a materialized view or a stored table (`KeyedView`).
+//! - A sink that appends a query without state, such as a filter, converts the records of one topic directly
+//!   (`RecordQuery`).
+//! - A sink that appends a query with state, such as closed time windows, reads the new rows of a view (`GrowingView`).
+//!
+//! If the sink needs a view that does not exist, the plan says so, and that view is created together with the sink.
 
 mod description;
 mod earlier_input;
@@ -113,7 +121,8 @@ impl Views {
         self.plan_sink_tables_or_omit(sink, &mut |_, _| false)
     }
 
-    /// The same, but `omits` decides whether a table without stored rows is omitted or causes its error.
+    /// Like [`Self::plan_sink_tables`], but `omits` decides whether a table without stored rows is omitted or causes
+    /// its error.
     pub fn plan_sink_tables_or_omit(
         &self,
         sink: &SinkDefinition,

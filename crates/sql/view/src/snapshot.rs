@@ -1,4 +1,11 @@
-//! A view's rows at one LSN: the current rows with later changes undone.
+//! Reads the rows of a table or view at one LSN, either all of them or those of some keys.
+//!
+//! A relation stores only its latest rows, and a *window* of its recent changes. A read at an earlier LSN first adds up
+//! the changes after that LSN for each row. It subtracts them from the latest rows, and finally adds the rows that were
+//! deleted since. For example, if the latest rows are `a, c` and the later changes are `-b, +c`, the result is `a, b`.
+//!
+//! A `Snapshot` copies what is in memory, and takes a snapshot of the store for the rest. It therefore needs the lock
+//! of the relation only while it is created.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

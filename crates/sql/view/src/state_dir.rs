@@ -1,4 +1,9 @@
-//! The directory that has the stored state of one relation: its names, its marker files and its removal.
+//! The directory in which one table or view stores its state: its names, its marker files and its removal.
+//!
+//! Two empty files record what the store itself cannot. One says that a checkpoint was written, so that a lost store is
+//! not taken for a new one. The other says that the first build is still running, which alone may begin with incomplete
+//! input. A directory is replaced or removed through renames, so that a crash never leaves half of a state under its
+//! name.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -1,4 +1,8 @@
-//! The stored state of views as a sequence of pages, for backups and for other members (`docs/formats/pages.md`).
+//! Exports the stored state of tables and views as a *dump*, and creates their directories from one.
+//!
+//! A state can be the only copy of records that retention has removed. So backups include it, and a member that cannot
+//! compute it copies it from another one. A dump has all entries of a recent checkpoint, divided into pages
+//! (`docs/formats/pages.md`). It is read from a snapshot, so the relation continues meanwhile.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -23,7 +27,8 @@ const WAIT_MAX: Duration = Duration::from_secs(3);
 /// Pages that are complete by themselves, or the cause of a failure. Reading them blocks.
 pub type DumpPages = Box<dyn Iterator<Item = Result<Bytes, String>> + Send>;
 
-/// Fixes a recent checkpoint of the view whose state is in `dir`.
+/// Takes a checkpoint of the relation whose state is in `dir`, if that is possible soon, and returns the pages of its
+/// last checkpoint.
 pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, String> {
     // A table without a topic never becomes readable.
     if view.shared.is_table && !has_topic(&view) && !has_checkpoint(&dir) {

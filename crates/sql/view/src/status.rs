@@ -1,4 +1,5 @@
-//! View status for display.
+//! The state, lag and sizes of a table or view, as `ViewHandle::status` returns them and system tables such as
+//! `daybook.views` show them.
 
 use std::fmt;
 

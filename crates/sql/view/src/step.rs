@@ -1,4 +1,8 @@
-//! What the parts of a running view pass to each other during a step.
+//! The values that the parts of a running table or view pass to each other during a *step*.
+//!
+//! A step takes the relation from its position to a later *cut*, which says where each partition ended at one LSN.
+//! `Goal` names that cut. `StepBuffer` collects the input that the operators have not processed yet, and the changes of
+//! the result that are not published yet. `live/advance.rs` describes the procedure.
 
 use daybook_dataflow::{Input, SourceId, ZBatch};
 use daybook_handle::Cut;
@@ -15,18 +19,20 @@ pub(crate) struct Goal<'c> {
     pub skips_lsns: bool,
 }
 
-/// Input that was read but is not published yet.
+/// The input and the output of a step that are still in memory.
 #[derive(Default)]
 pub(crate) struct StepBuffer {
+    /// The input for the next run of the operators. `records` and `input_bytes` are its size.
     pub inputs: Vec<(SourceId, Input)>,
     pub offsets: InputOffsets,
     pub records: usize,
     pub input_bytes: usize,
+    /// The changes of the result that are not applied to the stored rows yet.
     pub changes: Vec<ZBatch>,
     pub changes_bytes: usize,
     /// Set once the step has more than one chunk of input.
     pub reservation: Option<LargeStep>,
-    /// Progress counters: records read and records in total.
+    /// For the status of the relation: `done` records are read, out of `of`.
     pub done: u64,
     pub of: u64,
 }

@@ -1,6 +1,11 @@
-//! A table with keys as a stored relation: the view whose query is "the last record of each key" (decision 175).
+//! What a table with a key needs in addition to a view.
 //!
-//! It runs like any view. Its input stores what the last records have beyond the rows, in the same checkpoint.
+//! Such a table runs like a materialized view whose query is "the last record of each key". It therefore has the same
+//! checkpoints, indexes, history and subscriptions. In place of operators, it has `LastRecords`, which decides whether
+//! a new record replaces the row of its key, and stores only what the row itself does not show.
+//!
+//! `TableIdentity` is stored with the rows. It records the topic, the definition and the erasures from which they were
+//! made. When the table opens, a difference there means that the rows must be migrated or written again.
 //!
 //! Invariant: readers never get its rows while they can contain a record that an applied erasure has changed.
 
@@ -42,7 +47,7 @@ pub(crate) struct StoredTable {
     pub decoding: u64,
     /// Its lock is taken after that of the result, or alone.
     pub records: Arc<Mutex<LastRecords>>,
-    /// As of the last step.
+    /// The numbers of the records that the rows lack, as of the last step.
     pub counts: RecordCounts,
     pub superseded: u64,
     /// See [`LastRecords::omitted_rows`].
@@ -74,7 +79,7 @@ pub(crate) struct TableIdentity {
     pub earlier_decodings: Vec<(u64, Lsn)>,
     /// Set while the store can have the values of dropped columns.
     pub dropped_values: Option<DroppedValues>,
-    /// The columns of a captured topic whose values the rows have lost in that way.
+    /// The fields of a captured topic whose values were removed from the rows, because their columns were dropped.
     forgotten_fields: Vec<ColumnId>,
 }
 

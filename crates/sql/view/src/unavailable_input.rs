@@ -1,5 +1,7 @@
-//! Waits while no replica of a data shard can serve a view's input. An election then neither closes the view nor ends
-//! its subscriptions. After a longer outage the view reports the cause, and later resumes from its checkpoint.
+//! Retries a read of a view's input while the data shard that stores the partition is unavailable.
+//!
+//! That usually lasts only for an election. An error would close the view and end its subscriptions, so the read waits
+//! for up to 15 seconds. After a longer outage, the view reports the cause, and later resumes from its checkpoint.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,8 @@
-//! A stored relation as the input of a plan. `upstream.rs` reads it while the view runs.
+//! Describes a table with a key or another materialized view as an input of a view's plan.
+//!
+//! The view gets such an input from its stored rows and changes, and not from a topic. `compiled.rs` creates one
+//! `ViewInput` for each, with the columns that the plan really reads. Changes of other columns then do not affect the
+//! view. `upstream.rs` reads the input while the view runs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,14 +27,14 @@ use crate::shared::SharedView;
 pub(crate) struct ViewInput {
     /// The name in the query.
     pub name: String,
-    /// All columns are nullable, because they can become so when that view is replaced.
+    /// The columns of the input. All are nullable, because they can become so when the input is replaced.
     pub table: Arc<dyn TableProvider>,
     pub key: Option<Vec<String>>,
     /// The columns that the plan reads.
     pub read: SchemaRef,
     /// `None` for a view.
     pub relation: Option<Arc<Relation>>,
-    /// For the columns of `table`.
+    /// Which rows of the input can no longer change. It refers to the columns of `table`.
     pub finality: Finality,
     /// Whether the operators rely on `finality`. The reader then cannot keep its state when this input is replaced.
     pub is_relied_on: bool,
@@ -52,7 +56,7 @@ impl ViewInput {
         .in_plan(plan)
     }
 
-    /// The same for a table with keys.
+    /// Like [`Self::of`], for a table with a key.
     pub fn of_table(
         name: String,
         relation: Arc<Relation>,

@@ -1,4 +1,8 @@
-//! What the rest of a node can ask of its views, which can run in another process.
+//! The interface through which the node process reaches its tables and views.
+//!
+//! They usually run in the SQL process, which is a child of the node. But replication, retention, backups and erasures
+//! run in the node, and need their reports, their stored state and their plans for an erasure. This trait hides whether
+//! such a call crosses the boundary between the processes.
 
 use crate::state_transfer::DumpPages;
 

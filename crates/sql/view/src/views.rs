@@ -1,4 +1,11 @@
-//! The views of a shard: the set of running relations, and the lookup of their handles.
+//! `Views`, the entry point of this crate: all materialized views and tables with a key that run on this member.
+//!
+//! It owns their pool of threads, their memory budget and their directories. Callers get a handle to one relation by
+//! its name or its definition. If that definition has just changed, the lookup first waits until the relation runs with
+//! it, so a statement always finds what an earlier one has created.
+//!
+//! This file has the shared data and those lookups. The files in `views/` add the other methods: `lifecycle.rs` starts
+//! and stops everything, and `follow.rs` reacts to changed definitions.
 
 mod cached;
 mod check;

@@ -1,7 +1,12 @@
-//! Wakes a view when one of its topics has changed or its timer is due. Writes to other topics wake nothing.
+//! Wakes a table or view when one of its topics has changed or its timer is due.
 //!
-//! To wake a view is to request the applied LSN from it. Changes of the catalog and trims are rare, and wake all views.
-//! Periodic work is done in ticks, which an idle view gets only rarely (decision 179).
+//! A node can have thousands of relations, and waking all of them for each write would cost more than the write. So
+//! each registers its topics in an `Interest`, and one thread wakes only those that an entry concerns. To wake a
+//! relation is to request the applied LSN from it. Changes of the catalog, trims and erasures are rare, and wake all
+//! relations.
+//!
+//! Periodic work, such as a checkpoint, is done in *ticks*. A relation with such work gets one every second, and an
+//! idle one only rarely.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,7 +25,8 @@ use crate::memory_budget::MemoryBudget;
 
 /// Every view gets a tick this often.
 const RARE_TICK: Duration = Duration::from_secs(20);
-/// The same in entries, so that the log still knows the steps after the position of an idle view.
+/// Every view also gets a tick after this many entries, so that the log still knows the cuts after the position of an
+/// idle view.
 const RARE_TICK_LSNS: u64 = 32 * 1024;
 /// While the log does not advance, those ticks only release old history. So they are rarer if there are many views.
 const IDLE_PAUSE_PER_VIEW: Duration = Duration::from_millis(100);
@@ -28,7 +34,7 @@ const IDLE_PAUSE_MAX: Duration = Duration::from_secs(120);
 /// How often a view trims its change window and updates its status.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
 
-/// Its thread ends when it is dropped.
+/// The interests and timers of all relations. Its thread ends when it is dropped.
 pub(crate) struct WakeUps {
     shard: ShardClient,
     memory: Arc<MemoryBudget>,
@@ -65,7 +71,7 @@ pub(crate) enum Ticks {
     All,
     /// It only has to follow the LSN of the log.
     WhileLogAdvances,
-    /// The same, but only while a reader watches its LSN.
+    /// It has to follow the LSN of the log only while a reader watches its LSN.
     WhileWatched,
 }
 

@@ -1,7 +1,16 @@
-//! Reads the event times of each table whose lease this member holds, and proposes to advance its watermark
-//! (decisions 80 and 216).
+//! Advances the watermarks of tables. A watermark is the event time up to which a table assumes that all records have
+//! arrived.
 //!
-//! Nothing here is stored. A new holder begins with the last records, and can only delay a watermark by that.
+//! Views and queries read partitions in different orders, but must agree on which records are late. So the watermark is
+//! a part of the log. About once a second, the member that holds the lease of a table reads the times of its new
+//! records, and proposes `AdvanceWatermark`.
+//!
+//! The new watermark is the latest time of the slowest active partition, minus the delay of the table. For example,
+//! with the latest times 12:05 and 12:02 and a delay of one minute, it is 12:01. A partition that has been idle for
+//! some time no longer counts. The command also names the entries in which no record was late, so that the log can
+//! forget their watermarks.
+//!
+//! Nothing here is stored. A new holder of the lease begins with the last records, which can only delay a watermark.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,5 @@
-//! Hides the rows of erased keys in the retained changes of a table, until those changes are written again (decision 259).
+//! Hides the rows of erased keys in the recent changes of a table, until those changes are written again. A table keeps
+//! these changes (its `Window`) for queries of earlier LSNs, so they can still have a row that an erasure has removed.
 //!
 //! The history can be large, and queries must not wait while all of it is searched. So an erasure only lists its keys,
 //! and each change loses their rows when it is read from the store.

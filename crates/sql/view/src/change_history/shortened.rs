@@ -1,4 +1,8 @@
-//! Why the changes of a table do not reach back as far as the age in its `retain` (decision 184).
+//! Records why the history of a table is shorter than its option `retain` asks for.
+//!
+//! A table with `retain = '7 days'` should keep its changes for a week. It loses them earlier if they exceed a size
+//! limit, or after a very large transaction, an erasure or some migrations. The time and the cause of the last such
+//! loss are stored with the checkpoint, so that a query of earlier row versions can tell its user.
 
 use bytes::Buf;
 use daybook_kv::{Table, TablesBatch};

@@ -1,4 +1,8 @@
-//! The stored form of changes (`docs/formats/views.md`).
+//! Writes the recent changes of a table or view (its `Window`) to its checkpoint, and reads them again.
+//!
+//! Each change is one entry under its LSN: a fixed head, and then each row with its weight. Opening a window decodes
+//! only the heads. The rows are loaded when a reader needs them, so a long history needs little memory.
+//! `docs/formats/views.md` describes the format.
 
 use std::sync::Arc;
 

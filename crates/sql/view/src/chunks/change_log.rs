@@ -1,6 +1,10 @@
-//! The changes of a range of keys that its chunks lack.
+//! Buffers the changes of one range of a relation's keys that its files in the column cache (its *chunks*) lack.
 //!
-//! The log only grows, and a full segment is never changed. A scan can therefore share the segments instead of copying them.
+//! A chunk cannot be modified. So each later insertion or removal of a row is appended to this log in memory, and a
+//! scan combines the chunks with it. This is not the log of the shard.
+//!
+//! The log only grows, and a sealed segment is never changed. A scan can therefore share the segments instead of
+//! copying them.
 
 use bytes::{Buf, BufMut, Bytes};
 use hashbrown::{DefaultHashBuilder, HashMap};

@@ -1,4 +1,5 @@
-//! Notices that a table has been loaded, so that it gets its chunks before the first query (decision 305).
+//! Notices that many rows have been loaded into a table, so that its columnar files (*chunks*) are written to the
+//! column cache before the first query needs them. `schedule.rs` and `work.rs` feed it the number of rows.
 //!
 //! If the keys of a load are random, chunks that are written during it would soon be outdated. So the work waits until the
 //! table has almost stopped growing. But most loads have ascending keys, and change only the last range. The chunks of such a

@@ -1,4 +1,7 @@
-//! Keeps the chunks of a table when it gets further or wider columns.
+//! Keeps the files of a table in the column cache (its *chunks*) usable after a migration.
+//!
+//! Writing them again would take as long as a scan of the table. If the migration only appends columns or widens types,
+//! the cache is told how to read the old files with the new columns instead. `table/migration.rs` calls this.
 
 use daybook_kv::{Table, TablesBatch};
 use daybook_table::column_cache::{CachedRelation, ColumnSource};

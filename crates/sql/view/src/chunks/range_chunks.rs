@@ -1,7 +1,12 @@
-//! The base and the patch of a range, and which of their rows remain after further changes.
+//! Computes which rows in the column cache still exist after further changes of their relation.
 //!
-//! A change removes only rows that exist. If a hash matches exactly as many rows as are removed, these are therefore the
-//! removed rows. Otherwise the rows with that hash are compared, so a collision cannot change an answer.
+//! A range of a relation's keys has up to two immutable columnar files (*chunks*). The *base* has all rows at one
+//! moment. The *patch* has the rows that were added since, and a bitmap of the base's rows that remain. Scans and the
+//! writer of the next patch must also omit the rows that were removed after that.
+//!
+//! To find a removed row without reading all columns, each chunk has a column with the hash of each row. A change
+//! removes only rows that exist. If a hash matches exactly as many rows as are removed, these are therefore the removed
+//! rows. Otherwise the rows with that hash are compared, so a collision cannot change an answer.
 
 use bytes::Bytes;
 use datafusion::arrow::array::{AsArray, BooleanArray, BooleanBufferBuilder};
@@ -18,7 +23,7 @@ use crate::row_codec::{BATCH_BYTES, BATCH_ROWS, RowCodec};
 /// The size of the filter that spares most rows the lookup of their hash.
 const FILTER_BITS: usize = 1 << 16;
 
-/// The ids are random, so that they identify a chunk also after a restart or a restore.
+/// The chunks of one range. The ids are random, so that they identify a chunk also after a restart or a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub(super) struct ChunkIds {
     pub base: u128,

@@ -1,4 +1,14 @@
-//! The ranges of the keys of a relation, and the work that their chunks need.
+//! Divides the keys of a table or view into ranges, and decides which range needs work in the column cache next.
+//!
+//! A range can have a *base* (a columnar file with all its rows at one moment), a *patch* (a file with later changes)
+//! and a *log* (the newest changes, in memory). Each change of the relation is added to the log of its range here.
+//! `next_task` then weighs the cost of writing a file against the cost of scans:
+//!
+//! - A range that queries read gets a new base if it has none, or if about a tenth of its rows has changed.
+//! - A log is moved into the patch when scans have spent enough time on it, or when the logs use too much memory.
+//! - A range that no query reads gives up its files when half of its rows have changed.
+//!
+//! `work.rs` executes these tasks.
 //!
 //! Invariants: the ranges are ascending, and the first one begins with the empty key. A range with chunks has a log.
 
@@ -17,7 +27,8 @@ static END: [u8; STORAGE_KEY_BYTES_MAX + 17] = [u8::MAX; STORAGE_KEY_BYTES_MAX +
 /// Logs are moved into patches if they exceed this together, or a quarter of the memory that they may use.
 const LOG_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The limits of a range, each as a fraction of the rows of its base and as a minimum.
+/// The numbers of changed rows at which a range gets a new base, and at which it gives up its chunks. Each is a
+/// fraction of the rows of its base, with a minimum.
 const REWRITTEN_AT: Limit = Limit { divisor: 10, min: 4 };
 const FORGOTTEN_AT: Limit = Limit { divisor: 2, min: 16 };
 /// Writing a patch takes about as long as scans need for this many entries of a log.

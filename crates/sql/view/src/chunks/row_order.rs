@@ -1,4 +1,5 @@
-//! Chooses the order of the rows in a base (decision 305).
+//! Chooses the order of the rows in a *base*, which is the columnar file (chunk) that the column cache has for one
+//! range of a relation's keys. Usually that is the order of the keys.
 //!
 //! If the keys are random, as uuids are, each range of keys has rows of all times, and a condition on the time can skip no
 //! chunk. Such a base is therefore sorted by its time. The rows of one day are then in a few pages of each chunk.

@@ -1,7 +1,13 @@
-//! Divides the rows of a relation at one LSN into parts, which threads can read independently.
+//! Scans all rows of a table or view at one LSN, for queries, for new views and for the load of a sink.
 //!
-//! All parts are chosen under one lock of the relation, and each keeps what it needs: its chunks and their log, or a snapshot
-//! of the store. Only a part whose chunks turn out to be unreadable needs the retained changes later.
+//! The keys of a relation are divided into ranges. If a range has columnar files (*chunks*) in the column cache, its
+//! rows come from those and from the *log* of its newer changes. Otherwise they come from the relation's key-value
+//! store. In both cases, the changes after the wanted LSN are undone. Each range becomes a *part*, and threads can read
+//! the parts independently.
+//!
+//! All parts are chosen under one lock of the relation, and each keeps what it needs: its chunks and their log, or a
+//! snapshot of the store. The relation can therefore advance during the scan. Only a part whose chunks turn out to be
+//! unreadable falls back to the store, and then needs the relation's recent changes again.
 
 use std::sync::Arc;
 
@@ -64,7 +70,8 @@ pub struct ScannedRows {
 /// The rows of one range of keys.
 struct RangeRows {
     view: Arc<SharedView>,
-    /// A relation gets a new codec whenever it opens its state.
+    /// The codec with which the scan has begun. A relation gets a new one whenever it opens its state, so this shows
+    /// whether the scan is still valid.
     codec: Arc<RowCodec>,
     at: Lsn,
     bounds: KeyBounds,
@@ -81,7 +88,7 @@ enum Order {
 }
 
 enum Source {
-    /// The first read takes the snapshot.
+    /// The rows come from the store. The first read takes this snapshot, and a later one opens another.
     Store(Box<Mutex<Option<Snapshot>>>),
     Chunks(Box<CachedRows>),
 }
@@ -272,7 +279,8 @@ impl SharedView {
     }
 }
 
-/// The caller must hold the lock of the relation.
+/// Lists the ranges with their chunks, and divides those without usable chunks at `keys`. The caller must hold the lock
+/// of the relation.
 fn plan_ranges(relation: &super::RelationChunks, set: Option<&ChunkSet>, keys: &[Bytes], order: Order) -> Vec<Planned> {
     let mut ranges = relation.ranges.lock();
     let chunks = set.map(ChunksById::of).unwrap_or_default();

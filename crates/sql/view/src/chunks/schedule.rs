@@ -1,4 +1,9 @@
-//! Decides whether a relation can use the column cache, and when to request the work of `work.rs`.
+//! Decides whether a table or view can use the column cache, and when to ask the cache's thread to write its columnar
+//! files (*chunks*).
+//!
+//! Writing chunks is expensive, so it is requested only in three cases: a query has scanned rows that would benefit,
+//! many rows were loaded into a table, or the changes that the chunks lack (their *logs*) use too much memory.
+//! `work.rs` does the writing.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

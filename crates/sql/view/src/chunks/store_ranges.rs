@@ -1,4 +1,8 @@
-//! Reads ranges of keys from the store of a relation, and divides a large range so that several threads can read it.
+//! Reads ranges of keys from the key-value store of a table or view. A scan uses this for the ranges that have no files
+//! in the column cache, and the cache uses it to write those files.
+//!
+//! The store has only the rows of the last checkpoint, so the rows that have changed since are merged in from memory.
+//! This file also divides a large range, so that several threads can read it.
 
 use std::cmp::Ordering;
 

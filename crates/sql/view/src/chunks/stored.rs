@@ -1,7 +1,9 @@
-//! The ranges of a relation in its checkpoint (`docs/formats/views.md`).
+//! Stores in the checkpoint of a table or view which files of the column cache (*chunks*) have which range of its keys,
+//! together with the changes that those files lack (their *logs*). The cache can therefore be used again after a
+//! restart. `docs/formats/views.md` describes the format.
 //!
-//! They are written in the same batch as the rows, so they describe these rows after any crash, restore or copy. A chunk
-//! that they do not name is deleted, and a range whose chunk is missing is read from the store.
+//! The ranges are written in the same batch as the rows, so they describe these rows after any crash, restore or copy.
+//! A chunk that they do not name is deleted, and a range whose chunk is missing is read from the store.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,6 +1,10 @@
-//! Writes the chunks of a relation, in the thread of the cache.
+//! Writes the columnar files (*chunks*) of a table or view. It runs in the thread of the column cache, one task at a
+//! time, and `ranges.rs` chooses the tasks.
 //!
-//! A chunk is written without a lock. The changes meanwhile are in the log of its range, and stay there.
+//! A task concerns one range of keys. It writes either a *base*, with all rows of the range from the store, or a
+//! *patch*, with the changes since the base. The relation continues meanwhile, because a chunk is written without its
+//! lock. The changes during that time go to the *log* of the range, in memory, and stay there when the new chunk is
+//! installed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,8 @@
-//! The changes that keep the state of every view: added columns, options and indexes.
+//! The statements of a `Draft` that alter an existing table or view: columns, options, indexes and `TRUNCATE`.
+//!
+//! A draft collects changes to definitions before they are proposed to the log. Most changes here keep the state of
+//! every materialized view, because a view reads its tables as they were defined when it was created. The exceptions,
+//! such as `truncate` and `allow_removals`, mark the table as *redefined*, which gives its views new states.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

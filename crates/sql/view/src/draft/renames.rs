@@ -1,8 +1,9 @@
-//! New names for definitions (decision 165).
+//! Renames definitions in a `Draft`, which collects the changes of a transaction before they are proposed to the log.
 //!
-//! The dependents of a renamed definition follow its id, and are not stored again. There is one exception: if another relation
-//! takes the former name of a relation in the same draft, it also takes those dependents. Tools such as dbt replace a relation
-//! in this way.
+//! The dependents (*users*) of a renamed definition follow its id, and are not stored again. There is one exception: if
+//! another relation takes the former name in the same draft, those dependents are *passed* to it. Tools such as dbt
+//! replace a relation in this way: they rename `orders` to `orders_old`, and then `orders_new` to `orders`. The views
+//! of `orders` then read the new relation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,15 @@
-//! Builds new states beside the running ones.
+//! Lets a statement build the new state of a materialized view while the old state still serves reads.
 //!
-//! A replacement is a materialized view with a temporary name, so every member that keeps the view builds it.
-//! The entry that applies the
-//! draft drops that name and gives its state to the view.
+//! A `Draft` has the changes of a transaction that are not in the log yet. If they give a view another plan, the
+//! session does this:
+//!
+//! 1. It gets a `Replacement` from the draft, and proposes its creation. That is an ordinary materialized view with a
+//!    temporary name, such as `totals (replacement)`, so every member that keeps the view builds it.
+//! 2. It waits until the replacement has caught up.
+//! 3. `switch_to` writes the name of the new state into the *binding* of the view, which is the stored record of its
+//!    state and inputs. One entry then drops the temporary name and makes all changes of the draft.
+//!
+//! `expected` lists the definitions that must not have changed meanwhile, so that apply can refuse a conflicting draft.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +37,7 @@ pub struct Replacement {
     /// The name in the log of the view whose state is discarded. `None` for a new view.
     pub discards: Option<String>,
     pub create: CreateDefinition,
-    /// That of the view.
+    /// The owner of the view, which also owns the replacement.
     owner: Option<String>,
 }
 
@@ -107,7 +114,7 @@ impl Draft {
         self.store(&view, new.text(view.text_without_binding()), view.uses.clone())
     }
 
-    /// `purpose` becomes a part of the temporary names.
+    /// Like [`Self::replacements`]. `purpose` becomes a part of the temporary names.
     pub(crate) fn replacements_for(&self, purpose: &str) -> Vec<Replacement> {
         let mut names_in_log = self.names_in_log();
         let mut replacements = Vec::new();
@@ -163,7 +170,8 @@ impl Draft {
         binding
     }
 
-    /// Fails if such a replacement would lack the rows whose records are gone.
+    /// Fails if a replacement has to read the topic of a table that the draft changes, and retention has removed
+    /// records of that topic. It would lack their rows.
     pub(super) fn refuse_incomplete_replacements(&self) -> Result<(), SqlError> {
         let shard = self.views.shard();
         let mut views = Vec::new();

@@ -1,4 +1,5 @@
-//! Keeps row policies from reading a materialized view that is computed on a schedule (decision 298).
+//! Keeps row policies from reading a materialized view that is refreshed on a schedule. `Draft::finish` runs this check
+//! before changes to definitions are proposed.
 //!
 //! Suppose that a policy allows the rows of the teams in such a view. A user who was removed from a team would keep its rows
 //! until the next refresh, and permanently if the refreshes fail.

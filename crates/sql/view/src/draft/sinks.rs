@@ -1,4 +1,9 @@
-//! Keeps the definitions of sinks valid when what they read is replaced or renamed.
+//! Checks and adapts the sinks whose input a `Draft` replaces or renames. A draft has the changes of a transaction to
+//! definitions, before they are proposed to the log.
+//!
+//! A sink has already written to another system, so some changes that are harmless for a view are not for a sink. The
+//! draft is refused if a sink would lose its key, or would begin to send a table that it excludes. If a sink appends
+//! rows, all views between it and the changed relation get new states, because its target cannot remove a row.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Keeps two tables with different event times from sharing one watermark.
+//! Refuses a transaction that would create two tables with different event times, but one watermark.
+//!
+//! Suppose that two new tables read the same topic and have the same `WATERMARK` clause, but take their times from
+//! different fields. The log could not tell their watermarks apart, so the times of one table would make records of the
+//! other late. `Draft::finish` runs this check before the definitions are proposed.
 
 use std::collections::BTreeMap;
 

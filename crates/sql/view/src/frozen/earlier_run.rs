@@ -1,4 +1,5 @@
-//! Keeps the result of a view readable while a migration makes the view build its state again.
+//! Keeps the result of a view readable while a migration makes the view build its state again. A *run* is the job that
+//! maintains a view with one plan, and a *frozen state* is a read-only copy of its rows at one LSN.
 //!
 //! Suppose that a captured column changes from `int` to `bigint`. A view with its sum gets a new plan, in which the sum is a
 //! `numeric`, and can be built only after the source has compared the table. The new run therefore takes a frozen state from

@@ -1,4 +1,5 @@
-//! Lets queries look up the rows of a captured table while a migration makes it open again (decision 257).
+//! Lets queries look up the rows of a captured table while a migration makes it open again. A *run* is the job that
+//! maintains the table with one definition, and a *frozen state* is a read-only copy of its rows at one LSN.
 //!
 //! After `ALTER TABLE orders ADD coupon text`, the table stores its state, closes, and opens with its new definition. That
 //! writes no row, but it waits for the disk several times. The bytes of the rows stay the same, so the new run gets a frozen

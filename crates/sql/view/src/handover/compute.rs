@@ -1,4 +1,15 @@
-//! Computes one handover on a thread of its own, so that neither the two relations nor their queries wait for it.
+//! Computes one *handover*: the changes that take a sink from its position in a replaced view to the rows of the new
+//! view. With them, the sink need not send all rows again.
+//!
+//! 1. Take a snapshot of the old view at the last LSN before the switch.
+//! 2. Copy the changes of the old view that the sink has not sent. If the sink has not passed an earlier handover
+//!    either, copy its changes first.
+//! 3. Compare the snapshot with the new view, and store the difference as one more step. Only the columns that both
+//!    views have are compared.
+//! 4. Store the summary, which marks the handover as complete.
+//!
+//! This runs on its own thread, so that neither the two relations nor their queries wait for it. If it fails, the sink
+//! loads its target.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

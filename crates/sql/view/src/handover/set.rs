@@ -1,4 +1,9 @@
-//! The handovers of this member: when one begins, and when it is removed.
+//! Starts, finds and removes the *handovers* of this member.
+//!
+//! When a sink begins to read another table or view, usually because its view was replaced, a handover stores the
+//! difference between the two. The sink then sends only that difference, instead of all rows. `views/follow.rs` starts
+//! one after such a change of the definitions. It is removed when the sink has passed it or was dropped, or when an
+//! erasure concerns its rows.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};

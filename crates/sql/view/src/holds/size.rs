@@ -1,4 +1,7 @@
-//! How many bytes of changes a view or a sink holds, for its status.
+//! Measures how many bytes of changes a table or view keeps on disk for one of its readers.
+//!
+//! A view or a sink that is behind *holds* the changes that it has not stored yet. If they exceed a limit, the reader
+//! loses them and must load its input again. Monitoring shows these numbers, so that users can act before that.
 
 use std::sync::Arc;
 

@@ -1,4 +1,11 @@
-//! The large steps that a table holds for its subscriptions, and the run of the table with which they continue.
+//! What a table does for its subscriptions, so that they survive a large transaction or a migration.
+//!
+//! A very large step does not fit in the *window* of recent changes from which subscriptions read. While a table has
+//! subscribers, it therefore keeps such a step on disk for a minute. The time is fixed, so that a slow client cannot
+//! fill the disk.
+//!
+//! A migration closes the table, and starts a new *run* of it with the new columns. This file also tells the
+//! subscriptions which run to continue with. `subscription/continuation.rs` is their side of both cases.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,7 @@
-//! Fills new indexes and removes dropped ones between the steps of a relation.
+//! Fills the new indexes of a table or view, and removes the entries of dropped ones.
+//!
+//! Both can take long, so the runner does one batch between two steps, and the relation stays current. A new index gets
+//! all later changes at once, and the existing rows from a snapshot. It is used only when it is complete.
 
 use std::sync::Arc;
 

@@ -1,7 +1,10 @@
-//! An entry of an index stands for the rows that have one storage key and the same indexed values (decision 178).
+//! Encodes the entries of a secondary index of a table or view.
 //!
-//! Its value has copies of these rows. If the storage key has only one row, and that row is long or the relation is very
-//! large, it has the storage key instead.
+//! A relation stores each row under a *storage key*, which several rows can share. One entry stands for the rows that
+//! have the same storage key and the same indexed values.
+//!
+//! Its value has copies of these rows, which saves a second lookup. If the storage key has only one row, and that row
+//! is long or the relation is very large, the value has the storage key instead.
 
 use std::borrow::Cow;
 
@@ -14,19 +17,20 @@ use crate::row_codec::{RowCodec, storage_key_of};
 
 /// A longer row is not copied.
 const COPIED_BYTES_MAX: usize = 256;
-/// Neither are the rows of a relation that would need more memory than this. Its copies would take gigabytes of disk, and
-/// each merge would write them again.
+/// No row is copied if the whole relation would need more memory than this. Its copies would take gigabytes of disk,
+/// and each merge of its files would write them again.
 const COPIED_RELATION_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// The first byte of a value.
 const STORAGE_KEY: u8 = 0;
 const COPIES: u8 = 1;
 
-/// It does not depend on the other columns of the rows, so it stays the same when one of them is dropped.
+/// The key of an entry: the number of the index, the indexed values, and a hash of the storage key. It does not depend
+/// on the other columns of the rows, so it stays the same when one of them is dropped.
 pub(super) fn key(prefix: &[u8], values: &[u8], storage_key: &[u8]) -> Vec<u8> {
     [prefix, &storage_key_of(values), &hash_of(storage_key)].concat()
 }
 
-/// For a storage key whose `rows` are only one, in a relation of `relation_bytes`.
+/// The value of the entry for a storage key that has only one row. `relation_bytes` is the size of the whole relation.
 pub(super) fn of_only_row(rows: &Rows, storage_key: &[u8], relation_bytes: u64) -> Bytes {
     let is_copied = rows[0].0.len() <= COPIED_BYTES_MAX && relation_bytes <= COPIED_RELATION_BYTES_MAX;
     if is_copied { of_copies(rows) } else { [&[STORAGE_KEY], storage_key].concat().into() }

@@ -1,10 +1,13 @@
-//! The values by which an index orders rows (decision 181).
+//! Plans the columns and expressions of an index (its *parts*), and computes their values for rows as bytes that sort
+//! like the values. The same keys serve to fill an index, to match it with the conditions of a query, and to check a
+//! unique index.
 //!
 //! A part of a key has the form in which the planner compares it, such as `sort_key(amount)` for a `numeric`. So equal
 //! values have equal bytes, and a condition of a query contains exactly that expression.
 //!
-//! Text with a collation is compared in two forms: by its bytes for `=` and `LIKE`, and by its key for `<` and `ORDER BY`. A
-//! part has the second form only if it is written with `COLLATE`. [`IndexKey::with_collated`] derives such keys (decision 296).
+//! Text with a collation is compared in two forms: by its bytes for `=` and `LIKE`, and by its collation key for `<`
+//! and `ORDER BY`. A part has the second form only if it is written with `COLLATE`. [`IndexKey::with_collated`] derives
+//! further keys with that form, so that one declared index serves both kinds of conditions.
 //!
 //! Invariant: a value depends only on its row. It is the same in every session and on every member.
 //! Nothing that is stored has the name of a column, so an index keeps its entries when a column is renamed.
@@ -48,7 +51,7 @@ const CACHED_MAX: usize = 4096;
 /// By the columns of the relation, and the part as it was written.
 type PlannedParts = HashMap<(SchemaRef, IndexPart), Arc<KeyPart>>;
 
-/// Planning takes much longer than a write of a few rows.
+/// Caches the plans of parts, because planning takes much longer than a write of a few rows.
 static PLANNED: LazyLock<Mutex<PlannedParts>> = LazyLock::new(Mutex::default);
 
 /// The key of a relation, or of one of its indexes.

@@ -1,4 +1,7 @@
-//! Reads a range of the key or of an index, or its first rows in order (decision 178).
+//! Reads the rows of a table or view whose key or indexed values are in a range, or the first rows in that order. It
+//! serves queries such as `WHERE shop = 7 AND at >= '2026-01-01' ORDER BY at LIMIT 10` without a scan. The stored
+//! entries are merged with those that have changed since the last checkpoint, and the changes after the LSN of the
+//! query are undone.
 //!
 //! Arrow's row format sorts like the values, begins a NULL with the byte 0, and puts the columns one after another. A range
 //! of values is therefore a range of bytes. The read returns at least the requested rows, and the query filters and sorts them.

@@ -1,8 +1,9 @@
-//! Applies erasures to a table while it runs, and cleans its files afterwards (decision 259).
+//! Applies erasures to a running table, and removes the erased data from its files afterwards.
 //!
-//! The rows are removed between two steps, and queries wait only for that. The data is then invisible, but it is still in
-//! the stored history, in the list of deleted keys, and in the files of the store. The table removes it from there in the
-//! stages of [`Stage`], a part at a time, for all erasures that it has applied.
+//! Queries must not return an erased row, but should not wait until large files are written again. So the rows are
+//! removed between two steps, and queries wait only for that. The data is then invisible, but it is still in the stored
+//! history, in the list of deleted keys, and in the files of the store. The table removes it from there in the stages
+//! of [`Stage`], a part at a time, for all erasures that it has applied.
 //!
 //! Invariant: `TableIdentity::cleaned` advances only after the last stage. After a restart, the stages begin again.
 

@@ -1,5 +1,5 @@
-//! Retracts the events that a deletion, `$tb`, `$maxCount` or `$maxAge` has hidden, so that a view of `events()` stays equal
-//! to its query (decision 276).
+//! Retracts the events that the deletion of a stream, `$tb` (truncate before), `$maxCount` or `$maxAge` has hidden. A
+//! query of `events()` no longer returns them, and a view must stay equal to its query.
 //!
 //! Suppose that a view contains the versions 0 to 9 of `order-1`, and that the metadata of the stream gets `$tb = 4`.
 //!

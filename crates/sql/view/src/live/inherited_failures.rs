@@ -1,5 +1,9 @@
-//! Finds the rows of a view that are affected by the failing rows of the views that it reads, or by the unfit
-//! values in the columns that it reads from tables.
+//! Passes the errors of a view's inputs on to the rows of the view that depend on them.
+//!
+//! An input view can have *failing rows*, for which an expression fails. An input table can have *unfit* values, which
+//! do not fit their column. In both cases, the input describes which of its rows are wrong, such as "those with
+//! `shop = 7`". After each step, this file translates these descriptions through the operators of the view. If the view
+//! groups by `shop`, only reads of that group fail. If it adds up all shops, every read fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,12 @@
-//! What an open relation reads, and how far it has read.
+//! The input side of an open table or view: which topics it reads, how far it has read them, and how their records
+//! become rows for the operators.
+//!
+//! The *position* has a *cut* for each partition, which says where the partition ended and which transactions were
+//! still open. The input of a step is the difference between the position and a later cut (`new_records`). The records
+//! of a transaction therefore arrive at the LSN of its commit, and the input depends only on the log.
+//!
+//! `pass.rs` asks here at which cuts the next steps can end, and `advance.rs` decodes the records and moves the
+//! position. The rows of other tables and views come from `upstream.rs`.
 //!
 //! Invariant: the LSN and the offsets of the position only advance.
 
@@ -45,7 +53,7 @@ pub(super) struct LiveInput<'a> {
     has_found_topics: bool,
     /// The event topics that can still lack their stream index.
     unindexed: Vec<TopicId>,
-    /// `None` unless it retracts hidden events.
+    /// Which events of each stream the operators contain. `None` unless the view retracts hidden events.
     pub contained: Option<ContainedEvents>,
     initially_hidden: Option<HiddenEvents>,
     upstreams: Upstreams,
@@ -54,7 +62,8 @@ pub(super) struct LiveInput<'a> {
     position: Position,
     /// The position of the last checkpoint.
     stored_position: Position,
-    /// No stored position is later than this.
+    /// The applied LSN when the relation was opened, or its position if that was later. No earlier run has read beyond
+    /// it.
     opened_at: Lsn,
     /// The shard's count of trims when `stored_position` was last compared with the starts of the partitions.
     trim_count: u64,
@@ -69,7 +78,8 @@ struct InputRelation {
     decoder: Decoder,
     /// What `decoder` decodes, if that is not `relation`.
     migrated: Option<Arc<MigratedInput>>,
-    /// The successors with which the state is known to agree: see `migrated.rs`.
+    /// The ids of the columns that have replaced others, as far as the state is known to agree with them. See
+    /// `migrated.rs`.
     checked_successors: Vec<u8>,
 }
 
@@ -379,7 +389,8 @@ impl<'a> LiveInput<'a> {
         }
     }
 
-    /// The partitions whose deleted keys can be forgotten at the next checkpoint (decision 81).
+    /// The partitions whose deleted keys can be forgotten at the next checkpoint. A deletion is remembered for as long
+    /// as an older record of its key can still arrive.
     pub fn keyed_partitions(&self, phase: Phase) -> Vec<KeyedPartition> {
         // A write can read a table's store before this checkpoint is in it, so the store must have the deletion already.
         let position = if self.context.shared.is_table { &self.stored_position } else { &self.position };
@@ -425,7 +436,8 @@ impl<'a> LiveInput<'a> {
         })
     }
 
-    /// Whether a compaction can have let the tombstones after the last checkpoint expire (decision 132).
+    /// Whether an input topic was compacted since the last checkpoint. Its tombstones can then expire, and the relation
+    /// could no longer continue from that checkpoint after a crash.
     pub fn is_compacted_since_checkpoint(&self) -> bool {
         let stored = &self.stored_position;
         let advanced = self.position.partitions.iter().filter(|(id, current)| stored.partition(**id) != **current);
@@ -469,8 +481,8 @@ impl<'a> LiveInput<'a> {
             || self.position.lsn < self.opened_at.max(shared.latest_hold()) && shared.held_after().is_some()
     }
 
-    /// After a restart, the log knows only its recent steps. If the view is before that LSN and must
-    /// repeat its steps, it skips only up to there.
+    /// The first LSN from which the relation can repeat its steps one by one, if it has to skip up to there. After a
+    /// restart, the log knows only the cuts of its recent entries, and the position can be older.
     pub fn first_repeatable_lsn(&self, phase: Phase) -> Option<Lsn> {
         let is_known = |lsn| self.context.shard.cut_at(Lsn(lsn)).is_some();
         let mut unknown = self.position.lsn.0;

@@ -1,4 +1,11 @@
-//! What an open relation publishes: its rows, their indexes, their changes and its failing rows.
+//! The output side of an open table or view. It applies the changes that the operators have computed to everything that
+//! readers see: the rows, their indexes, the *window* of recent changes, and the list of failing rows.
+//!
+//! These are in `Published`, behind the lock `SharedView::kept`. A small step changes all of them under one write lock
+//! (`publish_step`). A large step is applied in *parts* (`publish_part`). The rows are then marked as unreadable until
+//! the step ends, and queries read a frozen copy of the earlier rows (`freeze`).
+//!
+//! `advance.rs` calls these methods during a step, and `store.rs` calls those for checkpoints and for freeing memory.
 //!
 //! Invariant: readers see either all changes of a step or none.
 

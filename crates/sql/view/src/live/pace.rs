@@ -1,4 +1,5 @@
-//! How many waiting steps a view takes one by one, before it combines them (decision 258).
+//! Decides how many waiting steps a view takes one by one, before it combines them into one. Single steps keep the view
+//! readable at every LSN, but a view that is behind needs longer to catch up with them.
 //!
 //! A view with a median reads all its rows in each step, whether that step has one write or a thousand. If a step takes
 //! 100 ms and 300 writes wait, single steps need 30 s, and a combined step needs 100 ms. So the view estimates how long the

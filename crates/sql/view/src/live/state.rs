@@ -1,4 +1,11 @@
-//! The operators of an open relation, its store, and whether the store is up to date.
+//! The state of an open table or view: its operators (the *dataflow*), the key-value store that has all its data, and
+//! whether that store is up to date.
+//!
+//! `advance.rs` runs the operators through this type, and `store.rs` takes checkpoints and frees memory through it.
+//! `Unstored` says how urgent the next checkpoint is. Changes that the log can produce again may wait for the usual
+//! interval. Changes whose input is gone must be stored at once.
+//!
+//! A table has no operators with state. It keeps the last record of each key (`LastRecords`) instead.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,7 +23,8 @@ use crate::run_context::RunContext;
 use crate::run_error::{RunError, relation_failed, state_failed, step_failed};
 use crate::state_dir::mark_checkpointed;
 
-/// A checkpoint of the log has about twice as many exact steps (decision 78).
+/// A relation with readers takes a checkpoint within this many entries of a change. After a restart, the log knows the
+/// cuts of about twice as many entries, so the relation can repeat its steps exactly.
 const UNSTORED_LSNS_MAX: u64 = 8192;
 
 pub(super) struct LiveState<'a> {

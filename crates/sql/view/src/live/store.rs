@@ -1,4 +1,12 @@
-//! Opens the three parts of a relation from its checkpoint, writes them in one batch, and limits their memory.
+//! Opens a table or view from its checkpoint, takes new checkpoints, and keeps its memory within its share of the
+//! budget.
+//!
+//! A checkpoint writes the position in the log, the state of the operators and the published rows in one atomic batch.
+//! So they always belong together, and a restart neither loses nor repeats input. A checkpoint is due after an
+//! interval, or earlier if much is unstored (*dirty*), or if the input since the last one may soon be unavailable.
+//!
+//! Only what is stored can be evicted from memory. A relation that exceeds its share therefore takes a checkpoint, and
+//! then evicts its largest parts first.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -190,7 +198,7 @@ impl<'a> Live<'a> {
         self.checkpoint_if_due()
     }
 
-    /// The same after a compaction.
+    /// Stores the state at once if an input topic was compacted since the last checkpoint.
     pub(super) fn checkpoint_if_input_compacted(&mut self) -> Result<(), RunError> {
         if self.input.is_compacted_since_checkpoint() {
             self.state.note(Unstored::OnlyCopy);

@@ -1,4 +1,8 @@
-//! The columns of an input as a bound view is planned with them.
+//! Computes the column types with which an existing view is planned, after a migration has changed its input.
+//!
+//! The *binding* of a view has the statements and types that its inputs had when the view was created. These functions
+//! detect the columns whose present type differs from that *bound* type, and give a column either of the two.
+//! `planner.rs` decides which one the view uses.
 
 use datafusion::arrow::datatypes::{DataType, Field, Metadata};
 use daybook_sql_catalog::BoundType;

@@ -1,4 +1,8 @@
-//! Lists what is where, and how far behind it is, for `daybook.placements` and `daybook cluster status`.
+//! Lists each copy of a table, view, index or sink in the cluster, with its member, its state and its lag. This is the
+//! content of `daybook.placements` and of a part of `daybook cluster status`.
+//!
+//! It combines the placement, which says where a definition should be, with the reports in which the members say what
+//! they have. A copy that is wanted but not complete yet is `arriving`, and one that is no longer wanted is `leaving`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,9 @@
-//! What the set of views decides about one view while it runs: its name, its links, its place and its erasures.
+//! The part of a running table or view that the set of all views (`Views`) writes, and that its runner and its readers
+//! read.
+//!
+//! It has what can change without a restart of the relation: its name, its *links* to its inputs and sinks, its
+//! *presence* (whether this member keeps it, receives it or gives it up), and what is known about erasures. It also
+//! passes data from an earlier *run*, which is the job that has maintained the same state with another plan.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};

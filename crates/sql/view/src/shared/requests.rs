@@ -1,4 +1,9 @@
-//! What other components ask of the runner of a view. The runner looks at it in each turn.
+//! What other threads ask of the *runner*, which is the job that maintains one table or view: to stop, to take a
+//! checkpoint, to build its rows again, or to end a step at a certain LSN. The runner looks at these requests in each
+//! turn.
+//!
+//! The last one matters when a relation is behind. It then combines many writes into one step, and cannot be read at
+//! the LSNs in between. A reader that needs one of those LSNs announces it here.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

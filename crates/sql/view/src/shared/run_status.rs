@@ -1,4 +1,8 @@
-//! What the runner of a view reports about its work.
+//! What the *runner*, which is the job that maintains one table or view, reports about its work: its state, its
+//! progress in each partition, its rejected records and its errors.
+//!
+//! System tables, retention and the reports to other members read it. It has its own locks, so that they need not wait
+//! for a step, and it remains available while the relation is closed or stalled.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,8 @@
-//! The marks at which one running view must end a step.
+//! Collects the *marks* at which one running view must end a step.
+//!
+//! A mark is an LSN at which an appending sink ends a batch. The sink's own view must stop there to know which rows
+//! belong to the batch, and it can do so only if the views that it reads stop there too. Each view therefore follows
+//! the marks of all appending sinks that depend on it. `live/pass.rs` refreshes them before it chooses its steps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

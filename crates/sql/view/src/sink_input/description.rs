@@ -1,4 +1,9 @@
-//! What a sink must know about its input besides the rows: the facts about its columns, and the rows that are missing.
+//! Describes the table or view that a sink reads, beyond the types of its rows.
+//!
+//! A target that creates or alters its own table needs to know the id of each column (to recognize a rename), whether
+//! it is required, its type in the captured database, and the value that older rows have in a new column. This file
+//! takes these facts from the definitions. It also counts the rows that a sink cannot get, because their key is
+//! unreadable.
 
 use std::sync::Arc;
 

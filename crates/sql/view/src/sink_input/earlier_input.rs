@@ -1,4 +1,8 @@
-//! Lets a sink continue from the relation that it has read before this one. See `handover.rs`.
+//! Lets a sink continue without a new load after its input was replaced.
+//!
+//! The position of the sink is then an LSN in the old relation, whose changes the new one does not have. A *handover*
+//! (`handover.rs`) has the remaining changes of the old relation, and the difference between the two. These methods
+//! make `KeyedView` return the handover's changes first, and then those of the new relation.
 
 use std::sync::Arc;
 

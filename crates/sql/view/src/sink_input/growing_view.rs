@@ -1,4 +1,10 @@
-//! Reads the batches of a result that only grows from the outbox of the sink's own view (decision 205).
+//! Gives an appending sink its batches, if its query has state and only ever adds rows, such as counts of closed time
+//! windows.
+//!
+//! Such a sink has its own view, which keeps the undelivered rows in an *outbox* (`sink_outbox.rs`). The sink sets
+//! *marks* in the log, and a batch has the rows that were added between two marks. Through `GrowingView`, the sink asks
+//! whether a new batch is needed, gets a digest that identifies its rows, and reads them. The digest is checked for
+//! each read, so a repeated batch cannot silently have other rows.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,9 @@
-//! The shapes of the JSON columns of a sink, through all views that it reads.
+//! Finds out which structure (*shape*) the values in the JSON columns of a sink have.
+//!
+//! The type `json` says nothing about the fields of a value. But if a query builds it, as with
+//! `jsonb_build_object('id', id)`, the fields and their types follow from the plan. A target can use them for its
+//! schema. The value can be built in another materialized view, so this follows the queries of all views that the sink
+//! reads.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

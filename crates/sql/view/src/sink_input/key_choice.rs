@@ -1,4 +1,10 @@
-//! Chooses the key of a sink from its options and its query, and the indexes that this key needs.
+//! Chooses the columns by which a sink identifies a row in its target.
+//!
+//! The option `key` decides if it is given. Otherwise a sink of upserts takes the key of its query, such as the columns
+//! of `GROUP BY`, or else the whole row. A sink that appends needs no key, but its query must never retract a row.
+//!
+//! A sink looks up the current row of each changed key. If the relation is not stored by that key, it needs an index,
+//! and `indexes_for_sinks` lists those.
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_connector_statements::sink::SinkDefinition;

@@ -1,4 +1,8 @@
-//! The keys of a sink's rows as bytes.
+//! Encodes the key of each row of a sink as bytes, and decodes such keys again.
+//!
+//! A sink collects the keys that have changed, looks up their rows, and parks the keys that its target refuses. Bytes
+//! can be hashed, compared and stored for that, whatever types the columns have. For a deletion, `to_rows` turns a key
+//! back into a row that has NULL in all other columns.
 
 use std::sync::Arc;
 

@@ -1,4 +1,11 @@
-//! A query without state over one topic. It has no stored result: the same records always give the same rows.
+//! Runs the query of an appending sink directly over the records of one topic.
+//!
+//! This is possible if the query has no state, as with a filter and computed columns. The same records then always give
+//! the same rows, so the sink needs no view, and its position is simply an offset in each partition. Each row is
+//! returned with the offset of its record. A record over which the query fails is returned with the error, so that the
+//! sink can park it.
+//!
+//! Where the column cache has a file (*chunk*) with the decoded rows, they are taken from there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

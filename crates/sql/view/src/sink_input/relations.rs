@@ -1,4 +1,8 @@
-//! Which stored relations a sink reads. The answers depend only on the definitions.
+//! Finds the tables and materialized views whose stored rows a sink reads, and the sinks of such a relation.
+//!
+//! A sink can read the relation that it names, all tables of a schema or source, or its own view, which is created with
+//! the sink if its query needs state. If the sink appends, its own view keeps only the undelivered rows, and is called
+//! its *outbox*. The answers depend only on the definitions.
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
-//! Finds the rows that a sink must park, because a value of a table does not fit its column (decision 255).
+//! Finds the rows that a sink must *park* (set aside and report) instead of sending them, because they would be wrong.
 //!
-//! In a table, these are the rows with placeholders. A view computes with the placeholders, so the rows that they affect can be
-//! wrong, and also missing. Its sink can therefore continue only if it knows their keys. The same holds for the rows that the
-//! failing rows of another view affect.
+//! If a value does not fit its column, a table keeps the row with a *placeholder* such as NULL. Such a row is *unfit*,
+//! and must not reach a target. A view computes with the placeholders, so the result rows that they affect can be
+//! wrong, and also missing. The sink of a view can therefore continue only if it knows the keys of those rows. The same
+//! holds for the rows that the failing rows of another view affect.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,9 @@
-//! Reads the outbox of a running view, and decides whether its sink can continue from it.
+//! Reads the *outbox* of a running view, and decides whether its sink can continue from that outbox.
+//!
+//! An appending sink has its own view, whose outbox has the rows that are not delivered yet. The sink ends each batch
+//! at an LSN that is called a *mark*. When the view is replaced or moves to another member, the new state must know
+//! which of its rows were added after the last delivered mark. Otherwise the sink would repeat or omit rows, so the
+//! switch waits until that is so.
 
 use std::collections::BTreeMap;
 

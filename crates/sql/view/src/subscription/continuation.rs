@@ -1,4 +1,6 @@
-//! Lets a subscription to a table continue after a step that is too large for the window, and after a migration.
+//! Lets a subscription to a table continue after a very large transaction, and after a migration. Normally it reads
+//! from the *window* of the table's recent changes. A large step does not fit there, and a migration closes the table
+//! and starts a new *run* of it.
 //!
 //! While a table has such subscriptions, it holds each large step for a fixed time, so a slow client cannot keep it on disk.
 //! An altered table runs again with the same history, and the subscription moves to that run with its own columns. It finds

@@ -1,4 +1,6 @@
-//! Passes each change of a relation to the subscriptions whose keys it has, and wakes only those.
+//! Passes each change of a table or view to the subscriptions that have selected its keys, and wakes only those.
+//! Otherwise each write would wake thousands of subscribers, which would all search the relation's *window* of recent
+//! changes for their few rows.
 //!
 //! One task reads the changes for all of them. Each subscription has a small inbox. The inbox only saves work: whatever it
 //! does not cover, the subscription reads from the window. So if an inbox is full, or the relation has a problem, the router

@@ -1,4 +1,8 @@
-//! The rows of a relation that have given values in some columns.
+//! The set of keys whose rows a subscription follows, such as `user_id = 7` or `(shop, day) = (3, '2026-01-01')`.
+//!
+//! The keys come from the equalities in the subscriber's query. A join can add and remove keys while the subscription
+//! runs, so each key has a count of the rows that need it. A selection only saves work: the query still evaluates all
+//! its conditions and policies on the selected rows.
 
 pub(super) mod rows;
 

@@ -1,4 +1,8 @@
-//! Moves a subscription from a replaced view to its successor. The difference between them is one change.
+//! Moves a subscription from a view that was replaced to the new view with that name.
+//!
+//! The new view has its own list of changes, which does not continue the old one. So the subscription first reads the
+//! old view up to the LSN before the switch. It then compares its rows in the two views, and delivers the difference as
+//! one change. If the columns differ, the subscription ends with an error.
 
 use std::sync::Arc;
 

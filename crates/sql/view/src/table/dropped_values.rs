@@ -1,7 +1,10 @@
-//! Removes the values of dropped columns from the store of a table, a part at a time (decision 247).
+//! Removes the values of dropped columns from the store of a table, a part at a time.
 //!
-//! The pass runs between the steps of the table, and changes only what is committed. Every read removes these values too,
-//! so each part is valid for any checkpoint. Rows that are written meanwhile do not have them.
+//! `DROP COLUMN` does not write the rows again, so that it is fast. Their bytes still have the values, which every read
+//! omits. This pass then rewrites the rows, the entries of the indexes and the stored changes in the background.
+//!
+//! It runs between the steps of the table, and changes only what is committed. Each part is valid for any checkpoint,
+//! because reads return the same rows before and after it. Rows that are written meanwhile do not have the values.
 
 use bytes::Bytes;
 use daybook_kv::{Tables, TablesBatch};

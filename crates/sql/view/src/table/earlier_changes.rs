@@ -1,7 +1,10 @@
-//! Keeps the changes of a table, for its readers and as its history, when its columns change and those that remain have the
-//! same values.
+//! Carries the recent changes of a table over to its new store, when a migration makes `rewrite.rs` write the table
+//! again.
 //!
-//! A new column can make a record invalid, so only a comparison of all rows shows that.
+//! Without these changes, the table would lose its history, and its views and sinks would have to load it again. They
+//! can be kept if the old and the new rows agree in all columns that both have. The definitions alone do not show that,
+//! because a new column can make a record invalid. So `CommonColumns` adds up the hashes of the new rows in these
+//! columns, and subtracts those of the old rows. If the sum is zero, it converts each change to the new columns.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Finds the rows of a table that erasures by key remove, and removes their records (decision 259).
+//! Finds the rows of a stored table that an erasure by key removes, and removes the records that the table keeps for
+//! them. `live/erasure.rs` calls this between two steps.
 //!
 //! An erasure has only the hashes of its keys, and the table cannot look those up. Queries wait until the rows are found,
 //! so the table first tries to learn the keys themselves:

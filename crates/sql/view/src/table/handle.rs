@@ -1,4 +1,8 @@
-//! The handle through which statements read a stored table.
+//! `TableHandle`, through which SQL statements read a table with a key.
+//!
+//! Its rows are read like those of a view, through the `ViewHandle` in `rows`. This type adds what only tables have:
+//! waiting without a time limit while the table is built, lookups of many primary keys, and the last record of a key,
+//! which a write needs in order to find conflicts.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Gives a stored table other columns without writing its rows (decision 247).
+//! Gives a stored table other columns without writing its rows, so that the cost of a migration does not depend on the
+//! size of the table.
 //!
 //! After `ALTER TABLE orders ADD coupon text`, the table closes, and opens again with its new definition. Its rows, their
 //! changes and the entries of its indexes have the same bytes as before, so only what describes them is replaced. If any

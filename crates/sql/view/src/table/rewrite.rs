@@ -1,7 +1,11 @@
-//! Writes a table again from its own records, after an erasure or a migration that changes rows (decision 247).
+//! Writes all rows of a stored table again, after an erasure or a migration that cannot be applied in place. The runner
+//! calls this after `RunError::Rewrite`, and queries wait meanwhile.
 //!
-//! The log may no longer have these records. The new state is therefore complete before it replaces the old one.
-//! It is in a new directory, because the files of a store keep deleted values for some time.
+//! The log may no longer have the records of the rows. So the table restores the last record of each key from its old
+//! store, applies the erasures, and decodes it with the present definition.
+//!
+//! The old store can be the only copy, so the new one is complete before it takes its place. It is in a new directory,
+//! because the files of a store keep deleted values for some time.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,7 +1,10 @@
-//! The versions of the rows of a table: its rows at one LSN, and its retained changes up to there (decision 184).
+//! Computes the result of `row_versions`: each version that the rows of a table have had, with the time and the LSN at
+//! which it began and ended.
 //!
-//! A version begins with the change that adds its row, and ends with the one that removes it. A row that no retained
-//! change has added has no known start.
+//! The versions come from the rows at one LSN, and from the changes that the table retains up to there. A version
+//! begins with the change that adds its row, and ends with the one that removes it. A row that no retained change has
+//! added has no known start. For example, if LSN 100 changes `(7, 'new')` to `(7, 'paid')`, the first version ends at
+//! LSN 100, and the second begins there and has no end.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,9 @@
-//! The rows of another view that a dataflow has consumed. They are stored in the same batch as the dataflow's state.
+//! A view's own copy of the rows that its operators have received (*consumed*) from one table or other view.
+//!
+//! Normally a view just follows the changes of that input. If those are lost, it can compare this copy with the input's
+//! present rows, and continue with the difference. Only a view that also reads a topic keeps a copy, because it may not
+//! be able to build its state again. The copy has only the columns that the view reads, and is stored in the same batch
+//! as its operators.
 
 use std::collections::BTreeMap;
 

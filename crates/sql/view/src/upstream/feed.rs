@@ -1,4 +1,9 @@
-//! The input of one step from one table or view: its changes, or the difference between two sets of rows.
+//! Reads the input that one step of a view gets from one table or other view (its *upstream*).
+//!
+//! A `Feed` is usually a list of the upstream's changes, each in one or more *pieces*. If those changes do not continue
+//! what the view has consumed, it is a snapshot instead, and the view gets the difference to the consumed rows.
+//! `upstream.rs` chooses between the two. `Reading::run` then passes the rows to the step in batches, with a cursor
+//! from which a restart can continue.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Checks that a view which is an input keeps its final rows (decision 204).
+//! Checks that an input view does not change rows that it has declared *final*, such as those of a closed time window.
 //!
-//! A reader deletes its state for those rows. They can still change if the input is built again from other records, for
-//! example after a restore. The reader cannot apply such a change, so it is built again too.
+//! A reader relies on that, and deletes its own state for those rows. They can still change if the input is built again
+//! from other records, for example after a restore. The reader cannot apply such a change, so it is built again too.
 
 use std::collections::BTreeMap;
 

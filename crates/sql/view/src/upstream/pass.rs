@@ -1,4 +1,9 @@
-//! The LSNs at which a view can read the stored relations that are its input.
+//! Finds the LSNs at which a view can end a step, if it reads tables or other views (its *upstreams*).
+//!
+//! The view needs the rows of all upstreams at the same LSN. But each advances by itself, and one that is behind
+//! combines writes into a step that *skips* the LSNs in between. For example, if one upstream went from LSN 100
+//! directly to 130, and the other has reached only 120, the view can go no further than 100. So it also asks all of
+//! them to stop at a common LSN. `live/pass.rs` chooses the steps from these answers.
 
 use std::sync::Arc;
 
@@ -18,7 +23,8 @@ pub(crate) struct Span {
 }
 
 impl Upstreams {
-    /// A replaced view remains the input up to the switch, unless it is too far behind to be readable.
+    /// For each upstream, the relation from which the step after `position` must read. A replaced view remains the
+    /// input up to the switch, unless it is too far behind to be readable.
     pub fn spans(&self, links: &Links, position: Lsn) -> Vec<Span> {
         let old_span = |upstream: &Upstream, link: &UpstreamLink| {
             let old = &upstream
@@ -38,7 +44,7 @@ impl Upstreams {
         pairs.map(|(upstream, link)| old_span(upstream, link).unwrap_or_else(|| new_span(link))).collect()
     }
 
-    /// The last LSN up to `reached` at which all can be read. The view wants to reach `last`.
+    /// The last LSN up to `reached` at which all upstreams can be read. The view wants to reach `last`.
     pub fn common_lsn(&mut self, spans: &[Span], reached: Lsn, last: Lsn) -> Lsn {
         if spans.len() <= 1 {
             return reached;
@@ -52,7 +58,8 @@ impl Upstreams {
         readable_in_all(spans, reached)
     }
 
-    /// The changes of all after `from` and up to `last`, if they continue the consumed rows.
+    /// The changes of all upstreams after `from` and up to `last`. `None` if those of one do not continue the consumed
+    /// rows.
     pub fn changes(&self, spans: &[Span], from: Lsn, last: Lsn) -> Option<Vec<Piece>> {
         let mut changes = Vec::new();
         for (upstream, Span { view, .. }) in self.all.iter().zip(spans) {

@@ -1,4 +1,8 @@
-//! Finds the columns that a plan reads in a running relation: in a table by their ids, and in a view by their names.
+//! Converts the rows of a table or view to the columns that the plan of a dependent view expects.
+//!
+//! The plan was made when the dependent was created. Since then, the columns of its input can have been moved, renamed
+//! or given another type. They are found by their ids in a table, and by their names in a view. A value that does not
+//! fit the planned type stalls the dependent, so that it never computes with a wrong value.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! Tells the column cache which relations exist.
+//! Connects the column cache, which keeps columnar copies of relations for fast scans, to the set of views.
+//!
+//! The cache knows nothing about definitions. At the start, it gets a function that says whether a relation and its
+//! topics still exist on this member, and it deletes the files of all others.
 
 use std::sync::Arc;
 

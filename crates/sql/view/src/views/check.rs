@@ -1,4 +1,8 @@
-//! Checks the query and the options of a materialized view without running it.
+//! Checks `CREATE MATERIALIZED VIEW` before the view is proposed to the log.
+//!
+//! The query is planned and compiled to operators, so a statement that cannot be maintained incrementally fails at once
+//! with the reason. The result includes the *binding*, which is stored with the statement. It records what the names in
+//! the query mean now and in which order the joins run, so that all members later compute the same plan.
 
 use std::sync::Arc;
 

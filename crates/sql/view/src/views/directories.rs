@@ -1,4 +1,7 @@
-//! Prepares the directory of all stored relations, and removes the state of those that are gone.
+//! Prepares the directory in which each table and view has a subdirectory with its state.
+//!
+//! At the start, it removes temporary views and incomplete copies, and repairs a replacement of a directory that a
+//! crash has interrupted. It then removes the states of relations that were dropped while this process was not running.
 
 use std::collections::BTreeMap;
 use std::path::Path;

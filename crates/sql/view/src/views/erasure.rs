@@ -1,7 +1,15 @@
-//! Removes erased records from views, changelog topics and sinks (decision 136).
+//! The background task that carries erasures through to materialized views, changelog topics and sinks.
 //!
-//! Nothing here is stored. Each round derives the remaining work from the erasures and the definitions, so any leader can
-//! continue it, and each member reports its own files.
+//! An erasure removes records from their topics, but their values can remain in everything that was computed from them.
+//! Each member therefore repeats a *round*:
+//!
+//! 1. It surveys which tables and views can still contain erased records (`erasure/affected.rs`).
+//! 2. It replaces such views by newly built ones (`erasure/rebuilds.rs`). Tables remove their rows themselves.
+//! 3. It tells sinks and changelogs which erasures they must handle (`erasure/outputs.rs`).
+//! 4. It reports for each *location*, such as one view or one sink, up to which erasure it is clean.
+//!
+//! Only the leader proposes the changes that a round finds necessary. Nothing here is stored. Each round derives the
+//! remaining work from the erasures and the definitions, so any leader can continue it.
 
 mod affected;
 mod follow_ups;
@@ -50,7 +58,7 @@ const REPORTER: &str = "sql";
 /// What one round passes to the next.
 #[derive(Default)]
 struct Remembered {
-    /// As last reported for each location with states.
+    /// For each location with stored state, the LSN that was last reported as done.
     done: BTreeMap<String, Lsn>,
     /// The follow-ups that are known to have left tombstones.
     with_tombstones: BTreeSet<Uuid>,
@@ -197,7 +205,7 @@ impl Views {
         locations
     }
 
-    /// Stops those that have read erased records. Returns whether one of them is still running.
+    /// Stops the temporary views that have read erased records. Returns whether one of them is still running.
     fn end_temporary_views(&self, survey: &Survey) -> bool {
         let temporary = self.inner.running.lock().temporary.clone();
         let mut is_running = false;

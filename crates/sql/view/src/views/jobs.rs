@@ -1,4 +1,8 @@
-//! Starts and ends the job of one relation in the pool.
+//! Starts and ends the job that maintains one table or view in the pool of threads. `follow.rs` calls this when the
+//! definitions change, and `temporary.rs` for a subscription.
+//!
+//! A new job first waits for the job that has last used its directory, so a state never has two writers. A relation
+//! that cannot be planned gets no job, but still gets a handle, through which queries learn why it is stalled.
 
 use std::path::PathBuf;
 use std::sync::Arc;

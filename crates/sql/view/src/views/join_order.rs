@@ -1,6 +1,9 @@
-//! Chooses the order of the joins of a new state, from the rows that its inputs have on this member.
+//! Collects the statistics from which a new materialized view gets its order of joins.
 //!
-//! Only the member that runs the statement does this. The binding passes the order to all others (decision 306).
+//! A join stores all rows of both inputs, so a poor order costs disk space permanently. This file samples the inputs on
+//! this member, and the dataflow crate chooses the order. Statistics differ between members and over time, but the
+//! stored state depends on the order. So only the member that runs the statement chooses, and the order is stored with
+//! the definition of the view.
 
 use datafusion::logical_expr::TableScan;
 use daybook_dataflow::{InputSample, choose_join_order};

@@ -1,4 +1,9 @@
-//! Chooses the members that may take the lease of a sink, a changelog or a watermark (decision 216).
+//! Chooses the members that may run a sink, a changelog or the watermark of a table.
+//!
+//! Each of these must run on one member at a time, which holds its *lease*. By default, that is the leader. If the
+//! definition is placed on certain members, the candidates are those among them that can read its input now. A member
+//! that cannot reach the target of a sink can also be avoided. `LeaseKeeper` then takes and renews the leases for which
+//! this member is a candidate.
 
 use std::collections::BTreeMap;
 

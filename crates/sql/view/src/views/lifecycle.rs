@@ -1,4 +1,8 @@
-//! Starts the views of a shard and their background tasks, and stops them.
+//! Starts all tables and views when the SQL process starts, and stops them when it ends.
+//!
+//! `Views::start` also starts one background task. It follows changes of the definitions and of the placement, advances
+//! watermarks, carries out erasures, and keeps the column cache current. `Views::close` lets each relation take a last
+//! checkpoint, so that the next start has nothing to repeat.
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;

@@ -1,4 +1,8 @@
-//! Tells the other members what this one has, and tells statements and sinks which members have a relation now.
+//! Finds the members of a cluster that have a table or view now.
+//!
+//! The *placement* says where a relation should be. A member can still be building it, be behind, or be down. So each
+//! member sends a report about its relations to the others, and this file both writes that report and evaluates those
+//! of the others. Sessions use the answer to forward a query, and sinks to choose the member on which they run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,9 @@
-//! Makes this member follow the placement: it starts the relations that arrive, and hands over those that leave.
+//! Moves tables and views between members when their placement changes, without a time in which no member can answer.
+//!
+//! A background task on each member changes the *presence* of its relations. One that is new here is `Arriving` until
+//! it is stored and has caught up, and is then `Kept`. One that is no longer wanted here is `Leaving` until the wanted
+//! members report it as kept. It is then `HandedOver`, so that new queries go elsewhere, and is removed when the
+//! running scans have ended.
 //!
 //! A move is not stored. Each member derives its part from the placement, its own files and the reports of the others, so
 //! a move continues after any crash, and can be reversed at any time.

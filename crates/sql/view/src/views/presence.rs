@@ -1,4 +1,9 @@
-//! Decides for each relation whether this member keeps it, receives it or gives it up.
+//! Decides the *presence* of each table and view on this member, after the definitions or the placement have changed.
+//!
+//! The placement says which members should have a relation. A wanted one is `Kept`, or `Arriving` while this member has
+//! yet to catch up with the others. An unwanted one that still has a state here is `Leaving`, and keeps running until
+//! `moves.rs` has handed it over and released it. Any other is `Elsewhere`. A relation also stays for as long as a view
+//! on this member reads it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

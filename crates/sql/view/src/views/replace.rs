@@ -1,4 +1,9 @@
-//! What a statement must know about running views before it replaces them.
+//! Answers the questions that a session has about running views when it replaces or drops one.
+//!
+//! Before the change, it must know whether a new build would lose data, because the log no longer has all input of the
+//! view. While the replacement is built under a temporary name, it must know whether another member is still building
+//! it or has failed, and whether a sink must first deliver a batch. This file also creates the planner that knows the
+//! running views.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
-//! Computes the rows of a table from its topic, without its stored rows, so that they can be verified (decision 193).
+//! Computes the rows of a table with a key from its topic alone, without using its stored rows.
+//!
+//! A verification compares the two results to find stored rows that are wrong. The table can be larger than memory, so
+//! the last record of each key is kept in a scratch store, which is removed afterwards.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,7 @@
-//! Starts the temporary view of a subscription.
+//! Starts a *temporary view*: a materialized view that has no definition in the log, and exists only on this member.
+//!
+//! A session uses one for a subscription whose query must be maintained like a view. It runs like any other view, but
+//! can include the row policies of its subscriber. It is removed with its files when the subscription ends.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

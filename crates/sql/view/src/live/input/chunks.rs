@@ -1,4 +1,8 @@
-//! Takes the rows of a first read from the column cache, where that gives the same result as their records (decision 187).
+//! Lets a new view read an append-only table from the column cache, which is much faster than decoding its records.
+//!
+//! A *chunk* is a file of the cache with the decoded rows of a range of offsets. It is used only for the first read of
+//! a partition, and only where it gives the same rows as the records would. `live/advance.rs` reads the remaining
+//! offsets from the log.
 
 use std::ops::Range;
 

@@ -1,6 +1,10 @@
-//! The times among the input of a view: the log's clock and the watermarks (decision 79).
+//! Gives a view the times on which its result depends: the clock of the log, and the watermarks of its tables.
 //!
-//! The local clock only decides when to request a tick. It never affects a result.
+//! In a view, `now()` is the time of the log, so that all members compute the same result. That clock advances only
+//! with new entries. If a row is due to enter or leave the result while the log is idle, the view proposes a `Tick`,
+//! which is a command that only advances the clock.
+//!
+//! The local clock only decides when to propose a tick. It never affects a result.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +18,7 @@ use crate::blocking_wait::park_on;
 
 /// The minimum time between two ticks that one view requests.
 const TICK_PAUSE: Duration = Duration::from_millis(100);
-/// The same after a tick without effect. The log has no leader then, or its clock is behind the local one.
+/// The pause after a tick that had no effect. The log has no leader then, or its clock is behind the local one.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// A follower waits this long for the leader's copy of the view, which may be stalled or may not exist.
 const FOLLOWER_DELAY_MS: i64 = 500;

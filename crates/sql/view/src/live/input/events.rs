@@ -1,4 +1,9 @@
-//! The events among the input of a view: which new ones it takes, and which earlier ones it reads again to retract them.
+//! Decides which events a view of `events()` gives to its operators.
+//!
+//! The deletion of a stream, or a limit such as `$maxCount`, hides some of its events. For each such stream, the view
+//! has an *entry* with the range of versions that its operators contain. This file omits new events outside that range,
+//! marks the streams that must be checked at the end of the step, and reads earlier events again so that they can be
+//! retracted. It also reports the events that cannot be retracted, because their records are gone.
 //!
 //! `live/hidden_events.rs` describes the whole procedure.
 
@@ -20,7 +25,7 @@ use crate::phase::Phase;
 use crate::run_error::{RunError, USE_REMAINING_RECORDS, broken_invariant, relation_failed};
 use crate::step::StepBuffer;
 
-/// Of `events()`.
+/// The positions of three columns of `events()`.
 const STREAM_COLUMN: usize = 0;
 const VERSION_COLUMN: usize = 1;
 const TYPE_COLUMN: usize = 2;

@@ -1,4 +1,5 @@
-//! Decodes the records of a table that a migration has changed since the view was bound.
+//! Decodes the records of a table that a migration has changed since the view was created. The operators still expect
+//! the columns and types of that time. A *successor* is a new column that has taken the name of a dropped one.
 //!
 //! `FOR SYSTEM_TIME AS OF` reads each record of a captured table as one version of a row. Suppose that the column `price`
 //! is replaced by another. Old records have only the first column, and new ones only its successor. The view takes the

@@ -1,4 +1,9 @@
-//! Removes erased rows from everything that a table publishes. `live/erasure.rs` decides when.
+//! Removes erased rows from everything that a table publishes: its rows, indexes, recent changes, rejected records and
+//! files in the column cache.
+//!
+//! `erase` makes the rows invisible at all LSNs at once. The other methods serve the slower removal of their bytes from
+//! the files, whose stages are in `live/erasure.rs`. A scan that began before the erasure can still return the rows. It
+//! is recognized by its codec, because the table gets a new one with each erasure.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
-//! The entry of one subscription in the router, and the task that fills the inboxes.
+//! Registers the keys of one subscription with the *router* of its table or view, and runs the router's task.
+//!
+//! That task reads each change of the relation once. It copies the rows with a registered key into the *inbox* of their
+//! subscription, and wakes it. The first `Route` starts the task, and it ends with the last one. If a row fails or the
+//! relation has a problem, the task closes the inboxes concerned. Their subscriptions then read the relation's changes
+//! themselves, and find the error.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Reads the selected rows of a relation, from an index if there is one.
+//! Reads the rows that a subscription has selected by their keys, at one LSN. A subscription needs them at its start,
+//! when it selects further keys, and when its view is replaced.
+//!
+//! They are looked up through the key of the relation or an index, if one begins with a selected column. Otherwise, or
+//! if there are too many rows for a lookup, the relation is scanned.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
-//! Finds the views whose state can contain erased records.
+//! Finds the tables and views whose state can contain erased records. The resulting `Survey` is the basis of each round
+//! of `views/erasure.rs`, and of the plan that a user sees before an erasure.
+//!
+//! No rows are read for this. A view is *outdated* if one of its topics had an erasure after its state was created, or
+//! if it has read a view that was outdated. For example, a view from LSN 100 is outdated by an erasure at LSN 150,
+//! until a state from after LSN 150 replaces it. A table records which erasures it has applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,7 +20,7 @@ use crate::shared::SharedView;
 use crate::state_dir::{has_checkpoint, state_name};
 use crate::status::ViewState;
 
-/// In the names of the replacements.
+/// Appears in the temporary name of a state that is built for an erasure, as in `totals (erasure)`.
 pub(super) const PURPOSE: &str = "erasure";
 
 /// All materialized views, as of definitions that are not older than the erasures.
@@ -40,16 +45,16 @@ pub(super) struct SurveyedView {
     /// What it reads directly.
     pub upstreams: Vec<String>,
     pub topics: BTreeSet<TopicId>,
-    /// Also those that it reads through views that are not kept.
+    /// Its own topics, and those that it reads through other views, unless the user has chosen to keep such a view.
     pub all_topics: BTreeSet<TopicId>,
-    /// The last erasure of these. Its choice between rebuilding and keeping also applies to the earlier ones.
+    /// The last erasure of `all_topics`. Its choice between rebuilding and keeping also applies to the earlier ones.
     pub last: Option<Arc<Erasure>>,
     /// The LSN of the switch, if the state was built for an erasure.
     pub rebuilt_at: Option<Lsn>,
     pub condition: Condition,
     /// The state has no record that was erased up to this LSN.
     pub done: Lsn,
-    /// The same for its files. A table cleans them after it has removed the rows.
+    /// The files have no record that was erased up to this LSN. A table cleans them after it has removed the rows.
     pub cleaned: Lsn,
 }
 
@@ -113,7 +118,7 @@ impl Views {
 }
 
 impl Survey {
-    /// Without replacements.
+    /// All materialized views except the replacements that are being built.
     pub fn named_views(&self) -> impl Iterator<Item = (&String, &SurveyedView)> {
         self.views.iter().filter(|(_, view)| !view.is_replacement)
     }
@@ -142,7 +147,8 @@ impl Survey {
         })
     }
 
-    /// A table is never read with erased rows, so it is outdated only for the report.
+    /// Decides how far a table has applied the erasures. It is never read with erased rows, so this matters only for
+    /// the report.
     fn judge_table(&self, definition: Arc<CatalogItem>, shared: Arc<SharedView>, dir: &Path) -> SurveyedView {
         let topics = BTreeSet::from_iter(definition.relation().map(|table| self.topics_of(table)).unwrap_or_default());
         let last = erasures_of(&self.erasures, &topics).next().filter(|last| last.lsn >= definition.created).cloned();
@@ -177,7 +183,7 @@ impl Survey {
         }
     }
 
-    /// The views that it reads must have been judged.
+    /// Decides whether a view can contain erased records. The views that it reads must already be in the survey.
     fn judge(&self, definition: Arc<CatalogItem>, shared: Arc<SharedView>, topics: BTreeSet<TopicId>) -> SurveyedView {
         let binding = Binding::of(&definition);
         let (state, origin) = binding.origin.clone().map(|origin| (origin.state, origin.lsn)).unwrap_or_default();

@@ -1,7 +1,11 @@
-//! The erasures with which a changelog or a sink removes what it has written to the log.
+//! The *follow-ups* of an erasure: further erasures with which a changelog or a sink (an *output*) finishes its part.
 //!
-//! The id of a follow-up is derived from its parent and its output. Its presence therefore records that the output has
-//! handled the parent, and proposing it twice is harmless.
+//! An output that writes to a topic has put copies of the erased rows there. When its input is clean, it writes all
+//! current rows again, and proposes a follow-up that removes the earlier values of that topic. Any other output
+//! proposes a follow-up without a rule.
+//!
+//! The id of a follow-up is derived from the original erasure (its *parent*) and the output. Its presence in the log
+//! therefore records that the output has handled the parent, and proposing it twice is harmless.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -79,7 +83,7 @@ impl FollowUps {
     }
 }
 
-/// It keeps and rebuilds the same views as `choices`.
+/// The follow-up of `parent` for `output`. It keeps and rebuilds the same views as the erasure `choices`.
 pub(super) fn follow_up(parent: &Erasure, output: Uuid, choices: &Erasure, rule: Option<ErasureRule>) -> Erase {
     Erase(Erasure {
         id: follow_up_id(parent.id, output),

@@ -1,4 +1,4 @@
-//! Finds the other spellings of the keys that an erasure names (decision 254).
+//! Finds the other spellings of the keys that an erasure names, before that erasure is proposed.
 //!
 //! An erasure compares the bytes of keys. If it removed only `{"id":7}`, an older record with the key `{"id": 7}` would
 //! stay in the log, and become the row again. So all spellings that a table takes for one key become selectors.

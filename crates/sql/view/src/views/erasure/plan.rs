@@ -1,4 +1,11 @@
-//! What an erasure would do to views and sinks, and which views need a decision of the user.
+//! Works out what an erasure would do to tables, views and sinks, before it is proposed. A dry run shows this plan.
+//!
+//! Starting from the erased topics, it follows each view, changelog and sink that reads them, and the topics that those
+//! write. It lists what happens to each, and the copies that Daybook cannot remove.
+//!
+//! It also finds reasons to refuse the erasure. The main one is a view that cannot be built again without a loss,
+//! because retention has removed a part of its input. The user must then choose between `--rebuild` and `--keep`.
+//! Others are erasures that would make records invalid for a table, or let an older value of a key return.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +51,8 @@ pub struct ErasurePlan {
     pub unreached: Vec<(String, String)>,
     /// If there are any, the erasure must not be proposed.
     pub refusals: Vec<String>,
-    /// For the erasure. These are the names of states, which a rename does not change.
+    /// The views that keep their state, to be stored in the erasure. These are the names of their states, which a
+    /// rename does not change.
     pub kept_views: Vec<String>,
     pub stored: StoredMatches,
 }

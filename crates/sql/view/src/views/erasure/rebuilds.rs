@@ -1,4 +1,12 @@
-//! Replaces outdated views. Those that read each other are built together and switch in one entry.
+//! Replaces the materialized views that can contain erased records (the *outdated* views).
+//!
+//! The effect of one record cannot be found in the state of arbitrary operators, so the view is built again from the
+//! remaining records. Each round of `views/erasure.rs` proposes the next step: first the creation of a replacement
+//! under a temporary name, and, when that has caught up on all members, the switch to it. The old view serves reads
+//! until then.
+//!
+//! Outdated views that read each other form a *group*. They are built together and switch in one entry, so that no new
+//! state reads an old one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

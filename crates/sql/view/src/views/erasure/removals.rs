@@ -1,4 +1,5 @@
-//! Refuses an erasure that would separate a row from the record that has removed it (decision 190).
+//! Refuses an erasure that selects the record which added a row, but not the record which later removed that row, or
+//! the reverse. This check is a part of the plan of an erasure.
 //!
 //! In a table with the envelope `CHANGES`, both records have the whole row. If only one of them changed, the data would
 //! stay in the other one, and a replay of the topic would bring the row back or remove an equal one.

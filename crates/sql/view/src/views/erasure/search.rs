@@ -1,4 +1,5 @@
-//! Reads all that a table has or had, for the condition of `ERASE` (decision 272).
+//! Finds the records that the statement `ERASE` must remove: those of all rows of a table that match its condition now,
+//! or have matched it in an earlier version.
 //!
 //! No single place has every version. Compaction removes the earlier records from the topic, and retention also the last
 //! ones. The history of the table begins later than the topic, and lacks rolled-back rows. So this reads all three: the

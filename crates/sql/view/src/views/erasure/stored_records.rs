@@ -1,6 +1,7 @@
-//! Finds the records that an erasure names in the tables, as far as the log no longer has them (decision 185).
+//! Searches stored tables for records that an erasure selects, and that retention has already removed from their topic.
 //!
-//! The plan of an erasure counts and checks its records. Without this, it would not see those that retention has removed.
+//! A table with a key keeps the last record of each key even then. The plan of an erasure counts and checks the
+//! selected records before anything is removed, and would miss these if it read only the log.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

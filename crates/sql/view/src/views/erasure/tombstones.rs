@@ -1,6 +1,11 @@
-//! Removes the tombstones that a follow-up has left in a topic, because their keys can be whole rows.
+//! Removes the tombstones that remain in the topic of a changelog or a sink after an erasure.
 //!
-//! Consumers get `delete.retention.ms` to read them, as with compaction, which does not reach the end of an idle topic.
+//! After an erasure, such a topic gets a tombstone for each row that is gone, and a *follow-up* (a second erasure)
+//! removes its earlier values. But the key of a tombstone can itself have the erased data, because it can be a whole
+//! row. So a third erasure removes the tombstones.
+//!
+//! Consumers first get `delete.retention.ms` to read them, as with compaction. Compaction alone is not enough, because
+//! it does not reach the end of an idle topic.
 
 use std::collections::BTreeSet;
 
