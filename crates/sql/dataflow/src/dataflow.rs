@@ -1,4 +1,34 @@
-//! The dataflow: its operators in topological order, and their state.
+//! `Dataflow`, which keeps the result of one query up to date: it holds the operators of the query, and runs them.
+//!
+//! # The problem
+//!
+//! Running a query again after each write would cost as much as its whole input. A dataflow instead gets only the rows
+//! that have changed, and returns only the changes of the result. The view that owns it calls `step` for each batch of
+//! input, and `commit_into` for each checkpoint.
+//!
+//! # Terms
+//!
+//! - A change is a batch of rows with *weights*: +1 inserts a row, and -1 retracts it. An update is both.
+//! - A *node* is an operator with its place in the graph. The nodes are in a list, each after its inputs.
+//! - The *times* of a step are the clock of the log and the watermarks of the tables.
+//! - The *backlog* is work that a step has left for the next one in order to limit its memory. It is input that an
+//!   operator has deferred (`deferred_input.rs`), or rows and keys whose time has come.
+//!
+//! # One step
+//!
+//! 1. Each node in turn computes its change from the changes of its inputs, and updates its state. A node without
+//!    changed input is skipped, unless it follows the times.
+//! 2. Rows over which an expression fails are taken out, and reported as failures (`dataflow/failing_rows.rs`).
+//! 3. A recursive query iterates until it no longer changes (`dataflow/run_recursive_term.rs`).
+//! 4. A node whose keys have a watermark deletes the state of closed windows.
+//! 5. If a node is left with a backlog, all later nodes get the previous watermarks, because that node still has rows
+//!    from before the new ones. The caller takes further steps until `has_backlog` is false.
+//!
+//! For example, in `SELECT shop, sum(cents) FROM orders GROUP BY shop`, the shop 7 has the sum 100. The input
+//! `+(7, 30)` changes that one group, and the step returns `-(7, 100)` and `+(7, 130)`.
+//!
+//! A step that fails leaves some operators changed and others not. The dataflow then refuses further steps and commits,
+//! and must be compiled again from its committed state.
 
 mod affected_result;
 mod failing_rows;
@@ -59,7 +89,7 @@ pub struct Dataflow {
     /// There was no step since the last commit.
     committed: bool,
     failed: bool,
-    /// Those of the last step.
+    /// The changes that the last step has made to the set of failing rows.
     failures: Vec<Failure>,
 }
 
@@ -420,7 +450,7 @@ impl Dataflow {
 }
 
 impl RunningNode {
-    /// `at` is its own index.
+    /// Counts the time until the result is dropped for this node, whose index is `at`.
     fn measure(&self, at: usize) -> Option<MeasuredWork> {
         self.meter.as_ref().map(|meter| meter.enter(Work::Operator(at)))
     }
@@ -433,7 +463,8 @@ impl RunningNode {
         }
     }
 
-    /// None: nothing changed.
+    /// Runs this node. `changes` has the outputs of the earlier nodes, and `given` the inputs of the sources. Returns
+    /// `None` if the node had nothing to do, or has deferred all its input.
     fn step(
         &mut self,
         changes: &[Option<ZBatch>],

@@ -1,8 +1,26 @@
-//! The result of a recursive query (decision 206).
+//! Maintains the result of `WITH RECURSIVE`, and enforces its limits.
+//!
+//! # The problem
+//!
+//! A count of the derivations of each row is not enough to know when to remove it. With the edges `a → b`, `b → c` and
+//! `c → b`, the rows `b` and `c` derive each other. After `a → b` is deleted, both counts would stay positive, although
+//! neither row is reachable from `a`. So this operator also remembers in which iteration each row was derived.
+//!
+//! # Terms
 //!
 //! The two terms of the query *produce* rows, each in a numbered iteration. This operator *accepts* a produced row: it
-//! adds the row to the result and to the work table, from which the recursive term produces the next iteration. `UNION`
-//! accepts one copy, in the first iteration that produces the row. `UNION ALL` accepts every copy.
+//! adds the row to the result and to the *work table*, from which the recursive term produces the next iteration.
+//! `UNION` accepts one copy, in the first iteration that produces the row. `UNION ALL` accepts every copy. An accepted
+//! row is *unsupported* if its own iteration no longer produces it.
+//!
+//! # One step
+//!
+//! `dataflow/run_recursive_term.rs` calls `next_batch` until it returns nothing. Each call takes the earliest iteration
+//! that has work. It retracts the unsupported rows of that iteration, or else accepts its waiting rows.
+//!
+//! In the example, `b` was accepted in iteration 1, and `c` in iteration 2. Iteration 3 produces `b` again. The
+//! deletion leaves `b` unsupported, so it is retracted. That makes `c` unsupported. When `c` is retracted, iteration 3
+//! no longer produces `b`, so neither returns.
 //!
 //! Invariants at the end of a step:
 //!

@@ -1,10 +1,29 @@
-//! Keeps each row while its conditions on the clock or on a watermark hold, and reports further conditions as columns.
+//! Maintains conditions that depend on the time: comparisons with `now()`, and the filter of `EMIT ON WINDOW CLOSE`,
+//! which compares with a watermark.
 //!
-//! The state is the future changes of the output, sorted by their time and then by their input row. A row whose output will
-//! not change is not stored. One step releases a limited number of changes, so some that are due can remain.
+//! # The problem
 //!
-//! Invariant: a change is in the output exactly if it is due and sorts before all stored changes. So the output never has
-//! a row twice or retracts one that it lacks, even if input arrives while due changes remain.
+//! With `WHERE at > now() - INTERVAL '1' HOUR`, a row leaves the result although no input has changed. Testing all rows
+//! at each value of the clock would cost as much as the whole table.
+//!
+//! # How it works
+//!
+//! When a row arrives, the operator computes all times at which its conditions will change. It outputs the row if they
+//! hold now, and stores the future changes of the output, sorted by their time and then by their row. Each step
+//! *releases* the stored changes that have become due. A row whose output will not change is not stored.
+//!
+//! For example, a row with `at = 12:00` arrives at 12:10. It is output with the weight +1, and the change
+//! `(13:00, row, -1)` is stored. If the row is deleted at 12:30, it is output with -1, and `(13:00, row, +1)` cancels
+//! the stored change. Otherwise the first step whose clock has reached 13:00 releases that change.
+//!
+//! A *required* condition decides whether a row is in the output. A *reported* one becomes a Boolean column, so that a
+//! later filter can compute an expression around it, such as `OR`.
+//!
+//! A million rows can be due at midnight. So one step releases a limited number of changes, and the others remain as a
+//! backlog.
+//!
+//! Invariant: a change is in the output exactly if it is due and sorts before all stored changes. So the output never
+//! has a row twice or retracts one that it lacks, even if input arrives while due changes remain.
 
 use std::sync::Arc;
 

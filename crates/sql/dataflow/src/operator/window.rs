@@ -1,10 +1,32 @@
-//! Window functions that read only the neighbors of a changed row (decision 81).
+//! Maintains SQL's window functions (`OVER (…)`) by reading only the neighbors of a changed row.
 //!
-//! The rows of a partition are stored in order, each with its results. A step stores its changes, reads the run of rows
-//! around each, computes the results of that run, and outputs those that differ. Ties are ordered by the row values.
+//! # The problem
 //!
-//! A running call continues from the stored results of the row before the run. If the results of the last row of a run have
-//! changed, later rows can change too, and the partition is read again with longer runs.
+//! A partition can have millions of rows, so computing it again for each new row would cost too much. But most calls
+//! depend only on a few nearby rows, as `lag` does, or on the result of the previous row, as `rank` and a cumulative
+//! sum do. The latter are called *running* calls. Other calls use `operator/recompute.rs`.
+//!
+//! # Terms
+//!
+//! - The *reach* says how many rows before and after a row its results can depend on.
+//! - A *run* is a sequence of consecutive rows around a change. It has the *affected* rows, whose results can change,
+//!   and the further rows that those read.
+//! - The *seed* of a run is the stored results of the row before the affected ones. Running calls continue from it.
+//!
+//! # One step
+//!
+//! The rows of a partition are stored in order, each with its results. Ties are ordered by the row values.
+//!
+//! 1. Store the inserted and removed rows.
+//! 2. Read the run around each change, and compute the results of its affected rows.
+//! 3. If a running call has changed the last affected row, later rows can change too. Read that partition again with
+//!    longer runs.
+//! 4. Store and output the results that differ.
+//! 5. If the order is a time with a watermark, delete the rows that no later change can read.
+//!
+//! For example, the rows with the values 1, 5 and 3 have the running maxima 1, 5 and 5. A row with the value 2 is
+//! inserted after the first. It continues from the seed 1, and gets 2. The next row still gets 5, so the rest of the
+//! partition is unchanged. With a running sum, all later rows would change.
 
 mod call;
 mod reach;
@@ -40,14 +62,15 @@ pub(crate) struct Window {
     pub partition: Vec<Arc<dyn PhysicalExpr>>,
     pub order: Vec<Arc<dyn PhysicalExpr>>,
     pub calls: Vec<Call>,
-    /// Covers all calls.
+    /// The neighbors that any of the calls can read.
     pub reach: Reach,
     pub codecs: Codecs,
     pub input: SchemaRef,
     pub output: SchemaRef,
     /// The value of a row has the results for each of its copies.
     pub rows: Sorted,
-    /// Present if the first sort key is an ascending time with a watermark.
+    /// The partitions by the time at which rows can be deleted. Present if the first sort key is an ascending time with
+    /// a watermark.
     pub timers: Option<Timers>,
     pub failures: Failures,
 }
