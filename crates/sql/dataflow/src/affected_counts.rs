@@ -1,4 +1,8 @@
-//! Counts the failing rows of a view by the rows of the result that they affect, in bounded space (decision 231).
+//! Counts the failing rows of a view by the rows of the result that they affect, in bounded space.
+//!
+//! A *failing row* is an input row over which an expression fails. The result rows that it can make wrong are described
+//! by their known values, such as `customer = 'eve', id = 7` (`AffectedRows`). Reads of those rows fail until their
+//! count returns to zero.
 //!
 //! One customer can enter a million failing rows, each with its own `id`. The view then forgets the column that has the
 //! most different values, here `id`. It still knows the customer, so the reads of other customers continue.

@@ -1,4 +1,6 @@
-//! The rows that can be wrong or missing because of a failing row (decision 231).
+//! Describes the rows of a view that can be wrong or missing because an expression has failed for an input row (a
+//! *failing row*). Only reads of these rows have to fail. Each operator declares with an `Effect` which values it
+//! passes on, so the description can be followed from the failure to the result.
 //!
 //! In `SELECT customer, sum(cents * quantity) FROM lines GROUP BY customer`, a line of Eve can overflow. Her total is then
 //! unknown, but all other totals are right. The affected rows are those with `customer = 'eve'`.

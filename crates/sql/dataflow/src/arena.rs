@@ -1,4 +1,7 @@
-//! Many short byte strings in one allocation.
+//! A list of many short byte strings in one allocation.
+//!
+//! Operators collect thousands of encoded rows or keys in a step. A `Vec<u8>` for each would spend more time in the
+//! allocator than in the operator.
 
 /// A list of byte strings.
 #[derive(Debug, Default)]

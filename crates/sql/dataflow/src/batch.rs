@@ -1,4 +1,8 @@
-//! Rows with weights.
+//! `ZBatch`, the form in which changes pass between operators: an Arrow batch of rows, each with a *weight*.
+//!
+//! A positive weight inserts that many copies of the row, and a negative one retracts them. An update is the old row
+//! with -1 and the new row with +1. Changes are combined by adding the weights of equal rows, so their order does not
+//! matter. The literature calls such a collection a Z-set.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
-//! DataFusion's own operators over given rows: a plan whose leaf is a slot that is filled before each run.
+//! Runs one of DataFusion's ordinary batch operators over rows that a dataflow gives it.
+//!
+//! Some operations have no incremental form here, such as `unnest` or a median. A dataflow computes them by passing
+//! only the changed rows or groups to DataFusion, which also ensures the same results as in a query. The operator is
+//! planned once, over a leaf that is called a *slot*. Each run fills the slot with rows, and executes the plan on the
+//! calling thread.
 
 use std::fmt;
 use std::pin::pin;

@@ -1,7 +1,11 @@
-//! Deletes the state of closed windows.
+//! Deletes the state that an operator keeps for time windows which have closed.
 //!
-//! If a part of an operator's key has a watermark, no later input can have a key below it. The output for such a key is
-//! final, so its state is deleted without a retraction.
+//! Suppose that a view counts orders for each hour, and that the watermark of its table passes 13:00. No later row can
+//! belong to the hour before that, so its count is final. In general, if a part of an operator's key has a watermark,
+//! no later input can have a key below it. The state of such a key is deleted without a retraction, so the row stays in
+//! the result, and the state does not grow with time.
+//!
+//! `compile/time.rs` attaches a `Closing` to each such operator, and the dataflow runs it after the operator.
 
 use datafusion::common::cast::as_timestamp_microsecond_array;
 use daybook_query::ColumnWatermark;

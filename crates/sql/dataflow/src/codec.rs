@@ -1,4 +1,8 @@
-//! Encodes rows as bytes. Equal rows have equal bytes, and the bytes sort in the requested order.
+//! Converts between Arrow columns and the bytes in which operators keep rows and keys.
+//!
+//! The bytes have Arrow's row format. Equal rows have equal bytes, and the bytes sort in the requested order. So
+//! operators can hash, compare and store rows of any types without decoding them. In a key, the float -0 is encoded as
+//! 0, because SQL treats the two as equal.
 
 use std::sync::Arc;
 

@@ -1,5 +1,12 @@
-//! Compiles a plan to operators, one or a few per plan node. State is named by the order in which operators are
-//! created, so that order must depend only on the plan.
+//! Compiles an optimized logical plan of DataFusion to the incremental operators of a dataflow, or refuses it with the
+//! reason.
+//!
+//! Each node of the plan becomes one or a few operators. For each, the compiler also derives its key, its *finality*
+//! (which of its rows can no longer change) and its *lineage* (a hash of what its rows mean, by which stored state is
+//! recognized). This file has the simple nodes and what all share. The files in `compile/` have the others.
+//!
+//! A view is compiled again whenever it opens, and must then find its stored state. That state is named by the order in
+//! which operators are created, so this order must depend only on the plan.
 
 mod aggregate;
 mod clock;

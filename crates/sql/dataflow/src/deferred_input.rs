@@ -1,4 +1,5 @@
-//! Input that an operator has left for later steps, because its output would be too large (decision 230).
+//! Input that an operator has left for later steps of its dataflow, because its output would not fit in memory. The
+//! size of a step's input is limited, but that does not limit its output.
 //!
 //! A join of 10 MB of rows with 40 partners each has 800 MB of output. So the join stops when its output reaches the limit,
 //! and *defers* the remaining rows in pieces. Each following step gives one piece to the last operator that has any, and

@@ -1,4 +1,7 @@
-//! Errors from compiling and running a dataflow.
+//! The errors of this crate: why a query cannot be compiled to a dataflow, and why a step has failed.
+//!
+//! An expression that fails for one row is not such an error. That row becomes a `Failure` (`failure.rs`), and the step
+//! continues.
 
 use datafusion::error::DataFusionError;
 use daybook_kv::TablesError;

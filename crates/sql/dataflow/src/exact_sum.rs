@@ -1,4 +1,7 @@
-//! Exact sums of floats, so that retracting a value leaves no rounding error.
+//! Exact sums of floats, for `sum` and `avg` in views.
+//!
+//! A view subtracts a value when its row is deleted. With ordinary floats, `1e20 + 1 - 1e20` is 0, so rounding errors
+//! would stay in the sum permanently, and would depend on the order of the changes.
 //!
 //! A finite f64 is an integer times 2^-1074. That integer is stored as 32-bit digits, each held in 128 bits so that
 //! carries can be deferred. Only digits in use are stored. The sum is rounded once, when it is read.

@@ -1,6 +1,13 @@
-//! Rows over which an expression fails (decision 77). They leave the computation, and are reported with their weights.
+//! Represents and finds the *failing rows* of a query: the rows over which an expression fails, as in a division by
+//! zero.
 //!
-//! A row fails if it fails alone. Its retraction therefore fails too, in whatever batch it arrives.
+//! One such row must not stop a view. So it leaves the computation, and is reported as a `Failure` with its weight.
+//! When the row is corrected or deleted, its retraction fails too, and cancels the error.
+//!
+//! DataFusion evaluates an expression for a whole batch, and does not say which row has failed. `evaluate_rows`
+//! therefore halves the batch until it has found them. A row counts as failing only if it fails alone, so the answer
+//! does not depend on the batch in which it arrives. An error that depends on the machine, such as a lack of memory, is
+//! never that of a row.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! How the state of operators grows over time, for `EXPLAIN`.
+//! The classes by which `EXPLAIN` tells a user how the state of an operator grows over time, and so how much disk space
+//! a view will need. `dataflow/state_growth.rs` derives the class of each operator.
 
 /// How a number of rows grows while records keep arriving at a steady rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,4 +1,9 @@
-//! The inputs of a dataflow.
+//! The types with which the owner of a dataflow describes its inputs, and passes their changes to each step.
+//!
+//! A `Source` says at compile time what is known about a scanned table. In a step, its `Input` has one of two forms.
+//! `Changes` are rows with weights, as an append-only table or another view provides them. `Keyed` changes say only
+//! "this key now has this row", as the records of a topic do. The dataflow then stores the last row of each key itself,
+//! so that it can retract it.
 
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;

@@ -1,4 +1,4 @@
-//! The order of the joins of a view (decision 306).
+//! Chooses the order of the joins of a view, and applies a stored order to its plan.
 //!
 //! A join stores all rows of both inputs. In `FROM customers c, shops s, orders o`, the written order first joins customers
 //! and shops by their country, and the second join stores each of these pairs. If the orders are first joined with their

@@ -1,7 +1,14 @@
-//! The last row of each key. This is the only implementation of the order of changes: by offset within a partition, and
-//! by LSN between partitions (decision 253).
+//! Keeps the current row of each key of a table, given the changes that the records of its topic make.
 //!
-//! A row is any sequence of bytes. A table stores the records of the row there, and a view its encoded columns.
+//! A record only says "this key now has this row". To retract the previous row, that row must be stored. Changes also
+//! do not arrive in the order in which they count: a transaction can commit after later records, and one key can be in
+//! several partitions, which are read one after another.
+//!
+//! So each key has its last change in each partition. Within a partition, the higher offset wins. Between partitions,
+//! the higher LSN wins, and then the later timestamp. A deletion is remembered until no earlier change of its key can
+//! arrive. Stored tables and views both use this one implementation, so they always agree on the row.
+//!
+//! A row is any sequence of bytes here. A table stores the records of the row there, and a view its encoded columns.
 
 use daybook_kv::{Tables, TablesBatch};
 

@@ -1,4 +1,6 @@
-//! Incremental operators over rows with weights (Z-sets, the algebra of DBSP), planned from DataFusion's logical plans.
+//! The incremental operators that keep the result of a query up to date, compiled from DataFusion's logical plans. They
+//! process changes: rows with *weights*, where +1 inserts a row and -1 retracts it (Z-sets, the algebra of DBSP).
+//! `sql/view` runs them. The design is described in `docs/design/views.md` and `docs/design/time.md`.
 //!
 //! [`optimize_for_maintenance`] produces a maintainable plan, [`compile()`] turns it into a [`Dataflow`], and
 //! [`Dataflow::step`] turns input changes into result changes. After every step, the sum of all result changes equals

@@ -1,4 +1,8 @@
-//! Describes what an operator's rows mean, in terms of the input tables. Stored state is identified by this description.
+//! Computes the *lineage* of each operator: a hash of what its rows mean, in terms of the input tables.
+//!
+//! A view is planned again after each restart, possibly by a newer release whose optimizer makes a slightly different
+//! plan. Its stored state can be the only copy of its data, so it must be used whenever it still fits, and never
+//! otherwise. The state is therefore identified by lineage, and not by the text of the query or of the plan.
 //!
 //! Equal lineage must imply equal rows with equal encodings. It does not depend on the program's version, on how
 //! DataFusion prints a plan, on aliases, on nullability, or on how projections and filters are divided into nodes.

@@ -1,4 +1,11 @@
-//! Operators: each turns the changes of its inputs into the change of its output, and remembers what it needs for that.
+//! The trait that all incremental operators implement. Each operator has its own file in `operator/`.
+//!
+//! In each step of its dataflow, an operator gets the changes of its inputs as rows with weights, and returns the
+//! change of its output. It keeps whatever state it needs for that. For example, a filter needs none, and a join keeps
+//! the rows of both sides.
+//!
+//! Only `step` is required. With the other methods, an operator lets the dataflow store and evict its state, take out
+//! the rows over which its expressions fail, limit its output, and run it when only the time has advanced.
 
 pub(crate) mod aggregate;
 pub(crate) mod constant;
@@ -86,7 +93,7 @@ pub(crate) trait Operator: Send {
         Effect::Unknown
     }
 
-    /// The same for one of [`Self::failures`].
+    /// Which output rows one of [`Self::failures`] can affect.
     fn effect_of_failure(&self) -> Effect {
         Effect::Unknown
     }
@@ -96,7 +103,7 @@ pub(crate) trait Operator: Send {
         if self.states().is_empty() { Growth::Bounded } else { Growth::WithRows }
     }
 
-    /// The same for the rows of the output.
+    /// How the number of output rows grows if the inputs grow with every record.
     fn output_growth(&self) -> Growth {
         Growth::WithRows
     }

@@ -1,4 +1,8 @@
-//! Plans that can be kept up to date.
+//! Optimizes the logical plan of a view, before it is compiled to a dataflow.
+//!
+//! It uses the optimizer of ordinary queries, with three differences. Functions such as `random()`, whose value can
+//! change without a change of the input, are refused first. `DISTINCT ON` and scalar subqueries are rewritten to forms
+//! that have incremental operators. And the rules that help only a scan of files are left out.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,8 @@
-//! A stored row that can be compared with its peers: its sort key, its columns, and the length of the sort key.
+//! The bytes in which operators store a row that must be kept in some order: its encoded sort key, its encoded columns,
+//! and the length of the sort key.
+//!
+//! Such bytes sort by the sort key first, and by the columns among equal keys. The length at the end lets an operator
+//! take the sort key out again without decoding anything, for example to see whether two rows have the same rank.
 
 use crate::Arena;
 use crate::codec::Encoded;

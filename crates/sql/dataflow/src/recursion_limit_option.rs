@@ -1,4 +1,8 @@
-//! How far a recursive query may grow in a dataflow.
+//! The option `recursion_limit` of a view, which limits the iterations and the size of each `WITH RECURSIVE`.
+//!
+//! One wrong row, such as an edge that closes a cycle, can make a recursive query endless. With a limit, the view
+//! reports an error until the data is corrected, instead of filling the memory and the disk. This file parses the
+//! option, and says how much each row counts. `operator/recursive_result_and_limits.rs` enforces it.
 
 use std::str::FromStr;
 

@@ -1,4 +1,12 @@
-//! Keyed state: an in-memory cache over a table that tracks changes since the last commit.
+//! The state of operators: a map from keys to *entries*, which is stored in a table of the view's key-value store and
+//! cached in memory.
+//!
+//! State can be larger than memory, and writing each change to disk at once would be slow. So a `Cache` loads an entry
+//! when it is first used, and marks it as *dirty* when it changes. A checkpoint writes all dirty entries in one batch
+//! (`commit_into`). Only clean entries can be evicted, and only between steps.
+//!
+//! The files in `state/` have the kinds of entries, such as the rows of one join key (`Group`). Through
+//! `OperatorState`, the dataflow commits, measures and evicts all of them alike.
 //!
 //! Invariant: no count of rows is negative at the end of a step. Within a step, a retraction can precede its insertion.
 

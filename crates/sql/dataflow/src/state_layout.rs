@@ -1,4 +1,8 @@
-//! Identifies the stored state of a dataflow, and names its tables (`docs/formats/view-state.md`).
+//! The record with which a dataflow recognizes its stored state after a restart (`docs/formats/view-state.md`).
+//!
+//! The query is compiled again at each start, possibly by another release. The *fingerprint* is a hash of what the
+//! state of each operator means. If the new one differs from the stored one, the state belongs to another plan, and
+//! must not be used. The record also says which tables of the store belong to which operator.
 
 use bytes::{Buf, Bytes};
 

@@ -1,4 +1,9 @@
-//! Fails a step that cannot be divided, before it allocates more memory than the process has.
+//! Lets an operator ask for memory before it produces a large output.
+//!
+//! Most large outputs are divided among several steps (`deferred_input.rs`). That is not possible for a single huge row
+//! or group. Allocating it could end the SQL process with all its views, so the operator announces the size first. If
+//! the memory is refused, only this step fails. That depends on the machine and not on the data, so it stalls the view,
+//! and is never reported as a failing row.
 
 use datafusion::error::DataFusionError;
 use daybook_query::SqlError;
@@ -16,7 +21,7 @@ pub(crate) fn reserve(bytes: usize) -> Result<(), DataFusionError> {
     if daybook_account::reserve_for_step(bytes.saturating_mul(COPIES)) { Ok(()) } else { Err(exhausted()) }
 }
 
-/// The same for rows that are already produced.
+/// Fails unless the step has the memory to pass on these rows, which are already produced.
 pub(crate) fn reserve_copies<'a>(batches: impl IntoIterator<Item = &'a ZBatch>) -> Result<(), DataFusionError> {
     let bytes_of = |batch: &ZBatch| batch.rows.get_array_memory_size() + batch.len() * ROW_BYTES;
     reserve(batches.into_iter().map(bytes_of).sum::<usize>() / COPIES * (COPIES - 1))

@@ -1,4 +1,7 @@
-//! The clock and the watermarks of a step. All times are microseconds since 1970.
+//! The times on which the result of a dataflow can depend, besides its input rows: the clock and the watermarks.
+//!
+//! Both come from the log, and never from the machine, so all members compute the same result. The view sets them
+//! before each step. All times are microseconds since 1970.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
-//! Variable-length integers: seven bits per byte, least significant first. Signed integers use zigzag encoding.
+//! Variable-length integers for stored rows and state, where most weights and lengths fit in one byte.
+//!
+//! Each byte has seven bits of the number, least significant first, and its top bit says whether another byte follows.
+//! Signed integers use zigzag encoding, so small negative numbers are short too.
 
 /// Appends an integer.
 pub fn put_unsigned(out: &mut Vec<u8>, mut value: u128) {

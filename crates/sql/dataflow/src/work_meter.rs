@@ -1,4 +1,5 @@
-//! Measures the processor time of one view, divided by the parts of its work (decision 313).
+//! Measures the processor time of one view, divided by the parts of its work, so that a user can find the operator that
+//! makes it slow.
 //!
 //! The thread of the view says which part it enters, and the time since the previous change is added to the part that it
 //! leaves. Parts can be nested, and each moment belongs to exactly one of them, so their times add up to the total.

@@ -1,5 +1,10 @@
-//! Compiles aggregates. A node is updated row by row if all its calls are retractable, and otherwise recomputed per
-//! group.
+//! Chooses the operator for `GROUP BY` and its aggregate calls.
+//!
+//! A call is *retractable* (`Linear`) if a removed row can be taken out of its result without reading the other rows,
+//! as with `count` and `sum`. `min`, `max` and a few others count too, because they keep their values sorted. If all
+//! calls of a node are retractable, it is updated row by row (`operator/aggregate.rs`). Otherwise all its rows are
+//! stored, and each changed group is computed again (`operator/recompute.rs`). Grouping sets become a union of one
+//! aggregate for each set.
 
 use std::sync::Arc;
 

@@ -1,7 +1,12 @@
-//! Compiles a filter that has comparisons with the clock (decision 207).
+//! Compiles a filter that compares times with `now()`.
 //!
-//! A `TimeFilter` applies the comparisons that are whole terms of the filter. It adds a column for each comparison inside
-//! another expression, such as `OR`, so that an ordinary filter can compute that expression.
+//! The result of such a comparison changes while its row does not. So it needs a `TimeFilter`, which stores when each
+//! row enters and leaves. That operator applies the comparisons that are whole terms of the filter, as in
+//! `at > now() AND …`.
+//!
+//! For a comparison inside another expression, as in `at > now() OR is_pinned`, it adds a Boolean column that changes
+//! over time. An ordinary filter then computes the expression, and a projection removes the column. So `OR`, `NOT`,
+//! `CASE` and NULL need no rules of their own.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
-//! Compiles a call of a user-defined aggregate.
+//! Compiles a call of a user-defined aggregate, which is called a *fold*: a function that takes a state and one row,
+//! and returns the next state.
+//!
+//! The result depends on the order of the rows, so the operator (`operator/aggregate/fold.rs`) normally keeps them
+//! sorted. This file builds that order. It also detects the case in which each group is one event stream in the order
+//! of its versions. No row can then arrive before the ones that were folded, so they need not be kept.
 
 use datafusion::arrow::compute::SortOptions;
 use datafusion::arrow::datatypes::DataType;

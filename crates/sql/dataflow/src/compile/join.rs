@@ -1,4 +1,9 @@
-//! Joins.
+//! Compiles a join of the plan, of any type, to an incremental operator.
+//!
+//! There are three. `NOT IN` has its own, because of its rules for NULL. A join with a condition on times, or an inner
+//! join of append-only inputs, keeps its rows sorted (`compile/join/sorted.rs`). Any other join keeps the rows of both
+//! sides grouped by its keys (`operator/join.rs`). The part of the condition that is not an equality of keys is called
+//! the *residual*.
 
 mod sorted;
 

@@ -1,4 +1,10 @@
-//! The first rows in some order: ORDER BY, LIMIT, OFFSET, and a row number or rank with a bound.
+//! Compiles the queries that need only the first rows in some order to the operator `TopN`.
+//!
+//! These are `ORDER BY … LIMIT`, `OFFSET`, and a filter such as `row_number() OVER (…) <= 3`. Recognizing that filter
+//! matters, because a general window operator would renumber all later rows for each new one. `ORDER BY` without a
+//! limit needs no operator, because the rows of a view have no order.
+//!
+//! A `Limit` node with neither a limit nor an offset marks the barrier above a row policy, and is handled here too.
 
 use std::sync::Arc;
 

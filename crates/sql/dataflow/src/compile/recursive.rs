@@ -1,4 +1,4 @@
-//! Compiles `WITH RECURSIVE`.
+//! Compiles `WITH RECURSIVE` to ordinary operators for its two terms, and a `Recursive` operator that connects them.
 //!
 //! PostgreSQL runs the recursive term once for each iteration, over the *work table*: the rows of the previous iteration.
 //! Here one set of operators holds all iterations. The work table gets a column with the iteration of each row, and the

@@ -1,4 +1,6 @@
-//! Finds the joins whose one side is a scalar that is only compared, and compiles them with their readers.
+//! Recognizes a join whose one side is a scalar subquery that is only compared, and compiles it to `ScalarComparison`.
+//! With a plain join, each change of the scalar would replace all rows. That operator changes only the rows for which
+//! the comparison gets another result.
 //!
 //! The plan of `SELECT id FROM orders WHERE amount > (SELECT avg(amount) FROM orders)` is on the left, and its operators are
 //! on the right:

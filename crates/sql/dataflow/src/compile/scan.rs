@@ -1,4 +1,8 @@
-//! Compiles table scans. All scans of a table share one source, which provides every column that any of them needs.
+//! Compiles the table scans of a plan to *sources*, the operators through which changes enter a dataflow.
+//!
+//! A query can scan a table several times, as in a self-join. All these scans share one source, so that the caller
+//! passes each change once, and a keyed table is stored once. The source provides every column that any scan needs.
+//! Each scan then becomes its own filters and projection over it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,12 @@
-//! Compiles conditions on time and session windows, and finds the operators whose windows close.
+//! Compiles the parts of a plan that depend on the clock or on watermarks.
+//!
+//! - A filter that compares with `now()`, or that `EMIT ON WINDOW CLOSE` has added, becomes a `TimeFilter`.
+//! - The window calls that the table function `SESSION` has made become a `Sessions` operator.
+//! - An aggregate, a join or a window function whose key includes a time with a watermark gets a `Closing`. It deletes
+//!   the state of a key when the watermark has passed it, because no later row can have that key.
+//!
+//! The watermark of each column comes from the *finality* of the input, which says which of its rows can no longer
+//! change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,11 @@
-//! Finds the columns that identify a row of a query's result, for the key of a changelog.
+//! Finds the sets of columns that identify a row of a query's result, such as the columns of `GROUP BY`.
 //!
-//! The key of a [`super::Node`] determines how a result is stored, so it cannot be improved without a rebuild. These can.
+//! A changelog or a sink takes the first of them as its default key, and the order of joins prefers joins on such
+//! columns.
+//!
+//! Each operator also has a key (that of its [`super::Node`]). That key determines how a result is stored, so its rules
+//! cannot be improved without rebuilding existing views. The rules here find more keys, and no stored rows depend on
+//! them.
 
 use datafusion::common::{Column, DFSchema, JoinType};
 use datafusion::logical_expr::{Expr, Filter, Join, LogicalPlan, Projection, TableScan};

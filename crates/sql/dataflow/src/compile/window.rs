@@ -1,4 +1,9 @@
-//! Window functions, by partition.
+//! Chooses the operator for SQL's window functions (`OVER (…)`).
+//!
+//! If each call depends only on nearby rows, as `lag` does, or continues from the previous row, as `rank` does, a
+//! change reads only its neighbors (`window/neighbors.rs`). Any other call can depend on its whole partition.
+//! DataFusion then computes each changed partition again, which is correct for every function, but slow for large
+//! partitions.
 
 mod neighbors;
 

@@ -1,4 +1,7 @@
-//! Follows a failing row through the later operators, to find the rows of the result that it can affect.
+//! Finds the rows of a view's result that can be wrong because an expression has failed for one row.
+//!
+//! The values of that row are passed through all later operators, and each keeps those that it can still guarantee. For
+//! example, `GROUP BY customer` keeps only the customer. Reads of rows with other values can then succeed.
 //!
 //! This uses only the values of the row, and no state. A retraction therefore gives the same answer as its insertion.
 
@@ -25,7 +28,8 @@ impl Dataflow {
         rows.map_or(Ok(Vec::new()), |rows| self.affected_by_output(place.node, rows))
     }
 
-    /// The same if the `rows` of an input can be wrong or missing. They have the columns of its table.
+    /// The rows of the result that can be wrong or missing if the `rows` of an input are. These have the columns of its
+    /// table.
     pub fn affected_by_input(&self, id: SourceId, rows: &AffectedRows) -> Result<Vec<AffectedRows>, DataflowError> {
         for (at, running) in self.nodes.iter().enumerate() {
             if let NodeOperator::Source(source) = &running.node.operator

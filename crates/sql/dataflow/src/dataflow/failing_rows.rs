@@ -1,4 +1,11 @@
-//! Keeps failing rows away from operators, and finds the input from which such a row comes.
+//! Lets a dataflow continue when an expression fails for some rows, as in a division by zero.
+//!
+//! Each operator declares the expressions that it evaluates. `step` finds the input rows over which one fails, and runs
+//! the operator with the others. `collect` then turns those rows into `Failure`s, with their weights, so that the
+//! retraction of a row cancels its error.
+//!
+//! To tell the user which record has caused an error, `origins` traces the row back to its source. That is possible as
+//! far as the operators before it have no state.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,9 @@
-//! Runs the operators of a recursive term until its query no longer changes.
+//! Completes a step of `WITH RECURSIVE`: runs the operators of its recursive term until the result no longer changes.
 //!
-//! These operators are ordinary nodes. In a step, they first receive the changes of the tables, while the work table stays
-//! the same. Here they receive the changes of the work table, while the tables stay the same.
+//! The *work table* is the input through which that term reads the rows that the query has found so far. The operators
+//! of the term are ordinary nodes of the dataflow. In a step, they first receive the changes of the tables, while the
+//! work table stays the same. Here they receive the changes of the work table, while the tables stay the same. Their
+//! output goes back to the `Recursive` operator, which decides on the next change of the work table.
 
 use hashbrown::HashMap;
 

@@ -1,4 +1,9 @@
-//! Derives the growth of each state in a dataflow from its operator and its inputs.
+//! Predicts how the state of each operator grows while records keep arriving: not at all, with the number of keys, or
+//! with the number of rows. `EXPLAIN` shows this, so that a user sees before creating a view whether it will fill the
+//! disk.
+//!
+//! Each operator declares its growth for an input that grows with every record. This file limits that by the growth of
+//! its real inputs. For example, a join of two tables with keys grows only with their keys.
 
 use crate::Growth;
 use crate::compile::{Node, NodeOperator};

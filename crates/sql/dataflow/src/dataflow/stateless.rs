@@ -1,4 +1,9 @@
-//! Runs a query without state over single rows, and keeps track of which row each result comes from.
+//! Runs a query without state, such as a filter with computed columns, and reports which input row each result comes
+//! from.
+//!
+//! A sink that converts the records of a topic uses this in place of a view. It needs the record of each result to
+//! store its position, and to park a record that fails. Operators without state pass weights through unchanged, so each
+//! input row simply gets its number as its weight.
 
 use datafusion::arrow::array::RecordBatch;
 

@@ -1,4 +1,5 @@
-//! Estimates the statistics of the inputs of a new view, from their keys and from samples of their rows.
+//! Estimates the number of rows and of distinct values in the inputs of a new view, from their keys and from samples of
+//! their rows. `join_order.rs` needs these to compare the possible orders of its joins.
 //!
 //! A view is often created before its tables are filled, and keeps its plan afterwards. So an empty table is taken to be as
 //! large as the largest one. If all tables are small, their rows are ignored.

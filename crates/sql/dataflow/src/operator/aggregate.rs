@@ -1,5 +1,13 @@
-//! Retractable aggregates. Counts and sums add and subtract; min and max keep all values sorted, unless none can be
-//! retracted. The output retracts the old row and inserts the new row of each changed group.
+//! Maintains `GROUP BY` and `DISTINCT` without storing the input rows, for the aggregate calls from which a row can be
+//! retracted.
+//!
+//! Counts and sums keep totals for each group, and add or subtract each row. `min` and `max` keep all values of a group
+//! sorted, so that the next one is known when the extreme is deleted. If the input only appends, they keep just the
+//! extreme. Percentiles and distinct counts keep their values in the same way, and user-defined aggregates (*folds*)
+//! have their own state.
+//!
+//! A step first adds up its input for each group. For each changed group, it then retracts the old result row and
+//! inserts the new one, unless they are equal.
 
 mod call;
 mod column;

@@ -1,4 +1,6 @@
-//! Constant rows written in the query.
+//! The operator for rows that are written in the query itself, as in `VALUES` or a `SELECT` without `FROM`.
+//!
+//! They never change, so it inserts them in the first step of its dataflow, and outputs nothing afterwards.
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;

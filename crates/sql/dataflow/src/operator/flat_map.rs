@@ -1,5 +1,7 @@
-//! Maps each row to any number of rows with a DataFusion operator (UNNEST). The weight is passed through as the last
-//! column.
+//! The incremental operator for `unnest`, which turns each row into one row for each element of an array.
+//!
+//! It has no state, and runs DataFusion's own operator over the changed rows. That operator knows nothing of weights,
+//! so the weight is passed through as an additional last column. Retracting a row thus retracts all its elements.
 
 use std::sync::Arc;
 

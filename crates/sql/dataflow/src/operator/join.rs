@@ -1,9 +1,14 @@
-//! Incremental joins of all types. Changed rows of one side are matched against the other side's rows with the same
-//! key, then stored for later changes of the other side.
+//! The incremental operator for inner, outer, semi, anti and mark joins.
 //!
-//! In outer, semi, anti and mark joins, a row can change between matched and unmatched. Without a residual predicate,
-//! this depends only on whether the other side has rows with its key. With one, each row counts its matches
-//! (`RowCounts::matches`).
+//! It stores the rows of both sides, grouped by their join keys. A changed row is matched against the other side's rows
+//! with the same key, and each pair gets the product of the two weights. The row is then stored for later changes of
+//! the other side. A step applies all left changes first, and then all right ones, so a pair of two new rows is output
+//! once. In the code, `mine` is the side that changes, and `theirs` is the other one.
+//!
+//! Except in an inner join, a row can also change between matched and unmatched. In `customers LEFT JOIN orders`, the
+//! first order of a customer retracts the row that has that customer with NULLs. If the condition has only equal keys,
+//! a row is matched whenever the other side has rows with its key. If it also has a *residual* predicate, each row
+//! counts its matches (`RowCounts::matches`).
 
 mod effect;
 mod output;

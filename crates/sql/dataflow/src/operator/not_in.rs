@@ -1,5 +1,11 @@
-//! NOT IN with SQL null semantics. If the right side is empty, all rows qualify. If it contains a null, no rows
-//! qualify. Otherwise, rows qualify if their key is not null and has no match.
+//! The incremental operator for `x NOT IN (SELECT …)`. It differs from an anti join because of SQL's rules for NULL:
+//!
+//! - If the right side is empty, all left rows qualify.
+//! - If it contains a NULL, no row qualifies.
+//! - Otherwise a row qualifies if its value is not NULL and has no match.
+//!
+//! The operator stores the left rows by their values, and counts the right ones. While the right side stays in the same
+//! case, a change touches only the rows with its value. When the case changes, all left rows are read.
 
 use std::sync::Arc;
 

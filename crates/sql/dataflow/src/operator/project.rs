@@ -1,4 +1,9 @@
-//! Expressions over each row.
+//! The incremental operator for a select list: it computes expressions over each changed row, and keeps the row's
+//! weight.
+//!
+//! It needs no state, because the retraction of a row gives the same values as its insertion. A computed text or array
+//! can be far larger than its input, so the operator estimates its output from a sample first. The other operators
+//! evaluate their expressions with the functions at the end of this file.
 
 use std::sync::Arc;
 

@@ -1,5 +1,9 @@
-//! Runs a DataFusion operator on the rows of each changed key, before and after the change. Used for window functions
-//! (per partition) and non-retractable aggregates (per group).
+//! The fallback for aggregates and window functions that cannot be updated row by row, such as a median.
+//!
+//! It stores all input rows by their key, which is the group or the partition. For each key that a step changes, it
+//! runs DataFusion's ordinary operator twice: over the rows before the change, whose result it retracts, and over the
+//! rows afterwards, whose result it inserts. Equal rows cancel. This is correct for any deterministic function, but one
+//! changed row costs as much as its whole group.
 
 use std::sync::Arc;
 

@@ -1,4 +1,10 @@
-//! Adds the bounds of its session to each row. A change reads only the sessions that it extends, joins or splits.
+//! The incremental operator for the table function `SESSION`, which adds the start and the end of its session to each
+//! row.
+//!
+//! A *session* is a series of rows with the same key, each less than a *gap* after the previous one. With a gap of 10
+//! minutes, rows at 12:00 and 12:15 are in two sessions. A new row at 12:08 joins them, so both rows are retracted and
+//! inserted with the new bounds. A change reads only the sessions that it extends, joins or splits. With a watermark, a
+//! session is deleted when no later row can extend it.
 //!
 //! A row is stored with the first and the last time that it covers, which are usually both its own time. If sessions
 //! cannot split and the output does not need the time, it covers its whole session, so equal rows are stored once.

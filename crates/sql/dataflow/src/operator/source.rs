@@ -1,4 +1,9 @@
-//! Inputs of the dataflow.
+//! The operator through which the changes of one table or view enter a dataflow. (It is not related to the sources that
+//! capture other systems.)
+//!
+//! Usually it only selects the columns that the query reads. But if the view reads the records of a keyed table itself,
+//! a record says only which row its key now has. The operator then stores the last row of each key (`LastRows`), and
+//! turns each record into a retraction of the previous row and an insertion of the new one.
 
 mod placeholders;
 
@@ -140,7 +145,7 @@ struct Output {
     come: Vec<u32>,
     /// New rows that are not in the input: they keep some previous columns, or come from another partition.
     stored: Vec<Box<[u8]>>,
-    /// For each of these three lists.
+    /// The origins of the rows in `gone`, `come` and `stored`.
     origins: [Vec<Origin>; 3],
 }
 

@@ -1,7 +1,11 @@
-//! The first rows of each partition: `ORDER BY … LIMIT`, and a row number or rank with an upper bound. Ties are ordered by
-//! the row values.
+//! The incremental operator for the first rows of each partition: `ORDER BY … LIMIT`, and a row number or rank with an
+//! upper bound.
 //!
-//! All rows are stored, so that the next row can replace a retracted one. Of append-only input, only the first are stored.
+//! The rows of a partition are stored in their order. Ties are ordered by the row values, so all members choose the
+//! same rows. A step reads the first rows before and after its changes, and outputs the difference.
+//!
+//! All rows are stored, because the next one must move up when one of the first is retracted. If the input only
+//! appends, that cannot happen, so only the first rows are stored.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

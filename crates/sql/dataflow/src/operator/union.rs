@@ -1,4 +1,5 @@
-//! Rows of all inputs.
+//! The incremental operator for `UNION ALL`. It passes on the changes of all its inputs with their weights, and needs
+//! no state. For `UNION`, the plan has an aggregate after it that removes the duplicates.
 
 use datafusion::arrow::datatypes::SchemaRef;
 

@@ -1,4 +1,9 @@
-//! The deletions that a keyed input remembers, in the order in which they can be forgotten.
+//! A queue of the deleted keys that a keyed table still remembers, in the order of their offsets.
+//!
+//! A deletion cannot be forgotten at once. An older change of its key can still arrive, for example from a transaction
+//! that commits later, and must not bring the row back. But remembering all deleted keys would make the state grow
+//! without limit. So `LastRows` adds each deletion here, and removes the oldest ones when its owner knows that no such
+//! change can follow.
 
 use super::{Cache, LastRow, RowVersion, Sorted, StateError, split_time, time_prefix};
 use crate::{Arena, KeyedChange};

@@ -1,4 +1,10 @@
-//! What a recursive query knows about one row: which iterations produce it, and whether it is in the result.
+//! The state that a recursive view keeps for one row: how often each iteration *produces* the row, and which copies are
+//! *accepted* into the result.
+//!
+//! Comparing the two tells `operator/recursive_result_and_limits.rs` what to do. If the iteration of the accepted
+//! copies no longer produces them, they must be retracted (`excess`). If an earlier iteration produces the row, or if
+//! none is accepted, it must be accepted there (`waiting`). A single count would be wrong, because the rows of a cycle
+//! keep producing each other.
 
 use daybook_kv::{Table, TablesBatch};
 

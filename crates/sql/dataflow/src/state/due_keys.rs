@@ -1,4 +1,6 @@
-//! Keys in the order of the times at which their state must be examined.
+//! A stored queue of keys, ordered by the time at which their state must be examined. With it, an operator finds the
+//! state to delete when a watermark advances, without scanning all its keys. One step takes a limited number, and the
+//! rest remain as a backlog.
 //!
 //! The keys that one step adds for one time share a stored row, so a key costs little more than its bytes.
 

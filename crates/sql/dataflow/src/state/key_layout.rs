@@ -1,5 +1,10 @@
-//! The storage key of an entry: the key length (two bytes), the key, and the row if the entry has several rows. A part
-//! that is too long for a storage key is replaced by its hash and stored in full in the value.
+//! Builds the keys under which the state of operators is written to the key-value store, and takes them apart again.
+//!
+//! Such a *storage key* has the length of the operator's key (two bytes), that key, and then the row if the key has
+//! several rows. All rows of one key therefore share a prefix, and can be loaded with one scan.
+//!
+//! The store limits the length of its keys, but SQL values can have any length. So a part that is too long is replaced
+//! by its hash, and is stored in full in the value.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,11 @@
-//! The last change of a key in each partition, and the one among them that determines the row (decision 253).
+//! The state of one key of a keyed table, for `LastRows`: its last change in each partition, and which of them
+//! determines the row.
+//!
+//! A key is usually in one partition. It can be in several after partitions were added, or if producers use different
+//! partitioners. A view reads the partitions one after another, so the order of arrival must not decide. The change
+//! with the highest *rank* does, which is its LSN, and then its timestamp. The others are *superseded*. They are kept,
+//! because a later change in their partition can depend on them, and a truncation of the winning partition can make
+//! them the row again.
 
 use bytes::Bytes;
 use daybook_kv::{Table, TablesBatch};

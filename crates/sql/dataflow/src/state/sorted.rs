@@ -1,4 +1,8 @@
-//! Sorted state: for each key, rows in byte order, with range reads and range deletes (decision 81).
+//! Operator state that keeps the rows of each key in byte order, with reads and deletes of ranges. Window functions,
+//! interval joins and timers use it, because they need only a few neighbors among the many rows of a key.
+//!
+//! A scan of the key-value store would also be ordered. But it would pass all the removed entries that a queue leaves
+//! in an LSM tree, and long rows would not fit in its keys. Pages need only point reads.
 //!
 //! The rows of a key form a B+ tree, whose pages are the entries of a [`Cache`]. An operation loads only the pages on its
 //! path. Pages are split when they are full and removed when they are empty, but never merged.

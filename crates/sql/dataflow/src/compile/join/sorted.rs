@@ -1,4 +1,9 @@
-//! Compiles joins over sorted state, and finds the periods of their rows in the condition.
+//! Decides whether a join should keep its rows in sorted pages, and compiles such a join (`operator/join/sorted.rs`).
+//!
+//! That is better in two cases. If both inputs only append, rows that arrive together share a page on disk. And if the
+//! condition limits the distance between two times, as in `b.at BETWEEN a.at AND a.at + INTERVAL '1' HOUR`, each row
+//! has a *period* in which it can match. This file finds the columns and the length of that period in the condition.
+//! With watermarks, a row is deleted after its period.
 
 use std::sync::Arc;
 

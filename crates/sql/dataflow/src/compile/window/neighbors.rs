@@ -1,4 +1,9 @@
-//! Compiles the window functions whose values depend only on nearby rows, or on the results of the previous row.
+//! Compiles the window functions (`OVER (…)`) that can be maintained without reading their whole partition.
+//!
+//! For each call, it determines two things. The *method* says how the value is computed: from the rows of a limited
+//! frame, as for `lag`, or by continuing from the previous row, as for `rank` and a cumulative sum. The *reach* says
+//! how many rows before and after a row it reads. `operator/window.rs` then recomputes only the rows within that reach
+//! of a change. If any call has no such method, the caller falls back to recomputing partitions.
 
 use std::sync::Arc;
 

@@ -1,4 +1,10 @@
-//! Aggregate calls, and the contribution of a step's rows to each.
+//! The aggregate calls that `operator/aggregate.rs` can update row by row, and what the rows of one step contribute to
+//! each.
+//!
+//! A call such as `count`, `sum` or `avg` gets one `Sum` for each changed group, in which each row counts as often as
+//! its weight says. A retraction has a negative weight, and so subtracts. A call such as `min` or `count(DISTINCT …)`
+//! needs the values themselves, which are stored for each group in an `Extreme`. Rows with a NULL argument, and rows
+//! that the call's `FILTER` rejects, get the weight zero.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
-//! Values of one call, for the groups that changed.
+//! Builds the output column of one aggregate call during a step.
+//!
+//! For each changed group, `operator/aggregate.rs` appends the value of the call before the change, and then its value
+//! afterwards. If no call has changed, it removes both again. This file computes a value from the stored totals, such
+//! as an average from a sum and a count, with the same rounding and overflow as a query. `finish` converts the values
+//! to an Arrow array.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! A user-defined aggregate. A row that sorts last costs one call of the function; any other change folds the kept rows
-//! of its group again.
+//! Maintains a user-defined aggregate, which is called a *fold*: a function that takes a state and the next row, and
+//! returns the new state. Such a function cannot undo a row. So the rows of each group are kept in their order, with
+//! the latest state. A row that sorts last costs one call of the function. Any other change folds the kept rows of its
+//! group again.
 //!
 //! If a group is an event stream in version order, no row can arrive before the versions 0 to n. These are replaced by
 //! their state, so a stream without gaps keeps no rows. Gaps close when a stream is in several partitions, which a view

@@ -1,4 +1,8 @@
-//! The stored totals of a group.
+//! The state that an incremental `GROUP BY` keeps for one group, and its stored form: the number of rows, and a count
+//! and a sum for each call.
+//!
+//! All sums are exact, also for floats and beyond 128 bits. Retracting a row therefore restores exactly the earlier
+//! totals, and a sum that was too large for its type becomes valid again when the large value is deleted.
 
 use datafusion::arrow::datatypes::i256;
 use daybook_kv::{Table, TablesBatch};

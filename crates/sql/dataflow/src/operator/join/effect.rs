@@ -1,4 +1,5 @@
-//! Which rows of a join's output one input row, or one pair, can affect.
+//! Says which rows of a join's output can be wrong if an expression fails for one input row, or for one pair. The
+//! answer lists the output columns whose values are still known, so that reads of other rows of the view can succeed.
 //!
 //! A row can change its own output and that of its partners. In `customers LEFT JOIN orders`, an order also decides
 //! whether its customer appears with NULLs. So the columns of a side are known only if the other side has no output of its own.
@@ -6,7 +7,7 @@
 use super::{Side, SideOutput};
 use crate::affected_rows::{Effect, column, column_index};
 
-/// `pairs` is whether the output has the columns of both sides.
+/// The effect of one row of the side `input`. `pairs` is whether the output has the columns of both sides.
 pub(super) fn of_row<Rows>(sides: [&Side<Rows>; 2], pairs: bool, input: usize) -> Effect {
     let starts = [0, if pairs { sides[0].width } else { 0 }];
     let mine = sides[input];
@@ -23,7 +24,7 @@ pub(super) fn of_row<Rows>(sides: [&Side<Rows>; 2], pairs: bool, input: usize) -
     Effect::Columns(columns)
 }
 
-/// The same for a pair over which the condition fails. It has the columns of both sides.
+/// The effect of a pair over which the condition fails. The pair has the columns of both sides.
 pub(super) fn of_pair<Rows>([left, right]: [&Side<Rows>; 2], pairs: bool) -> Effect {
     let right_start = if pairs { left.width } else { 0 };
 

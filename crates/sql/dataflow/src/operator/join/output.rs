@@ -1,4 +1,12 @@
-//! The rows that a join gives while one of its sides changes.
+//! Collects the output of a join while it processes the changes of one side. `mine` is that side, and `theirs` is the
+//! other one.
+//!
+//! There are three kinds of output: matching pairs, changed rows that appear on their own (as unmatched rows do in an
+//! outer join), and stored rows of the other side that have gained their first match or lost their last. They are
+//! buffered as bytes and indexes, and decoded in batches.
+//!
+//! One row can have any number of partners. So this also measures the output, and lets the join defer the rest of its
+//! input to later steps when the limit is reached.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! A join whose one side is only compared with the other, as in `amount > (SELECT avg(amount) FROM orders)` (decision 307).
+//! The incremental operator for a comparison with a scalar subquery, as in `amount > (SELECT avg(amount) FROM orders)`.
+//! The planner makes a join of that, whose one side is only compared with the other.
 //!
 //! Each new order changes the average. A plain join would then retract every order with the old average, and insert it
 //! with the new one. This operator outputs each order with the *result* of the comparison instead of the average. That

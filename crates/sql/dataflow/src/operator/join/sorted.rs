@@ -1,4 +1,6 @@
-//! A join over sorted state, for conditions on time and for append-only inputs (decision 81).
+//! An incremental join that keeps the rows of each key in sorted pages. It serves joins with a condition on times
+//! (*interval joins*), which would otherwise compare each new row with all earlier rows of its key, and never delete
+//! any. It also serves inner joins of append-only inputs, for which pages need fewer writes.
 //!
 //! Each row has a period, and two rows can match only if neither period starts after the other ends. For
 //! `b.at BETWEEN a.at AND a.at + INTERVAL '1' HOUR`, a row of `a` has an hour and a row of `b` an instant. The rows of a key

@@ -1,7 +1,9 @@
-//! The rows with placeholders in a view that keeps its own copy of a table (decision 255).
+//! Remembers which values did not fit their columns, in a view that keeps its own copy of a keyed table.
 //!
-//! Such a view cannot learn from the stored table which values did not fit. So its copy of a row names these columns, and the
-//! row is a failing row for as long as the query reads one of them.
+//! If a record has such an *unfit* value, its row gets a *placeholder* such as NULL, which no result may silently use.
+//! Most views learn of these rows from the stored table. A view that decodes the records itself cannot. So its copy of
+//! a row begins with the numbers of the unfit columns, and the row is a failing row for as long as the query reads one
+//! of them.
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_query::SqlError;

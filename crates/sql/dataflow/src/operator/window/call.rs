@@ -1,6 +1,13 @@
-//! Computes one window call for the affected rows of runs.
+//! Computes one call of a window function, such as `rank() OVER (…)`, for the rows that a step of a view can have
+//! changed.
 //!
-//! The results of a call are its value, followed by whatever else it needs to continue after that row.
+//! `operator/window.rs` reads a *run* of consecutive rows around each change. Its *affected* rows need new results, and
+//! the others are only read. A call with a limited frame is computed by DataFusion from the run alone. A call that
+//! depends on all earlier rows continues from the *seed*, which is the stored results of the row before the affected
+//! ones.
+//!
+//! The results of a call are therefore its value, followed by whatever else it needs to continue after that row. For
+//! `avg`, that is the sum and the count. Rows with equal sort keys are *peers*.
 
 use std::ops::Range;
 use std::sync::Arc;

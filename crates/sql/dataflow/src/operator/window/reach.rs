@@ -1,4 +1,9 @@
-//! The neighbors on which the results of a row can depend. Including more rows than necessary is always correct.
+//! Describes how far a window function (`OVER (…)`) reads around a row, and finds the rows that a change concerns.
+//!
+//! The *reach* of `ROWS BETWEEN 2 PRECEDING AND CURRENT ROW` is two rows backward. A new row therefore *affects* the
+//! two rows after it. To compute those and itself, the two rows before it are needed as *context*. A `Walk` classifies
+//! the stored rows in this way, from the change outward, and says where to stop reading. Including more rows than
+//! necessary is always correct.
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Reach {

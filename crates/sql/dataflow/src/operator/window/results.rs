@@ -1,7 +1,9 @@
-//! The stored results of a row, which also record whether a call has failed for it.
+//! Encodes the results that a view stores with each row of a window function (`OVER (…)`), including whether a call has
+//! failed for it.
 //!
-//! Such a row is a failing row, and is not in the output (decision 77). It stays in its partition and keeps the state of
-//! its running calls, so a later row has a result again if the sum returns to its range.
+//! A cumulative sum, for example, can overflow at one row. That row is then a failing row, and is not in the output.
+//! But it stays in its partition, with the error message and the state of its calls. So a later row has a result again
+//! if the sum returns to its range, and the error can be retracted when the data is corrected.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

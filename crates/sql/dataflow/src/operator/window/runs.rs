@@ -1,4 +1,11 @@
-//! Reads the runs of consecutive rows around the changes of a step. No row is affected in more than one run.
+//! Reads the stored rows that a window function (`OVER (…)`) needs after some rows of a partition have changed.
+//!
+//! A *run* is a sequence of consecutive rows around one change, or around several that are close together. In its
+//! middle are the *affected* rows, whose results can change. Before and after them are the rows that their frames read.
+//! The stored results of the row before the affected ones are the *seed*, from which calls such as `rank` continue.
+//! `operator/window.rs` then computes all runs of a step together.
+//!
+//! No row is affected in more than one run.
 
 use std::ops::Range;
 

@@ -1,5 +1,8 @@
-//! A page of sorted state. A leaf has rows. A branch has a cell for each child, with a lower bound of the child's rows, and
-//! with its id in place of a weight. The bound of the first child is ignored.
+//! One page of the B+ tree in which `Sorted` keeps the rows of a key, and its stored form.
+//!
+//! A page is a sorted list of *cells*, whose bytes share one buffer. In a leaf, each cell has a row, its weight and a
+//! value. A branch has a cell for each child, with a lower bound of the child's rows, and with its id in place of a
+//! weight. The bound of the first child is ignored.
 
 use std::ops::Range;
 
