@@ -1,4 +1,5 @@
-//! Compares dataflows with DataFusion's batch result over the accumulated inputs.
+//! The tests of whole dataflows. Most of them pass changes to the operators of a query, add up the output, and compare
+//! it with the result that DataFusion computes from all input at once (the *batch result*).
 
 mod bounded_state;
 mod clock;

@@ -1,3 +1,6 @@
+//! Tests the exact sums of floats that views use for `sum` and `avg`. Adding a value and retracting it must leave no
+//! rounding error, also for infinite values.
+
 use proptest::prelude::*;
 
 use super::*;

@@ -1,3 +1,6 @@
+//! Tests that `KeyReader`, which scans neighboring keys instead of looking up each one, returns the same values as
+//! single lookups for keys in any order.
+
 use daybook_kv::{Tables, TablesBatch, TablesOptions};
 
 use super::KeyReader;

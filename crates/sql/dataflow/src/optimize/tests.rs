@@ -1,4 +1,5 @@
-//! The assumptions about DataFusion's optimizer that an upgrade can break.
+//! Views leave out some rules of DataFusion's optimizer by their names. This tests that those names still exist,
+//! because an upgrade that renames a rule would silently enable it.
 
 use datafusion::optimizer::Optimizer;
 

@@ -1,4 +1,5 @@
-//! Operators that read only neighbors or delete state: their results equal the batch, and their work and state are limited.
+//! Tests the operators that read only the neighbors of a change or delete old state, such as window functions and
+//! interval joins. Their output must equal the result of an ordinary query, and their work and state must stay limited.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
-//! Conditions on the clock equal the same conditions on a column, around the ends of months and the changes of time zones.
+//! Tests conditions on `now()`. A view computes in advance when each row enters and leaves, so its rows are compared
+//! with those of a query that has the time in a column. The times are around the ends of months and the changes of time
+//! zones, where that computation is hardest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Two tables that change, a query that is kept up to date over them, and the same query run as a batch.
+//! The setup that the tests of dataflows share. `Harness` has two tables that a test changes, and a dataflow that keeps
+//! a query over them up to date. It checks the output against the same query, run over all rows at once.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;

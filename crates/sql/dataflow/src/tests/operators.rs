@@ -1,4 +1,5 @@
-//! One query for each operator, which operators it becomes, and what is refused.
+//! Tests the compiler with one query for each operator: which operators a query becomes, which key its result has, and
+//! which queries are refused.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,5 @@
-//! The main property: after every step of any history, the accumulated output equals the batch result.
+//! Tests the main property of a dataflow with random queries and random changes. After every step, the sum of its
+//! output must equal the result of an ordinary query over all input so far.
 
 use std::{env, fmt};
 

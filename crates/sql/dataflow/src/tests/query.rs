@@ -1,4 +1,5 @@
-//! Random queries. All relations have the same columns, so they can be nested freely.
+//! Generates random SQL queries for the property tests of dataflows. All relations have the same columns, so the
+//! queries can be nested freely.
 
 use proptest::prelude::*;
 

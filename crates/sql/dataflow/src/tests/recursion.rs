@@ -1,4 +1,5 @@
-//! Recursive queries over graphs. Table `a` has edges from `id` to `n`, and table `b` has the nodes to start from.
+//! Tests the maintenance of `WITH RECURSIVE` and its limits, with queries over changing graphs. Table `a` has edges
+//! from `id` to `n`, and table `b` has the nodes to start from.
 
 use proptest::prelude::*;
 

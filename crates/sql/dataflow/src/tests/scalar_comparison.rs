@@ -1,4 +1,5 @@
-//! A comparison with a changing scalar gives the batch result, and reads only the rows that it affects.
+//! Tests comparisons with a scalar subquery, such as `amount > (SELECT avg(amount) …)`. When the scalar changes, the
+//! output must equal that of an ordinary query, and only the rows between its old and new value may be read.
 
 use proptest::prelude::*;
 use proptest::sample::select;

@@ -1,4 +1,6 @@
-//! Which plans can continue from each other's stored state. A query in other words stands for the plan of another release.
+//! Tests which plans can continue from each other's stored state. After an upgrade, a view can get a slightly different
+//! plan, and must still recognize its state by a hash (its *fingerprint*). An equivalent query with another text stands
+//! for such a plan here.
 
 use std::collections::BTreeSet;
 

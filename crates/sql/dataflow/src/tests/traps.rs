@@ -1,4 +1,5 @@
-//! Known failure cases of incremental view maintenance.
+//! Tests the cases that incremental view maintenance often gets wrong, such as NULL keys, an outer join whose side
+//! becomes empty, or the deletion of a minimum.
 
 use datafusion::common::ScalarValue;
 

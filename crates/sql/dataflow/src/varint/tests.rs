@@ -1,3 +1,5 @@
+//! Tests that variable-length integers are read as they were written, and that reading arbitrary bytes does not panic.
+
 use proptest::prelude::*;
 
 use super::*;

@@ -1,4 +1,5 @@
-//! Which part gets the time, and how old work loses its weight.
+//! Tests the meter that divides the processor time of a view among its operators. Nested work must be counted once, and
+//! old work must fade from the recent share.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! The offsets that a majority of the members and the bucket have stored.
+//! Tests up to which offset retention may remove the input of tables and views. A record must stay until a majority of
+//! the members, and the last restore point in the bucket, have stored its effect.
 
 use daybook_types::PartitionIndex;
 

@@ -1,4 +1,4 @@
-//! How the budget is divided.
+//! Tests how the one memory limit for all tables and views is divided among them and their large steps.
 
 use super::MemoryBudget;
 

@@ -1,4 +1,5 @@
-//! The pool grows only while jobs hold its threads.
+//! Tests the pool of threads that runs all views. A job that blocks must not delay the others, and an idle job must
+//! hold no thread.
 
 use std::sync::{Arc, Barrier};
 

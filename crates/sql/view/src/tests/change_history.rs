@@ -1,4 +1,5 @@
-//! The change window: which LSNs are readable and which changes expire.
+//! Tests the *window*, which is the list of recent changes that a table or view keeps for reads of earlier LSNs: which
+//! LSNs are readable, and which changes expire.
 
 use std::sync::Arc;
 use std::time::Duration;

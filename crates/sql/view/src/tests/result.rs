@@ -1,4 +1,5 @@
-//! A result in memory and on disk.
+//! Tests the stored rows of a table or view: they must be the same whether they are in memory or on disk, and a row
+//! cannot be retracted more often than it was inserted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Parsing of the `retain` option.
+//! Tests the parsing of the option `retain`, which limits the recent changes that a table or view keeps.
 
 use std::time::Duration;
 

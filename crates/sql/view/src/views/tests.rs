@@ -1,4 +1,4 @@
-//! Views that are read while another one is planned.
+//! Tests that a view keeps advancing and can be read while another view is planned, which can take long.
 
 use std::time::Duration;
 

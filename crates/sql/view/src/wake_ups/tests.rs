@@ -1,4 +1,5 @@
-//! Which views get a tick.
+//! Tests which views get a *tick*, the periodic wake-up for work such as checkpoints. An idle view should get one only
+//! while it has to follow the log, because a node can have thousands of views.
 
 use daybook_types::Lsn;
 

@@ -1,3 +1,6 @@
+//! Tests which watermark is proposed for a table, given the latest event time of each partition and how long it has
+//! been idle. A watermark is the event time before which the table expects no more records.
+
 use std::time::Duration;
 
 use daybook_table::Watermark;

@@ -1,4 +1,5 @@
-//! The oracle: the same query, run once over the log as of an LSN.
+//! Computes the expected result for the tests of views. It runs the query of a view as an ordinary query, over the log
+//! as of one LSN. The view must have the same rows at that LSN.
 
 use std::sync::Arc;
 

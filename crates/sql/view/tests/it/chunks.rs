@@ -1,4 +1,5 @@
-//! Scans through tiny chunks return the rows of the store.
+//! Tests that a scan through the column cache returns the same rows as the key-value store of a table or view. The
+//! cache's files (*chunks*) are tiny here, so that a few random changes and restarts exercise all cases.
 
 use std::collections::BTreeMap;
 use std::path::Path;

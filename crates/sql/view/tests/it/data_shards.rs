@@ -1,4 +1,5 @@
-//! A view of a spread topic waits for a data shard that is down.
+//! Tests a view whose topic is stored on data shards. While one of them is briefly unreachable, the view must wait
+//! without closing, and must then miss no step.
 
 use std::io;
 use std::sync::Arc;

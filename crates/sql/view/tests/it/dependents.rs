@@ -1,4 +1,5 @@
-//! Views that read the stored results of other views, and state that outlives changes of definitions.
+//! Tests views that read the stored rows of other views (their *dependents*), and indexes. Each view has its own
+//! checkpoints, so a dependent must continue correctly whether it is behind or ahead of its input after a crash.
 
 use datafusion::scalar::ScalarValue;
 use daybook_command::{

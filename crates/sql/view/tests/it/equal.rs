@@ -1,4 +1,5 @@
-//! View equals batch, at every LSN.
+//! Tests the main promise of a view: at every LSN, it has the rows that its query returns at that LSN. The input has
+//! upserts, deletions and transactions over several partitions.
 
 use crate::harness::{CLICKS, Node, ORDERS, SPEND, options, order};
 

@@ -1,4 +1,5 @@
-//! Subscriptions have no gaps or duplicates and never block the view.
+//! Tests subscriptions to views. A subscriber must get each change exactly once, also after a restart, and a slow one
+//! must never block the view.
 
 use std::collections::BTreeMap;
 

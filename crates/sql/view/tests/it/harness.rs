@@ -1,4 +1,5 @@
-//! A shard with views, in a directory that survives restarts.
+//! The setup that the tests of views share: a shard with its views, in a directory that survives restarts. `Node`
+//! creates topics, tables and views, appends records, and kills or restarts the views.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,6 @@
-//! Views over a shard: equal to the batch at every LSN, whatever happens in between.
+//! The integration tests of tables and views. They run views over a real shard, and compare each with the result of its
+//! query at every LSN, through crashes, trims and changes of definitions. `harness.rs` has the setup, and `batch.rs`
+//! computes the expected rows.
 
 #![allow(clippy::unwrap_used)]
 

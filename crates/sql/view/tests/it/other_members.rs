@@ -1,4 +1,5 @@
-//! A view that was built from incomplete input while the member with the complete state was down.
+//! Tests a view that was built from incomplete input while the member with the complete state was down. When that
+//! member returns, the view must copy its state, and end the subscriptions that have seen the wrong rows.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Reads as of an earlier LSN, in the retained window and out of it.
+//! Tests reads of a view at an earlier LSN. They succeed while the view retains its changes since that LSN, and
+//! otherwise report which LSNs are available. Also tests views that do not fit in memory.
 
 use daybook_command::TrimPartition;
 use daybook_handle::{NearestCut, PastPosition};

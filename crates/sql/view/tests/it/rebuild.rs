@@ -1,4 +1,5 @@
-//! State that cannot be used is discarded only if the log can produce it again.
+//! Tests what happens when the stored state of a view is damaged, missing or from another release. It may be discarded
+//! only if the log still has all its input, because it can be the only copy of what removed records contributed.
 
 use std::path::PathBuf;
 

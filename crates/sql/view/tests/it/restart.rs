@@ -1,4 +1,5 @@
-//! Recovery of views that were interrupted.
+//! Tests that a view which was killed continues from its checkpoint, also in the middle of its first build, and that it
+//! is built again if its state is gone.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex};

@@ -1,4 +1,5 @@
-//! Tables with keys as stored relations, and the changes that their views hold.
+//! Tests tables with a key, and the views that read their stored rows. Such a view keeps no copy of the table. It
+//! *holds* the table's changes after its own checkpoint instead, so it must be able to continue after any crash.
 
 use daybook_command::{AlterTopicConfigs, ChangeDefinitions, CompactedTo, TrimPartition};
 use daybook_handle::{PartitionCut, VisibleError};

@@ -1,4 +1,5 @@
-//! Windows, watermarks and the clock. The tests propose the watermarks themselves.
+//! Tests views that depend on time: time windows, watermarks and conditions on `now()`. The tests propose the
+//! watermarks themselves, so that they decide which records are late.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A view that cannot stay correct stalls, reports the reason and refuses reads.
+//! Tests views whose input is lost or wrong, as after a trim, a deleted topic or a row that cannot be computed. A view
+//! that cannot stay correct must report the reason and refuse reads, without stopping other views.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Sorted state compared with a map.
+//! Tests `Sorted`, the B+ tree in which operators keep the ordered rows of a key, by comparing it with a map in memory.
 
 use std::collections::BTreeMap;
 

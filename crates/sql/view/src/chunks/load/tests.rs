@@ -1,4 +1,5 @@
-//! When a load begins and ends.
+//! Tests how a bulk load into a table is recognized from its number of rows. The column cache postpones writing the
+//! table's files (*chunks*) until such a load has ended.
 
 use super::*;
 

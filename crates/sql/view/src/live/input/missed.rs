@@ -18,7 +18,7 @@
 //! | A later build lacks records that the lost state contained | The view copies another member's state, or stalls. |
 //! | Retention has passed the position of a view | The view copies another member's state, or stalls. |
 //! | Compaction has made the next cut unreadable | The view skips to a later cut. |
-//! | Tombstones have expired before the view read them | It is built again if that loses nothing, and otherwise copies or stalls. |
+//! | Unread tombstones have expired | The view is built again if that loses nothing, and otherwise copies or stalls. |
 //! | Compaction has removed versions that the view needs | The view continues, and lists the loss among its rejected records. |
 //! | Retention has passed the position of a table | The table continues, and its queries get a warning. |
 //!

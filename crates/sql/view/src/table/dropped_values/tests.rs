@@ -1,4 +1,5 @@
-//! The pass leaves no dropped value in the rows or in their history.
+//! Tests the background pass after `DROP COLUMN`. It must remove the values of that column from the stored rows and
+//! their history, and change nothing else.
 
 use std::sync::Arc;
 
