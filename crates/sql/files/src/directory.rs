@@ -17,7 +17,7 @@ use rustix::io::Errno;
 
 use super::failure::running;
 use super::store::{Found, NewFile, OpenFile, Store, add_found, changed};
-use super::wildcards::{NAMES_MAX, Pattern, Progress};
+use super::wildcards::{MatchState, NAMES_MAX, Pattern};
 
 /// Without `NONBLOCK`, opening a named pipe would wait for a writer.
 const READ: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
@@ -133,7 +133,7 @@ fn search(
     directory: &OwnedFd,
     prefix: &str,
     pattern: &Pattern,
-    progress: Progress,
+    progress: MatchState,
     files: &mut Vec<Found>,
 ) -> io::Result<()> {
     if prefix.matches('/').count() > NAMES_MAX {

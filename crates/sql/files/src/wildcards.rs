@@ -13,7 +13,7 @@ pub(super) struct Pattern {
 
 /// Bit `n` is set if the path so far can be followed by the names of the pattern from index `n` on.
 #[derive(Clone, Copy)]
-pub(super) struct Progress(u64);
+pub(super) struct MatchState(u64);
 
 impl Pattern {
     pub fn new(path: &str) -> Self {
@@ -25,11 +25,11 @@ impl Pattern {
     }
 
     /// The progress in the directory `base`.
-    pub fn start(&self) -> Progress {
+    pub fn start(&self) -> MatchState {
         self.with_empty_matches(1)
     }
 
-    pub fn step(&self, progress: Progress, name: &str) -> Progress {
+    pub fn step(&self, progress: MatchState, name: &str) -> MatchState {
         // Writers give such names to unfinished files and to their own data. As in Spark, a partition is an exception.
         let is_hidden = name.starts_with('.') || (name.starts_with('_') && !name.contains('='));
 
@@ -47,12 +47,12 @@ impl Pattern {
         self.with_empty_matches(next)
     }
 
-    pub fn is_match(&self, progress: Progress) -> bool {
+    pub fn is_match(&self, progress: MatchState) -> bool {
         progress.has(self.names.len())
     }
 
     /// Whether a file in this directory, or below it, can match.
-    pub fn continues(&self, progress: Progress) -> bool {
+    pub fn continues(&self, progress: MatchState) -> bool {
         (0..self.names.len()).any(|at| progress.has(at))
     }
 
@@ -61,17 +61,17 @@ impl Pattern {
         self.is_match(rest.split('/').fold(self.start(), |progress, name| self.step(progress, name)))
     }
 
-    fn with_empty_matches(&self, mut bits: u64) -> Progress {
+    fn with_empty_matches(&self, mut bits: u64) -> MatchState {
         for (at, wanted) in self.names.iter().enumerate() {
-            if Progress(bits).has(at) && wanted == "**" {
+            if MatchState(bits).has(at) && wanted == "**" {
                 bits |= 2 << at;
             }
         }
-        Progress(bits)
+        MatchState(bits)
     }
 }
 
-impl Progress {
+impl MatchState {
     fn has(self, at: usize) -> bool {
         self.0 & (1 << at) != 0
     }

@@ -19,7 +19,7 @@ use datafusion::logical_expr::{
 };
 
 use self::operands::Operands;
-use self::step::Step;
+use self::step::ClockOperation;
 use crate::transform_plan;
 use crate::walk::plan::{has_node, on_expr, transform_expr};
 
@@ -31,7 +31,7 @@ pub struct ClockComparison {
     /// The time zone of the view.
     zone: String,
     /// They compute the left operand from the clock, in this order.
-    steps: Vec<Step>,
+    steps: Vec<ClockOperation>,
     operator: Operator,
     signature: Signature,
 }

@@ -31,7 +31,7 @@ use crate::scan::relations::{TopicScan, ViewScan};
 use crate::scan::row_versions::VersionScan;
 
 /// What a node above a scan does with each row.
-enum Step {
+enum NodeEffect {
     /// `None` if the values of the row cannot decide it.
     Condition(Option<Arc<dyn PhysicalExpr>>, SchemaRef),
     Columns {
@@ -135,7 +135,7 @@ impl Marker<'_> {
         if let Some(columns) = &scan.projection {
             let effect = Effect::copying(columns.iter().copied().enumerate());
             let output = Arc::clone(scan.projected_schema.inner());
-            steps.push(Step::Columns { effect, input: scan.source.schema(), output });
+            steps.push(NodeEffect::Columns { effect, input: scan.source.schema(), output });
         }
         for (node, input) in above.iter().rev() {
             if !self.add_steps(node, *input, &mut steps) {
@@ -143,18 +143,18 @@ impl Marker<'_> {
             }
         }
 
-        let last_condition = steps.iter().rposition(|step| matches!(step, Step::Condition(Some(_), _)));
+        let last_condition = steps.iter().rposition(|step| matches!(step, NodeEffect::Condition(Some(_), _)));
         steps.truncate(last_condition.map_or(0, |last| last + 1));
         view.needing(Arc::new(move |rows: &AffectedRows| can_pass(&steps, rows).unwrap_or(true)))
     }
 
     /// Returns false if the values of a row cannot be followed beyond `node`.
-    fn add_steps(&mut self, node: &LogicalPlan, input: usize, steps: &mut Vec<Step>) -> bool {
+    fn add_steps(&mut self, node: &LogicalPlan, input: usize, steps: &mut Vec<NodeEffect>) -> bool {
         match node {
             LogicalPlan::Filter(filter) => {
                 for condition in split_conjunction(&filter.predicate) {
                     let schema = filter.input.schema();
-                    steps.push(Step::Condition(self.compile(condition, schema), Arc::clone(schema.inner())));
+                    steps.push(NodeEffect::Condition(self.compile(condition, schema), Arc::clone(schema.inner())));
                 }
             }
             LogicalPlan::Projection(projection) => {
@@ -162,13 +162,13 @@ impl Marker<'_> {
             }
             LogicalPlan::Join(join) => return self.add_join_steps(join, input == 0, steps),
             LogicalPlan::SubqueryAlias(_) => {}
-            _ if is_barrier(node) => steps.push(Step::Barrier),
+            _ if is_barrier(node) => steps.push(NodeEffect::Barrier),
             _ => return false,
         }
         true
     }
 
-    fn add_join_steps(&mut self, join: &Join, is_left: bool, steps: &mut Vec<Step>) -> bool {
+    fn add_join_steps(&mut self, join: &Join, is_left: bool, steps: &mut Vec<NodeEffect>) -> bool {
         use JoinType::{Inner, Left, LeftAnti, LeftMark, LeftSemi};
         let sides = if is_left { Sides::OuterIsRight } else { Sides::OuterIsLeft };
         let schema = sides.order(&join.left, &join.right).1.schema();
@@ -187,10 +187,10 @@ impl Marker<'_> {
 
         if sides.needs_only_partners(join) {
             let condition = self.has_partner(join, sides).and_then(|condition| self.compile(&condition, schema));
-            steps.push(Step::Condition(condition, Arc::clone(schema.inner())));
+            steps.push(NodeEffect::Condition(condition, Arc::clone(schema.inner())));
         }
         if join.join_type != LeftSemi || !is_one_equality {
-            steps.push(Step::Condition(None, Arc::clone(schema.inner())));
+            steps.push(NodeEffect::Condition(None, Arc::clone(schema.inner())));
         }
         is_left && matches!(join.join_type, Inner | Left | LeftAnti | LeftMark | LeftSemi)
     }
@@ -213,10 +213,10 @@ impl Marker<'_> {
         lists.into_iter().reduce(Expr::and)
     }
 
-    fn columns(&mut self, values: &[Expr], input: &DFSchema, output: &DFSchema) -> Step {
+    fn columns(&mut self, values: &[Expr], input: &DFSchema, output: &DFSchema) -> NodeEffect {
         let compiled = values.iter().enumerate().filter_map(|(at, value)| Some((at, self.compile(value, input)?)));
         let effect = Effect::Columns(compiled.collect());
-        Step::Columns { effect, input: Arc::clone(input.inner()), output: Arc::clone(output.inner()) }
+        NodeEffect::Columns { effect, input: Arc::clone(input.inner()), output: Arc::clone(output.inner()) }
     }
 
     /// `None` if the query could compute another value for the same row.
@@ -243,20 +243,22 @@ impl Marker<'_> {
     }
 }
 
-fn can_pass(steps: &[Step], rows: &AffectedRows) -> Result<bool, DataflowError> {
+fn can_pass(steps: &[NodeEffect], rows: &AffectedRows) -> Result<bool, DataflowError> {
     let mut rows = rows.clone();
     let mut is_certain = true;
     for step in steps {
         match step {
-            Step::Condition(Some(condition), schema) => match rows.satisfy(condition, schema)? {
+            NodeEffect::Condition(Some(condition), schema) => match rows.satisfy(condition, schema)? {
                 Some(false) => return Ok(false),
                 Some(true) => {}
                 None => is_certain = false,
             },
-            Step::Condition(None, _) => is_certain = false,
-            Step::Columns { effect, input, output } => rows = rows.after(effect, input, output)?.unwrap_or_default(),
-            Step::Barrier if is_certain => {}
-            Step::Barrier => break,
+            NodeEffect::Condition(None, _) => is_certain = false,
+            NodeEffect::Columns { effect, input, output } => {
+                rows = rows.after(effect, input, output)?.unwrap_or_default()
+            }
+            NodeEffect::Barrier if is_certain => {}
+            NodeEffect::Barrier => break,
         }
     }
     Ok(true)

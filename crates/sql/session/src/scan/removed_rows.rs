@@ -110,9 +110,9 @@ impl PartitionStream for ChangedRows {
 }
 
 /// The changes that are still to be applied, and the committed rows until they have ended.
-type Progress = (OwnChanges, Option<SendableRecordBatchStream>);
+type RemainingInput = (OwnChanges, Option<SendableRecordBatchStream>);
 
-async fn next_rows((mut changes, committed): Progress) -> Result<Option<(RecordBatch, Progress)>> {
+async fn next_rows((mut changes, committed): RemainingInput) -> Result<Option<(RecordBatch, RemainingInput)>> {
     if let Some(mut committed) = committed
         && let Some(rows) = committed.try_next().await?
     {

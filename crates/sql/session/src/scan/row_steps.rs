@@ -22,7 +22,7 @@ use crate::scan::computed::{Computed, batch};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RowSteps {
-    steps: Vec<Step>,
+    steps: Vec<CompiledNode>,
     /// Set if the result needs only the first rows in an order.
     pub order: Option<FirstOrder>,
     /// Whether an expression can give another result if it runs again.
@@ -40,7 +40,7 @@ pub(crate) struct FirstOrder {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum CompiledNode {
     Columns(Vec<usize>, SchemaRef),
     Filter(Computed),
     Project(Vec<Computed>, SchemaRef),
@@ -92,8 +92,8 @@ impl RowSteps {
     /// How many of these rows the result needs.
     pub fn needed(&self, parameters: &[ScalarValue]) -> Option<usize> {
         match self.limit_after(self.order.as_ref()?.step)? {
-            Step::Sort(_, fetch) => *fetch,
-            Step::Limit { skip, fetch } => {
+            CompiledNode::Sort(_, fetch) => *fetch,
+            CompiledNode::Limit { skip, fetch } => {
                 count(fetch.as_ref(), parameters)??.checked_add(count(skip.as_ref(), parameters)?.unwrap_or(0))
             }
             _ => None,
@@ -101,19 +101,19 @@ impl RowSteps {
     }
 
     /// The step that limits the rows of the sort at the index `sort`.
-    fn limit_after(&self, sort: usize) -> Option<&Step> {
-        let is_neutral = |(at, step): &(usize, &Step)| {
-            matches!(step, Step::Project(..)) || *at == 0 && matches!(step, Step::Sort(_, None))
+    fn limit_after(&self, sort: usize) -> Option<&CompiledNode> {
+        let is_neutral = |(at, step): &(usize, &CompiledNode)| {
+            matches!(step, CompiledNode::Project(..)) || *at == 0 && matches!(step, CompiledNode::Sort(_, None))
         };
         let (at, step) = self.steps[sort..].iter().enumerate().find(|step| !is_neutral(step))?;
-        (at == 0 || matches!(step, Step::Limit { fetch: Some(_), .. })).then_some(step)
+        (at == 0 || matches!(step, CompiledNode::Limit { fetch: Some(_), .. })).then_some(step)
     }
 
     fn add(&mut self, plan: &LogicalPlan, state: &dyn Session, is_applied: &dyn Fn(&Expr) -> bool) -> Option<()> {
         if let LogicalPlan::TableScan(scan) = plan {
             // Stored rows can have an earlier version of the metadata, so this is also needed if it keeps all columns.
             let columns = scan.projection.clone().unwrap_or_else(|| (0..scan.source.schema().fields().len()).collect());
-            self.steps.push(Step::Columns(columns, Arc::clone(scan.projected_schema.inner())));
+            self.steps.push(CompiledNode::Columns(columns, Arc::clone(scan.projected_schema.inner())));
         }
         if !is_step(plan) {
             return Some(());
@@ -131,25 +131,25 @@ impl RowSteps {
                 let mut conditions = split_conjunction(&filter.predicate);
                 conditions.retain(|condition| !(matches!(input, LogicalPlan::TableScan(_)) && is_applied(condition)));
                 let Some(rest) = conjunction(conditions.into_iter().cloned()) else { return Some(()) };
-                Step::Filter(computed(&rest)?)
+                CompiledNode::Filter(computed(&rest)?)
             }
             LogicalPlan::Projection(projection) => {
                 let columns = projection.expr.iter().map(computed).collect::<Option<_>>()?;
-                Step::Project(columns, Arc::clone(projection.schema.inner()))
+                CompiledNode::Project(columns, Arc::clone(projection.schema.inner()))
             }
             LogicalPlan::Sort(sort) => {
                 let options = sort.expr.iter().map(|key| SortOptions::new(!key.asc, key.nulls_first));
                 let keys = sort.expr.iter().zip(options).map(|(key, options)| Some((computed(&key.expr)?, options)));
                 let keys: Vec<_> = keys.collect::<Option<_>>()?;
 
-                if !self.steps.iter().any(|step| matches!(step, Step::Sort(..) | Step::Limit { .. })) {
+                if !self.steps.iter().any(|step| matches!(step, CompiledNode::Sort(..) | CompiledNode::Limit { .. })) {
                     let options = keys.first()?.1;
                     let has_more_keys = keys.len() > 1;
                     let step = self.steps.len();
                     let value = over_scan(sort.expr[0].expr.clone(), input);
                     self.order = value.map(|value| FirstOrder { value, options, has_more_keys, step });
                 }
-                Step::Sort(keys, sort.fetch)
+                CompiledNode::Sort(keys, sort.fetch)
             }
             LogicalPlan::Limit(limit) => {
                 let optional =
@@ -160,7 +160,7 @@ impl RowSteps {
                 if fetch.is_none() && matches!(skip, None | Some(Computed::Constant(ScalarValue::Int64(Some(0))))) {
                     return Some(());
                 }
-                Step::Limit { skip, fetch }
+                CompiledNode::Limit { skip, fetch }
             }
             _ => return None,
         };
@@ -169,7 +169,7 @@ impl RowSteps {
     }
 }
 
-impl Step {
+impl CompiledNode {
     fn apply(&self, rows: &RecordBatch, parameters: &[ScalarValue]) -> Option<RecordBatch> {
         let length = rows.num_rows();
         match self {

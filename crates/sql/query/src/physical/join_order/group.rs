@@ -62,7 +62,7 @@ struct Restriction {
     right: Ordered,
 }
 
-enum Step {
+enum NextJoin {
     Join { first: usize, second: usize },
     Restrict { part: usize, restriction: usize },
 }
@@ -185,14 +185,14 @@ impl Group {
         Ok(Some(group))
     }
 
-    fn next_step(&self, chooser: &mut dyn JoinChooser) -> Option<Step> {
+    fn next_step(&self, chooser: &mut dyn JoinChooser) -> Option<NextJoin> {
         let mut steps = Vec::new();
         let mut descriptions = Vec::new();
         for (first, part) in self.parts.iter().enumerate() {
             let own = &part.rows.estimate;
             for (second, other) in self.parts.iter().enumerate().skip(first + 1) {
                 let (keys, filters) = self.between(part, other);
-                steps.push(Step::Join { first, second });
+                steps.push(NextJoin::Join { first, second });
                 descriptions.push(JoinStep {
                     inputs: part.inputs | other.inputs,
                     sides: [&part.rows.plan, &other.rows.plan],
@@ -203,7 +203,7 @@ impl Group {
             }
             for (restriction, Restriction { inputs, own_bit, join, right }) in self.restrictions.iter().enumerate() {
                 if inputs & !part.inputs == 0 {
-                    steps.push(Step::Restrict { part: first, restriction });
+                    steps.push(NextJoin::Restrict { part: first, restriction });
                     descriptions.push(JoinStep {
                         inputs: part.inputs | own_bit,
                         sides: [&part.rows.plan, &right.plan],
@@ -232,9 +232,9 @@ impl Group {
         (keys, filters)
     }
 
-    fn perform(&mut self, step: Step, chooser: &dyn JoinChooser) -> Result<()> {
+    fn perform(&mut self, step: NextJoin, chooser: &dyn JoinChooser) -> Result<()> {
         let (inputs, rows) = match step {
-            Step::Join { first, second } => {
+            NextJoin::Join { first, second } => {
                 let right = self.parts.remove(second);
                 let left = self.parts.remove(first);
                 let (keys, filters) = self.between(&left, &right);
@@ -246,7 +246,7 @@ impl Group {
                 let kind = (JoinType::Inner, NullEquality::NullEqualsNothing);
                 (inputs, joined(left.rows, right.rows, on, filter, kind, chooser)?)
             }
-            Step::Restrict { part, restriction } => {
+            NextJoin::Restrict { part, restriction } => {
                 let left = self.parts.remove(part);
                 let Restriction { join, right, .. } = self.restrictions.remove(restriction);
                 let kind = (join.join_type, join.null_equality);

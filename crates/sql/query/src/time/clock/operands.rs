@@ -1,4 +1,4 @@
-//! Recognizes the comparisons of a value of the clock with a time of a row, and translates that value into [`Step`]s.
+//! Recognizes the comparisons of a value of the clock with a time of a row, and translates that value into [`ClockOperation`]s.
 //!
 //! The steps must compute what the functions of `daybook_function` do. A test of the dataflow compares the two.
 
@@ -14,7 +14,7 @@ use daybook_function::{NOW_FUNCTIONS, Type, overloaded};
 use daybook_value::calendar::DAY_MICROS;
 use daybook_value::{Unit, Zone};
 
-use super::{ClockComparison, Step, is_in};
+use super::{ClockComparison, ClockOperation, is_in};
 use crate::optimize::volatility;
 use crate::subquery_order::Destination;
 use crate::typing;
@@ -39,7 +39,7 @@ pub(super) struct Operands<'a> {
 struct ClockValue {
     text: String,
     kind: Type,
-    steps: Vec<Step>,
+    steps: Vec<ClockOperation>,
     /// The time zone of the view.
     zone: Zone,
 }
@@ -111,7 +111,7 @@ impl Operands<'_> {
         };
 
         let added_us = sign * length_us(self.interval(length)?);
-        clock.steps.push(Step::AddMicros(added_us));
+        clock.steps.push(ClockOperation::AddMicros(added_us));
         clock.text = format!("{} {added_us:+} us", clock.text);
 
         // A subtraction fails for an infinite time, so such a row must fail in the view too.
@@ -233,11 +233,11 @@ impl ClockValue {
         }
 
         if self.kind == Type::Timestamptz {
-            self.steps.push(Step::ToLocal(self.zone));
+            self.steps.push(ClockOperation::ToLocal(self.zone));
         }
         match kind {
-            Type::Date => self.steps.push(Step::Truncate { size_us: DAY_MICROS, origin_us: 0 }),
-            Type::Timestamptz => self.steps.push(Step::ToInstant(self.zone)),
+            Type::Date => self.steps.push(ClockOperation::Truncate { size_us: DAY_MICROS, origin_us: 0 }),
+            Type::Timestamptz => self.steps.push(ClockOperation::ToInstant(self.zone)),
             _ => {}
         }
         Self { text: format!("{}({})", kind.name(), self.text), kind, ..self }
@@ -246,15 +246,15 @@ impl ClockValue {
     /// Adds the months and then the days in local time, and then the rest.
     fn plus(mut self, IntervalMonthDayNano { months, days, nanoseconds }: IntervalMonthDayNano) -> Self {
         if months != 0 {
-            self.push_local(Step::AddMonths(months.into()), self.zone);
+            self.push_local(ClockOperation::AddMonths(months.into()), self.zone);
             self.text = format!("{} {months:+} months", self.text);
         }
         if days != 0 {
-            self.push_local(Step::AddMicros(i64::from(days) * DAY_MICROS), self.zone);
+            self.push_local(ClockOperation::AddMicros(i64::from(days) * DAY_MICROS), self.zone);
             self.text = format!("{} {days:+} days", self.text);
         }
         if nanoseconds != 0 {
-            self.steps.push(Step::AddMicros(nanoseconds / 1000));
+            self.steps.push(ClockOperation::AddMicros(nanoseconds / 1000));
             self.text = format!("{} {:+} us", self.text, nanoseconds / 1000);
         }
         self
@@ -264,13 +264,13 @@ impl ClockValue {
         let zone = zone_name.map_or(Some(self.zone), Zone::of_text)?;
         match Unit::named(unit)? {
             Unit::Micros(size_us) if self.kind == Type::Timestamptz => {
-                self.steps.push(Step::TruncateInstant { size_us, zone });
+                self.steps.push(ClockOperation::TruncateInstant { size_us, zone });
             }
-            Unit::Micros(size_us) => self.steps.push(Step::Truncate { size_us, origin_us: 0 }),
+            Unit::Micros(size_us) => self.steps.push(ClockOperation::Truncate { size_us, origin_us: 0 }),
             Unit::Days(days) => {
-                self.push_local(Step::Truncate { size_us: days * DAY_MICROS, origin_us: MONDAY_US }, zone)
+                self.push_local(ClockOperation::Truncate { size_us: days * DAY_MICROS, origin_us: MONDAY_US }, zone)
             }
-            Unit::Months(months) => self.push_local(Step::TruncateMonths(months), zone),
+            Unit::Months(months) => self.push_local(ClockOperation::TruncateMonths(months), zone),
         }
 
         let last_argument = zone_name.map(|name| format!(", '{name}'")).unwrap_or_default();
@@ -281,8 +281,8 @@ impl ClockValue {
     fn at_time_zone(self, name: &str, kind: Type) -> Option<Self> {
         let zone = Zone::of_text(name)?;
         let (argument, step) = match kind {
-            Type::Timestamp => (Type::Timestamptz, Step::ToLocal(zone)),
-            _ => (Type::Timestamp, Step::ToInstant(zone)),
+            Type::Timestamp => (Type::Timestamptz, ClockOperation::ToLocal(zone)),
+            _ => (Type::Timestamp, ClockOperation::ToInstant(zone)),
         };
 
         let mut value = self.converted(argument);
@@ -297,14 +297,16 @@ impl ClockValue {
         }
 
         let origin_us = origin_us.rem_euclid(size_us);
-        self.steps.push(Step::Truncate { size_us, origin_us });
+        self.steps.push(ClockOperation::Truncate { size_us, origin_us });
         Some(Self { text: format!("date_bin({size_us} us, {}, {origin_us} us)", self.text), ..self })
     }
 
     /// Adds a step that applies to the local time in `zone`.
-    fn push_local(&mut self, step: Step, zone: Zone) {
+    fn push_local(&mut self, step: ClockOperation, zone: Zone) {
         match self.kind {
-            Type::Timestamptz => self.steps.extend([Step::ToLocal(zone), step, Step::ToInstant(zone)]),
+            Type::Timestamptz => {
+                self.steps.extend([ClockOperation::ToLocal(zone), step, ClockOperation::ToInstant(zone)])
+            }
             _ => self.steps.push(step),
         }
     }

@@ -15,7 +15,7 @@ const LIMIT_MAX_US: i64 = 2_000_000_000_000_000_000;
 const NEAR_US: i64 = 2 * DAY_MICROS;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Step {
+pub(super) enum ClockOperation {
     AddMicros(i64),
     /// A day that the resulting month does not have becomes its last day.
     AddMonths(i64),
@@ -35,7 +35,7 @@ pub(super) enum Step {
     },
 }
 
-impl Step {
+impl ClockOperation {
     /// Replaces `limits` by their crossings.
     pub fn invert(self, limits: &mut Vec<i64>) {
         let count = limits.len();
