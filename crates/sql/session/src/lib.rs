@@ -14,6 +14,8 @@
 //!
 //! `session` is the public interface, and calls the stages. Below all stages are `context`, with their shared state, and
 //! `scan`, with the leaves of plans.
+//!
+//! The design is described in `docs/design/queries.md` and `docs/design/definitions.md`.
 
 mod authorize;
 mod context;

@@ -1,4 +1,25 @@
-//! The stage that reads: it chooses one position in the log for a plan, and runs the plan there.
+//! The read stage: chooses the one LSN at which a query reads all its inputs, and prepares its plan for that LSN.
+//!
+//! Materialized views and stored tables follow the log in the background, each at its own speed, and they keep only
+//! their recent states. A query that joined a view at LSN 98 with a table at LSN 100 could see half of a transaction.
+//! So all scans of a statement must use one position that every input can still serve.
+//!
+//! A *cut* is such a position: an LSN, with the end offsets of the partitions if the query reads topics.
+//! `execute/query.rs` calls [`Reader::position`], which does the following:
+//!
+//! 1. It chooses a cut, and waits until the inputs have reached it. A transaction that has already read keeps its cut.
+//!    Otherwise `choose_read_lsn` chooses one, or `earlier_lsn` if an input is busy with a large change of a source.
+//! 2. It checks the rights and the row policies again (`plan/checked.rs`). This must follow the wait, because a right
+//!    can be revoked during it.
+//! 3. It stores the cut in [`ReadAt`], where the scans find it.
+//! 4. It tries the short plan, which reads a few rows by key and gives the result at once (`scan/short_plan.rs`).
+//!    Otherwise it fills in the parameters, applies the rewrites of the modules here, and builds DataFusion's physical
+//!    plan.
+//! 5. If an input cannot be read at the cut, it starts again with a later one. If `AS OF` or the transaction has fixed
+//!    the position, the statement fails instead.
+//!
+//! For example, the log is at LSN 100, and a query joins a view that is at 98 with one that is at 100. It asks both
+//! views to keep their states of LSN 100 readable, waits for the first one, and reads both at 100.
 
 pub(crate) mod choose_read_lsn;
 pub(crate) mod earlier_lsn;
@@ -62,11 +83,12 @@ pub(crate) struct Reader<'a> {
     /// Whether the client has chosen that position with AS OF.
     pub reads_history: bool,
     pub reads: &'a SessionReads,
-    /// Set if the statement may omit recent changes of sources. It must still include this LSN.
+    /// Set if the statement may read at an earlier LSN while its inputs process changes of a source (`earlier_lsn`). It
+    /// never reads before this LSN.
     pub earliest: Option<Lsn>,
 }
 
-/// A query whose position is chosen.
+/// A query that is ready at its position: either its rows, or a physical plan that will produce them.
 pub(crate) enum Positioned {
     /// The result of a short plan.
     Found(RecordBatch),
@@ -83,7 +105,8 @@ impl Reader<'_> {
     ) -> Result<(Positioned, Cut), SqlError> {
         let is_as_of = wanted.is_as_of();
         let is_past = is_as_of || self.reads_history;
-        // The check includes this, but a user without the right should not wait for that answer.
+        // `Planned::check` below repeats this, but a user who may not read the past should get the error without
+        // waiting.
         planned.authorize_past(self.privileges, is_past)?;
 
         let shard = &self.privileges.shared.shard;
@@ -121,7 +144,8 @@ impl Reader<'_> {
 
             let expects_unfit_rows = can_have_unfit_rows(planned);
             match self.prepare(planned, checked, parameters).await {
-                // A table has met its first unfit value on its way to the position. The query may not need that row.
+                // While a table advanced to the position, it met its first value that does not fit its column. The next
+                // attempt tells the scan which rows the query needs (`needed_rows`), so it can still succeed.
                 Err(_) if !expects_unfit_rows && can_have_unfit_rows(planned) => {}
                 Err(error) if matches!(error.sqlstate, NOT_YET | PASSED) => {
                     if is_fixed || wait_limit.is_over() && !may_choose_again {
@@ -154,7 +178,8 @@ impl Reader<'_> {
         find(&self.privileges.shared.shard, &planned.uses, wanted, wait_limit, attempt).await
     }
 
-    /// `None` if the plan must wait for `wanted`, or has nothing to wait for.
+    /// Prepares the search for an earlier LSN. Returns `None` if the query must wait for `wanted`, or reads no captured
+    /// table.
     fn earlier_read<'r>(&'r self, planned: &'r Planned, wanted: RequestedPosition) -> Option<EarlierRead<'r>> {
         let Planned { uses, topics, .. } = planned;
         let needs_present =
@@ -232,7 +257,8 @@ impl Positioned {
     }
 }
 
-/// The scans wait for their tables one after another, so a later table must not skip `lsn` meanwhile.
+/// Asks the stored tables to keep `lsn` readable, and waits for those that the short plan reads. A table that is behind
+/// can process many entries at once. The scans wait one after another, so the second table could otherwise skip `lsn`.
 async fn prepare_tables(planned: &Planned, at: &ReadAt, lsn: Lsn) {
     if planned.uses.tables.len() > 1 {
         planned.uses.tables.iter().for_each(|table| table.stop_at(lsn));

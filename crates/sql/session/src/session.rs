@@ -1,4 +1,8 @@
-//! The interface of one connection's session. It starts and ends statements, and leaves their work to `execute/`.
+//! [`Session`]: the interface through which a protocol runs the statements of one connection.
+//!
+//! The caller parses a text into statements, optionally describes them, and executes each one. This file does what all
+//! statements have in common: it checks the sign-in and the limits of the user, runs the statement in its own account
+//! of memory, and marks the transaction as failed after an error. The handlers are in `execute/`.
 
 mod apply_project;
 mod dispatch;

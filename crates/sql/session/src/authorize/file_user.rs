@@ -1,4 +1,7 @@
-//! Tells the readers and writers of files what the user of a session may use.
+//! Lets `read_csv`, `COPY … TO 'file'` and the other users of files check the rights of a session.
+//!
+//! The crate `daybook_files` is below this one, and does not know sessions. It declares the trait `FileUser`, which
+//! this file implements: who the user is, which connections it may use, and how much memory it has.
 
 use std::sync::Arc;
 

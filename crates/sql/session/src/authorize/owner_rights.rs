@@ -1,9 +1,19 @@
-//! Whether the owner of a definition may still run it (decision 170).
+//! Stops a view, a sink or another definition whose owner has lost a right that it needs.
 //!
-//! The owner needs the rights for what the definition itself names. A definition also stops if one of its inputs has stopped.
-//! A stopped materialized view is still maintained, so every plan, subscription and sink asks before it reads one.
+//! A definition reads its inputs with the rights of its owner, long after it was created. Suppose that Eve creates the
+//! view `totals` over the table `pay`, and later loses `SELECT` on `pay`. Without this check, she could still read the
+//! salaries through her view.
 //!
-//! Invariant: a caller asks after it has chosen the position of its rows. The answer then includes every revocation before them.
+//! The missing right is called a *loss*, and the definition has then *stopped*. An owner needs the rights only for what
+//! the definition itself names (`missing.rs`). But a definition also stops if one of its inputs has stopped, so a view
+//! over `totals` stops too.
+//!
+//! A stopped materialized view is still maintained, so that it can continue as soon as the right is granted again. Only
+//! reading it fails. Therefore every plan, subscription and sink asks here before it returns rows. The answers are
+//! cached for all sessions, until a definition, a right or a topic changes.
+//!
+//! Invariant: a caller asks after it has chosen the position of its rows. Rights change in the order of the log, so the
+//! answer then includes every revocation before those rows.
 
 pub(crate) mod changed_inputs;
 mod inputs;
@@ -67,7 +77,8 @@ impl OwnerCheck for OwnerRights {
 }
 
 impl Answers {
-    /// Views can be nested deeply, so this does not recurse. No lock is held while a definition is examined.
+    /// The loss that stops `definition`: its own, or else that of one of its inputs. Views can be nested deeply, so
+    /// this uses a stack instead of recursion. No lock is held while a definition is examined.
     fn loss(&self, shared: &Arc<EngineContext>, definition: &Arc<CatalogItem>) -> Option<Arc<Loss>> {
         let known = |each: &CatalogItem| self.by_id.lock().get(&each.id).cloned();
         if let Some(answer) = known(definition) {
@@ -92,7 +103,8 @@ impl Answers {
         known(definition).expect("the definition is the last to be examined")
     }
 
-    /// For a definition as the session of `reader` has it. It can be temporary, or newer or older than the one in the log.
+    /// Like [`Self::loss`], for a definition in `all`, the catalog of the session of `reader`. That definition can be
+    /// temporary, or newer or older than the one in the log.
     fn loss_in(&self, reader: &Privileges, definition: &Arc<CatalogItem>, all: &Arc<SqlCatalog>) -> Option<Arc<Loss>> {
         let shared = &reader.shared;
         if Arc::ptr_eq(all, &self.definitions) {

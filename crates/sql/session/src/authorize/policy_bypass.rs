@@ -1,4 +1,7 @@
-//! Refuses the changes of definitions that would bypass row policies.
+//! Refuses the changes of definitions with which a user could get the rows that a row policy hides from it.
+//!
+//! An access rule can allow a user to alter a relation that it does not own. That user could then rename a protected
+//! table, or give another owner's view a query that reads the table with that owner's policies.
 
 use daybook_auth::{Operation, Resource};
 use daybook_query::{CreateView, SqlError};

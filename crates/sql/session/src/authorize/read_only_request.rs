@@ -1,4 +1,5 @@
-//! A request that must have no effect, whatever its text and the rights of its user (decision 210).
+//! Restricts a session to requests that have no effect, whatever their text and the rights of the user. It is for
+//! callers that pass on SQL which they do not trust, such as the query of an AI agent.
 //!
 //! A read-only transaction is not enough. As in PostgreSQL, it can be ended, and it allows `COPY` to a file and
 //! `pg_terminate_backend`.

@@ -1,4 +1,8 @@
-//! Rules apply to names, so a rename must neither give its user a right nor end a denial.
+//! Checks that a rename neither gives its user a right nor ends a denial.
+//!
+//! Grants belong to a definition and follow it, but access rules apply to names. Suppose that a rule allows Eve to read
+//! everything that begins with `eve_`. If she could rename `pay` to `eve_pay`, she could read it. Likewise, a rule that
+//! denies reading `pay` would no longer apply under another name.
 
 use daybook_auth::{Acl, Operation, Permission, Resource};
 use daybook_command::DefinitionKind;
@@ -10,7 +14,7 @@ use crate::authorize::privileges::{INSUFFICIENT_PRIVILEGE, Privileges};
 use crate::context::define_error::permission_denied;
 use crate::context::internal_relations::{is_internal, named_definition};
 
-/// Those that a rule can allow on an existing definition.
+/// The operations that a rule can allow on an existing definition.
 const OPERATIONS: [Operation; 4] = [Operation::Read, Operation::Alter, Operation::Delete, Operation::Describe];
 
 /// `kind` can be that of any relation for the others.

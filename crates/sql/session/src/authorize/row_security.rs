@@ -1,7 +1,12 @@
-//! Which policies apply to whom (decision 171, `docs/guides/row-security.md`).
+//! Decides which row policies apply to a user, and combines them into one condition (`docs/guides/row-security.md`).
 //!
-//! A relation with row security is never resolved without a decision about its policies. The decision does not depend on
-//! the rule or grant that allows reading it. A plan is not used again, and a subscription ends, once the decision changes.
+//! As in PostgreSQL, a row must satisfy at least one permissive policy and all restrictive ones. Which policies count
+//! depends on the roles of the user, and on whether the statement reads, inserts, updates or deletes.
+//! `plan/policies.rs` adds the condition to the plan.
+//!
+//! Invariant: a query never gets a relation with row security without this choice of policies. The choice does not
+//! depend on the rule or grant that allows reading the relation. When it changes, a cached plan is discarded, and a
+//! subscription ends.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The advisory locks of one session (decision 311).
+//! The advisory locks of one session. As in PostgreSQL, an application takes them with `pg_advisory_lock`, for example
+//! so that only one migration tool runs at a time.
 //!
 //! A lock must exclude the sessions of all members, so the log stores it. This file counts how often the session has taken
 //! each lock, and tells the log only when the set of locks changes. For example, `pg_advisory_lock(7)` twice and

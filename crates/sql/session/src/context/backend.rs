@@ -1,4 +1,7 @@
 //! What other sessions can see of a session and do to it. PostgreSQL calls this a backend.
+//!
+//! Each session has a [`Backend`] with its process id, its user and its current statement. `pg_stat_activity` lists
+//! these, and cancel requests and `pg_terminate_backend` use them to interrupt the session from another task.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,6 @@
-//! Evaluates the `CHECK` constraints of a table, for statements and for producers (decision 173).
+//! Evaluates the `CHECK` constraints of a table for a batch of rows. SQL writes use it, and so does the check of Kafka
+//! producers for topics that validate constraints. All constraints of a table are planned as one query, which is
+//! cached.
 //!
 //! Invariant: the result depends only on the row. A constraint is planned without a session, in UTC, and can use only
 //! built-in functions whose values depend on their arguments alone.

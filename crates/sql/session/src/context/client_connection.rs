@@ -1,4 +1,6 @@
-//! The client of a session. `user_limits.rs` checks its limits.
+//! Who is connected to a session: the user who has signed in, the roles that it has taken, and its account of memory
+//! and processor time. Opening a [`ClientConnection`] also lists the session in `pg_stat_activity`. `user_limits.rs`
+//! checks the limits of the user.
 
 use std::collections::BTreeMap;
 use std::os::fd::RawFd;

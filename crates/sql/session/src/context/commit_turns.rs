@@ -1,4 +1,8 @@
-//! Lets the commits of a node that change the same definitions take turns.
+//! A lock on names of definitions, with which the commits of one node take turns.
+//!
+//! Two transactions that replace different inputs of one view both store that view again, and so would conflict.
+//! `execute/pending/rebase.rs` therefore locks the names of the dependent views until its commit has ended. The lock
+//! only avoids conflicts: apply still checks each commit.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

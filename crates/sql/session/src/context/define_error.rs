@@ -1,4 +1,7 @@
-//! Converts definition errors to SQL errors.
+//! Converts the refusals of the log into SQL errors, with the SQLSTATE that PostgreSQL would use and often a hint.
+//!
+//! A statement such as `CREATE VIEW` or `GRANT` proposes a command. That can fail on its way (no leader, a full disk),
+//! or apply can refuse it (the name exists, a view depends on it). The handlers in `execute/` pass these errors here.
 
 use daybook_auth::{AccessRefusal, ChangeError, Denied};
 use daybook_command::{DefinitionKind, DefinitionRefusal, ProposeError};

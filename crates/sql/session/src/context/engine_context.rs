@@ -1,4 +1,6 @@
-//! The state that all sessions of a node share.
+//! The state that all sessions of a node share: the handle of the log, the running views, the access rules, the
+//! options, the memory for queries, and several caches. Each session has a reference to one [`EngineContext`], usually
+//! called `shared`.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI32, Ordering};

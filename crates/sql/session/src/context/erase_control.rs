@@ -1,4 +1,7 @@
-//! How `ERASE` passes the records that it has found to the node, which begins erasures.
+//! The interface through which the statement `ERASE` asks the node to erase records.
+//!
+//! An erasure removes records, usually those of one person, from all copies. The session only finds the keys or offsets
+//! of the rows that match the condition. The node carries out the erasure, and implements [`EraseControl`] for that.
 
 use async_trait::async_trait;
 use daybook_query::SqlError;

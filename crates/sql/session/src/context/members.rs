@@ -1,4 +1,8 @@
-//! The other members to which this one forwards statements, and its connections to them.
+//! The connections through which this member sends queries to other members of the cluster.
+//!
+//! A table or a view can be stored on only some members. A query that needs it is then *forwarded* to one of them
+//! (`execute/forward.rs`). [`Members`] keeps one connection to each such member, and remembers recent failures and
+//! where each relation was found.
 
 pub(crate) mod connection;
 pub(crate) mod message;

@@ -1,4 +1,5 @@
-//! The configuration of the engine.
+//! The settings of the SQL engine that an operator chooses for a node, such as its limits on memory, and their
+//! defaults. The settings that a client changes with `SET` are in `settings.rs`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};

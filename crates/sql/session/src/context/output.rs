@@ -1,4 +1,7 @@
-//! Prepares rows for clients: applies column names, PostgreSQL types and the statement timeout.
+//! Converts the rows of a plan into the rows that a client receives.
+//!
+//! The planner uses internal column names, and Arrow types that PostgreSQL does not have. This file gives each column
+//! its visible name and a type that the protocol can encode. It also applies `statement_timeout` to the stream.
 
 use std::sync::Arc;
 use std::time::Duration;

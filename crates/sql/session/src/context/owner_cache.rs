@@ -1,4 +1,8 @@
-//! The answers that `authorize/owner_rights.rs` has found, which all sessions of a node share.
+//! Caches for each definition whether its owner still has the rights that it needs.
+//!
+//! A view stops when its owner loses the right to read an input. Every query must check that for all views that it
+//! reads, which would be slow without a cache. `authorize/owner_rights.rs` computes the answers, and all sessions of a
+//! node share them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,6 +32,6 @@ pub(crate) struct Answers {
 #[derive(Debug)]
 pub(crate) struct Loss {
     pub definition: Arc<CatalogItem>,
-    /// Completes "it does not have".
+    /// The missing right, worded so that it can follow "it does not have" in a message.
     pub right: String,
 }

@@ -1,4 +1,11 @@
-//! The one position in the log at which all scans of a statement read, and what the scans report.
+//! [`ReadAt`]: the state that a session shares with the scans and functions inside its plans.
+//!
+//! Plans are cached and run many times, so they cannot contain the position at which they read. Instead, each scan has
+//! a reference to the session's `ReadAt`. Before a statement runs, `read.rs` stores the position there, and all scans
+//! use it. They also find the uncommitted writes of the transaction there.
+//!
+//! Information flows back in the same way: scans report the records that they have omitted and the indexes that they
+//! have used, and functions such as `set_config` record their calls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +54,7 @@ pub(crate) struct ReadAt {
     pub allows_partial_history: AtomicBool,
     /// Whether the statement tries a later position if a table can no longer be read at this one.
     pub may_choose_again: AtomicBool,
-    /// Whether the statement is planned again if a migration has closed the run of a table.
+    /// Whether the statement is planned again if a migration has replaced the stored rows of a table that it reads.
     pub may_plan_again: AtomicBool,
     /// Whether functions must have no effect outside the session. It is never reset.
     pub only_reads: AtomicBool,
@@ -70,7 +77,7 @@ pub(crate) struct Declaration {
     pub created_ms: i64,
 }
 
-/// The arguments of one call.
+/// The arguments of one call of `set_config`.
 #[derive(Debug)]
 pub(crate) struct SettingChange {
     pub name: String,

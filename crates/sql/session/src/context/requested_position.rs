@@ -1,4 +1,5 @@
-//! The position in the log at which a statement asks to read.
+//! The position in the log at which a statement asks to read. It follows from `AS OF`, from the token of an earlier
+//! write, and from the setting `daybook.stale_reads`. `read/choose_read_lsn.rs` turns this request into an actual LSN.
 
 use daybook_types::{Lsn, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,7 @@ pub(crate) enum RequestedPosition {
 }
 
 impl RequestedPosition {
-    /// The same request, without the positions before `lsn`. That of AS OF remains.
+    /// Restricts the request to positions from `lsn` on. A position that `AS OF` has chosen is not changed.
     pub fn not_before(self, lsn: Lsn) -> Self {
         match self {
             Self::AtLeast(least) => Self::AtLeast(least.max(lsn)),

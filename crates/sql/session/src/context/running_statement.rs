@@ -1,4 +1,9 @@
-//! Runs a statement, its rows and its tasks inside one account, and turns an interruption of that account into an error.
+//! Runs all work of one statement inside its *account*, which counts its memory and can interrupt it
+//! (`daybook_account`).
+//!
+//! A statement does not end when its handler returns: its rows are produced later, and DataFusion starts tasks for it.
+//! [`RunningStatement`] keeps all of these in the same account. If a cancel request, a timeout or a limit interrupts
+//! the account, it returns the matching SQL error.
 
 use std::any::Any;
 use std::future::poll_fn;

@@ -1,4 +1,9 @@
-//! Which changes of sources a query must include, because a client has seen them or has waited for them (decision 257).
+//! Remembers which changes of sources a client already knows, so that no later query goes back before them.
+//!
+//! While tables and views process a large change of a source, a query may read at an earlier LSN instead of waiting
+//! (`read/earlier_lsn.rs`). That is correct only if the client cannot know of the omitted change. [`SeenChanges`] has
+//! the LSNs that one session has seen in its results. [`AwaitedSources`] has those for which any client of this member
+//! has waited, for example with `WAIT FOR SOURCE`.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;

@@ -1,7 +1,10 @@
-//! The values of identity and serial columns (decision 173).
+//! Gives out the values of identity and serial columns.
 //!
-//! Invariant: a value is used only after its counter has passed it. The counter is in the log, and nothing is reserved in
-//! advance. Only while other sessions cannot use a counter, the session has it: for a temporary table, and until the
+//! Each such column has a counter in the log. An insert proposes a command that advances the counter by the number of
+//! its rows, and uses the values after apply has answered. Nothing is reserved in advance. So no value is given out
+//! twice, even after a crash or on another member.
+//!
+//! The session keeps a counter itself only while no other session can use it: for a temporary table, and until the
 //! commit of the transaction that has created the table or restarted the counter.
 
 use std::collections::BTreeMap;
@@ -32,7 +35,7 @@ pub(crate) struct Sequence {
 pub(crate) struct SessionSequences {
     /// Each with the number of earlier changes in the transaction. Of several for one column, the last one counts.
     uncommitted: Vec<(usize, Counter)>,
-    /// Those of the committed temporary tables.
+    /// The counters of the committed temporary tables.
     temporary: Vec<Counter>,
     /// For `currval`. The key is the topic and the column, because the id of a new table changes at its commit.
     current: BTreeMap<(String, ColumnId), i64>,

@@ -1,4 +1,8 @@
-//! Session settings, their defaults, and which of them are reported to clients.
+//! The settings of a session, which a client changes with `SET`, such as `TimeZone`, `search_path` and `daybook.token`.
+//!
+//! One table declares each setting with its default and its allowed values. Some of PostgreSQL's settings exist only
+//! because drivers read or set them. As in PostgreSQL, a name with a period is free for applications, and the changes
+//! of some settings are *reported*: the protocol sends them to the client without a request.
 
 mod time_zone;
 

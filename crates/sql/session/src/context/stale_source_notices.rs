@@ -1,4 +1,7 @@
-//! Notices for results that depend on captured tables which are incomplete or out of date (decision 112).
+//! Warns a client if its result depends on a captured table that is incomplete or out of date.
+//!
+//! A *captured table* is a copy of a table in PostgreSQL or MySQL, which a source keeps current. While the source still
+//! copies it, is paused or has failed, queries succeed with the rows that exist. The client then gets a notice.
 //!
 //! They name only the relation in the query, because its reader may have no rights on the tables and sources behind it.
 

@@ -1,4 +1,8 @@
-//! What a statement that writes has read. An erasure uses it to find copies.
+//! Collects the topics that a writing statement has read.
+//!
+//! `INSERT INTO b SELECT * FROM a` copies data. If a person is later erased from `a`, the erasure must know that `b`
+//! can have a copy. And if the erasure happens before the commit, the commit must fail. `execute/write/reads.rs` fills
+//! these types and adds them to the transaction.
 
 use daybook_command::DerivedFrom;
 use daybook_types::Lsn;

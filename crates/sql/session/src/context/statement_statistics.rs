@@ -1,8 +1,11 @@
-//! What the finished statements of this member have cost: the entries of `pg_stat_statements`, the log of slow statements,
-//! and the histogram of durations (decision 312).
+//! What the finished statements of this member have cost: the entries of `pg_stat_statements`, the log of slow
+//! statements, and the histogram of durations. Statements are grouped by their text without constants, so no value of a
+//! row is kept.
 //!
 //! Any user can send endless different statements. So the number of entries is limited, and a full table removes entries of
 //! the user who has the most. End users have a table of their own, in which they are grouped by their roles.
+//!
+//! An *end user* is a customer of an application, who signs in with a JWT and is not a stored user.
 
 use std::borrow::Cow;
 use std::time::{Duration, SystemTime};

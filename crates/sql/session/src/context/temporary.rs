@@ -1,9 +1,12 @@
-//! The temporary tables and views of a session (decision 174).
+//! The temporary tables and views of a session. Neither their definitions nor their rows reach the log, so they
+//! disappear with the session, even after a crash.
 //!
-//! They are definitions in the schema `pg_temp`, which the session adds to those of the log. Statements treat them like
-//! all others, but a draft omits their changes from the command that it proposes.
+//! The definitions are in the schema `pg_temp`, which the session adds to the catalog of the log. Statements change
+//! them like all others, but the commit omits these changes from the command that it proposes. The rows are kept like
+//! the writes of a transaction that never commits.
 //!
-//! Invariant: the definitions and the rows change together, and only after the log has accepted the rest of the transaction.
+//! Invariant: the definitions and the rows change together, and only after the log has accepted the rest of the
+//! transaction.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -24,7 +27,7 @@ use parking_lot::Mutex;
 const DEFINITION_BYTES: usize = 16 * 1024;
 const BYTES_PER_TEXT_BYTE: usize = 16;
 
-/// What one session has.
+/// The temporary definitions and rows of one session.
 #[derive(Debug, Default)]
 pub(crate) struct Temporary {
     pub rows: Mutex<TemporaryRows>,

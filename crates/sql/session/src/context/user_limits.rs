@@ -1,4 +1,5 @@
-//! Checks the statements of a session against the limits of its user (decision 229).
+//! Checks the statements of a session against the limits of its user, so that one user cannot take what all others
+//! need. There are limits on the size and the rate of statements, on their number, and on memory and processor time.
 //!
 //! The limits are read again for each statement, so `ALTER ROLE` also applies to open sessions. The limits on memory and
 //! processor time are passed to the user's account, which interrupts running work.

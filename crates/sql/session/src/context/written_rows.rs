@@ -1,4 +1,12 @@
-//! The relations through which `RETURNING`, `ON CONFLICT` and `DEFAULT` read the rows that are being written.
+//! Makes the rows of a running write readable as small internal tables.
+//!
+//! `RETURNING`, `ON CONFLICT DO UPDATE` and `DEFAULT` have expressions over rows that are not stored anywhere yet. They
+//! are planned as ordinary queries: `RETURNING a + 1` selects `a + 1` from the table `proposed`. The write puts each
+//! batch into [`WrittenRows`], and then runs the query.
+//!
+//! - `proposed` has the new rows.
+//! - `existing` has the stored rows with which they conflict.
+//! - `defaults` has one empty row for each default value that is needed.
 
 use std::sync::Arc;
 
@@ -23,7 +31,7 @@ use crate::context::read_at::ReadAt;
 pub(crate) struct WrittenRows {
     pub table: Arc<WritableTable>,
     pub existing: RecordBatch,
-    /// The columns in which `existing` can have placeholders.
+    /// The columns in which `existing` can have a placeholder for a stored value that does not fit its type.
     pub unfit_columns: Vec<usize>,
     pub proposed: RecordBatch,
     /// The number of rows that need a default.

@@ -1,4 +1,8 @@
-//! Makes the calls of `pg_advisory_lock` and the related functions that a query has recorded.
+//! Takes and releases advisory locks for a query such as `SELECT pg_advisory_lock(7)`.
+//!
+//! A function inside a plan cannot wait for a lock, so it only records its call (`plan/functions/advisory_locks.rs`).
+//! When the query has ended, this file makes the recorded calls in order, waits if another session has the lock, and
+//! puts the results into the row.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! ALTER for tables and views. The changes of columns and constraints are in `write/alter_table.rs`.
+//! Executes `ALTER TABLE`, `ALTER VIEW` and `ALTER MATERIALIZED VIEW`. It finds the relation, and turns a rename or new
+//! options into a change of its definition. New indexes continue in `index.rs`, and changes of columns and constraints
+//! in `write/alter_table.rs`.
 
 use daybook_command::DefinitionKind;
 use daybook_query::SqlError;

@@ -1,4 +1,5 @@
-//! The results of statements.
+//! What a session returns for a statement: rows, an endless stream of changes, the start of a `COPY`, or only a
+//! completion tag such as `CREATE VIEW`. The protocol crates encode an [`Answer`] for their clients.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! The audit records for changes of definitions, and of the topics that tables own.
+//! Describes changes of definitions for the audit topic, in which administrators can see who has created, altered or
+//! dropped what. The records are prepared before a change is proposed, and are written with its outcome. Creating or
+//! deleting the topic of a table is recorded too.
 
 use std::fmt::Display;
 

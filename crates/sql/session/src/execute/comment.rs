@@ -1,4 +1,5 @@
-//! `COMMENT ON`. A comment is a property of a definition, so it rebuilds nothing.
+//! Executes `COMMENT ON`. A comment is stored as a property of its definition, beside the statement. So it follows a
+//! rename, and changing it does not rebuild a view.
 
 use std::sync::Arc;
 

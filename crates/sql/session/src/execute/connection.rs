@@ -1,4 +1,7 @@
-//! Connection statements, and the right to use a connection (decision 172).
+//! Executes `CREATE`, `ALTER` and `DROP CONNECTION`, and checks the right to use a connection.
+//!
+//! A connection is a named object with the address and the credentials of another system. An administrator creates it,
+//! so that other users can create sinks without knowing the secret or choosing the address.
 //!
 //! Nothing connects here. A source or sink checks the options and the targets of its connection whenever it connects.
 

@@ -1,4 +1,8 @@
-//! The state of a `COPY … FROM STDIN` between the batches of its client.
+//! The state of a `COPY … FROM STDIN` while the client sends its rows.
+//!
+//! The statement first returns a [`CopyIn`] to the protocol, which passes it back with each batch of rows. It has the
+//! columns, the current line for error messages, and the batches that are being converted. `write/copy_in.rs` inserts
+//! them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

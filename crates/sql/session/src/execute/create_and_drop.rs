@@ -1,4 +1,8 @@
-//! CREATE and DROP: definitions become commands of the log.
+//! Executes `CREATE VIEW`, `CREATE MATERIALIZED VIEW`, `CREATE TABLE … FROM TOPIC` and `DROP`.
+//!
+//! A new definition is first checked here: a view's query is planned, which also finds the definitions that it depends
+//! on. Its text and these dependencies then become a change, which `pending.rs` proposes to the log or keeps for
+//! `COMMIT`. A table that gets a topic of its own is created in `write/create_table.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

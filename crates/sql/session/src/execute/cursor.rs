@@ -1,4 +1,5 @@
-//! Cursors, which fetch rows incrementally from a query or an unbounded subscription.
+//! Executes `DECLARE`, `FETCH`, `MOVE` and `CLOSE`. A cursor keeps the stream of a running query or subscription in the
+//! session, so that the client can take its rows in portions. It only moves forward.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! The rights that a new or changed definition needs for what it reads.
+//! Checks that the author of a new or changed view or table may read its inputs.
+//!
+//! A materialized view is planned and computed in the background, by code that checks no rights. So before its
+//! definition is stored, its query is planned once with the rights of the session. A transaction remembers these inputs
+//! and checks them again, because a right can be revoked before the commit.
 
 use daybook_handle::DefinitionKind;
 use daybook_query::{CreateView, SqlError};

@@ -1,4 +1,5 @@
-//! `SHOW DUMP`: the statements that recreate all definitions and rights on an empty server (decision 172).
+//! `SHOW DUMP`: writes the SQL script that recreates all definitions and rights on an empty server. It has no rows. An
+//! administrator restores it with psql, so it contains only statements that users can write themselves.
 //!
 //! Invariants:
 //! - Each statement follows those that it needs. So a script can stop at an error, and continue there.

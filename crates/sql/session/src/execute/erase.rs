@@ -1,4 +1,5 @@
-//! `ERASE FROM table WHERE …` finds the keys or offsets of the matching rows, and erases those (decision 272).
+//! `ERASE FROM table WHERE …` permanently removes the records of the matching rows, usually those of one person. This
+//! file finds their keys or offsets, and passes only those to the node, which carries out the erasure.
 //!
 //! Invariant: the condition stays in this session. The node, the log and the audit topic get nothing of it.
 

@@ -1,4 +1,6 @@
-//! EXPLAIN: the plan of a statement, or the dataflow of a running view.
+//! Executes `EXPLAIN`. For a query, it shows the plan, and which keys and indexes it uses. For a materialized view, it
+//! shows the operators that maintain it, with their sizes and their cost. These figures reveal something about the
+//! inputs, so they need the rights to read those.
 
 use std::sync::Arc;
 

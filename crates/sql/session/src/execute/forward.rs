@@ -1,4 +1,5 @@
-//! Runs a query on another member if this one does not have all the tables and views that it reads (decision 218).
+//! Runs a query on another member if this one does not have all the tables and views that it reads. That happens when
+//! the option `members` places a relation on only some members of a cluster.
 //!
 //! The session stays here: it plans the query, checks the rights, and chooses the position. The other member gets the text,
 //! the parameters, the identity and the settings, and returns rows. Cursors, COPY and INSERT use them like local rows.

@@ -1,4 +1,6 @@
-//! CREATE FUNCTION and CREATE AGGREGATE.
+//! Executes `CREATE [OR REPLACE] FUNCTION` and `CREATE AGGREGATE`. It checks the body with the rights of the user,
+//! notes the definitions that the body uses, and stores the statement as a definition. Queries that call the function
+//! are planned from that text.
 
 use std::sync::Arc;
 

@@ -1,5 +1,9 @@
-//! GRANT and REVOKE (decision 169). A privilege on an object is stored on its definition. The forms for names write the
-//! same rules as Kafka's ACL requests, and change only rules that allow.
+//! Executes `GRANT` and `REVOKE`, for privileges and for the members of roles.
+//!
+//! A privilege on an existing object is stored on its definition, as a part of the transaction (`grant/objects.rs`).
+//! The forms for names and prefixes write *access rules* instead, the same ones as Kafka's ACL requests, and change
+//! only rules that allow. Rules and members cannot be rolled back, so they are changed after the commit, and are
+//! refused between `BEGIN` and `COMMIT`.
 
 mod defaults;
 pub(super) mod objects;

@@ -1,6 +1,8 @@
-//! Lets a query see the earlier statements of its request, although they are not committed yet (decision 138).
+//! Lets a query of a materialized view see what the earlier statements of the same request have written.
 //!
-//! A materialized view has only committed rows. If the request has written to one of its tables, its query runs instead.
+//! The request `INSERT INTO orders …; SELECT * FROM totals` is one implicit transaction, so the insert is not committed
+//! when the query runs. A materialized view has only committed rows. If the request has written to one of its tables,
+//! the view's query therefore runs in its place, over the tables with their uncommitted rows.
 
 use std::sync::Arc;
 

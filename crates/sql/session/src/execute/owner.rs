@@ -1,4 +1,7 @@
-//! Who owns a definition (decision 170).
+//! Sets and checks the owner of a definition when it is created, replaced or given away.
+//!
+//! A view, a sink or a function runs with the rights of its owner. A user who could change the text of another user's
+//! definition would therefore get that user's rights.
 //!
 //! Invariant: the entry that creates a definition for a user also sets its owner. Only that owner, its members and
 //! administrators change what the definition reads or writes.

@@ -1,6 +1,24 @@
-//! Changes to definitions. Inside a transaction, only their session sees them, and nothing reaches the log before COMMIT.
+//! Changes definitions (tables, views, sinks and so on), at once or as a part of a transaction.
 //!
-//! COMMIT proposes all changes as one command, which is refused if a definition that they rely on has changed.
+//! Migration tools and dbt send `CREATE` and `DROP` inside transactions, and expect all or nothing. Applying each
+//! statement and undoing it at `ROLLBACK` would not work, because a dropped materialized view cannot always be built
+//! again. So nothing reaches the log before `COMMIT`.
+//!
+//! A *draft* is a private copy of the catalog, with the list of changes that lead to it. Each statement adds a
+//! [`Pending`] entry to the transaction, with its change and the draft after it. The session's later statements use the
+//! last draft, and a rollback to a savepoint only removes entries. A commit has these steps:
+//!
+//! 1. `rebase` repeats the changes on the current catalog, if other sessions have changed the same dependent views.
+//! 2. The draft is finished, which adds what follows for dependent views. `validate` checks the rights again.
+//! 3. Changes that would lose data are refused, and the targets of new sinks are checked.
+//! 4. If a materialized view gets a new query, its *replacement* is built under another name while the old view still
+//!    answers queries (`replace_view.rs`). That can take long, so the rights are checked once more.
+//! 5. One command proposes all changes, together with the rows of the transaction. It lists the definitions that it
+//!    *expects* to be unchanged. If another session has changed one of them, apply refuses the command with a
+//!    serialization failure.
+//!
+//! For example, `BEGIN; DROP VIEW a; CREATE VIEW a AS SELECT 2; COMMIT` writes one entry, so no other session ever
+//! finds `a` missing. Outside a transaction, a simple `CREATE` or `DROP` is proposed directly, without a draft.
 
 pub(crate) mod draft;
 mod rebase;
@@ -113,7 +131,8 @@ async fn commit_alone(session: &mut SessionState, change: Change) -> Result<Outc
     commit_pending(session, pending).await.map(|()| outcome)
 }
 
-/// Such a creation or drop needs a draft, because the log does not know the temporary objects.
+/// Whether the change creates or drops a temporary object, or concerns one as an input or a dependent. It then needs a
+/// draft, because the log does not know temporary objects.
 fn involves_temporary(session: &SessionState, change: &Change) -> bool {
     match change {
         _ if !session.at.temporary.is_used() => false,
@@ -214,7 +233,7 @@ pub(super) async fn commit_pending(session: &mut SessionState, pending: Vec<Pend
     commit_changes(session, pending, RowChanges::default()).await
 }
 
-/// The same, together with its rows.
+/// Like [`commit_pending`], and commits the `rows` of the transaction in the same entry.
 pub(super) async fn commit_changes(
     session: &mut SessionState,
     pending: Vec<Pending>,
@@ -229,7 +248,7 @@ pub(super) async fn commit_changes(
     Ok(())
 }
 
-/// `None` if the temporary definitions stay as they are.
+/// The temporary definitions that the session will have after the commit. `None` if they stay as they are.
 fn temporary_after(session: &SessionState, pending: &[Pending]) -> Result<Option<Vec<Arc<CatalogItem>>>, SqlError> {
     let Some(last) = pending.last().filter(|_| session.at.temporary.is_used()) else { return Ok(None) };
     let mut draft = last.draft.clone();
@@ -266,7 +285,8 @@ async fn write_changes(
     let mut building = None;
     add_topic_changes(session, &draft, &mut rows)?;
     if rows.replaces_topics() {
-        // Their input exists only after the commit, so they are built then.
+        // The transaction gives a table a new topic, which exists only after the commit. So the views that read it
+        // cannot be built in advance.
         refuse_rebuilt_appends(session, &draft)?;
         refuse_loss(session, &replacements).await?;
     } else if !replacements.is_empty() {

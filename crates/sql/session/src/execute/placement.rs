@@ -1,4 +1,8 @@
-//! What the option `members` means for statements (decision 215).
+//! Helps statements with relations that only some members of a cluster store.
+//!
+//! The option `members` of a table, a view or a sink names a label, and only members with that label keep it. The
+//! functions here notice that an input of a cached plan has moved, refuse work that needs rows which are elsewhere, and
+//! tell the client if something was also placed on other members.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
-//! The statements that change the policies of a relation, or switch its row security. Only its owner may run them.
+//! Executes `CREATE`, `ALTER` and `DROP POLICY`, and the switches of row security. Only the owner of the relation may
+//! run them.
+//!
+//! A policy is a condition that limits the rows which a role can read or write. It is stored as a definition that
+//! depends on its relation, and its grants say to which roles it applies. `plan/policies.rs` applies it to queries.
 
 pub(crate) mod warnings;
 

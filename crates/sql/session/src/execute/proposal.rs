@@ -1,4 +1,7 @@
-//! Proposes changes of definitions to the log, and waits for their effect.
+//! Proposes a command that changes definitions to the log, and waits for the answer of apply.
+//!
+//! The setting `daybook.ack` lets a client continue before the command is committed. That is not possible if the
+//! statement needs the answer, or if the server has users, because the audit record must have the outcome.
 
 use daybook_command::{DefinitionRefusal, Proposable, ProposeError};
 use daybook_query::SqlError;

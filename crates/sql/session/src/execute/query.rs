@@ -1,4 +1,21 @@
-//! SELECT and COPY: plans the query, chooses a position and returns rows.
+//! Executes `SELECT` and `COPY … TO`, and the queries inside other statements.
+//!
+//! This file connects the stages of the crate. A query takes these steps:
+//!
+//! 1. [`plan_query`] takes the plan from the session's cache, or makes it. A cached plan is used only if the same row
+//!    policies still apply.
+//! 2. [`requested_position`] derives from `AS OF`, the token and the settings where the query wants to read.
+//! 3. If this member does not store one of the inputs, the query is sent to a member that does (`forward.rs`).
+//! 4. If the plan is *short*, which means that it reads a few rows by keys, and its inputs are up to date, it runs at
+//!    once.
+//! 5. Otherwise `read.rs` waits for a position, and prepares the plan there.
+//!
+//! A plan can become outdated during that wait. For example, a query waits for a view, and another session replaces
+//! that view or adds a row policy. The check at the position then fails, and the query is planned again, up to
+//! [`REPLANS_MAX`] times. It is also planned again if `daybook.rebuild` must compute a past state of a view from the
+//! log, and if it uses `now()` with `AS OF`.
+//!
+//! Finally, the errors and notices of the running query lose the details that its user may not see.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -60,7 +77,7 @@ pub(crate) async fn select(
     select_planned(session, planned, kind, query, parameters).await
 }
 
-/// `planned` comes from [`planned_for_client`].
+/// Runs a SELECT whose plan the caller has already got from [`planned_for_client`].
 pub(super) async fn select_planned(
     session: &mut SessionState,
     mut planned: Arc<Planned>,

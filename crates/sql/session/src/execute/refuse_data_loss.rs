@@ -1,4 +1,9 @@
-//! Refuses to drop or replace a view or a table that the log cannot produce again, unless `daybook.allow_data_loss` is on.
+//! Refuses to drop or replace a view or a table whose rows cannot be computed again, unless `daybook.allow_data_loss`
+//! is on.
+//!
+//! A materialized view keeps its result when retention removes the records that it has read. For example, a view can
+//! have the totals of five years over a topic that keeps one week. It is then the only copy of that data, and a new
+//! view would silently have only the last week. The same holds for the rows of a stored table.
 
 use std::sync::Arc;
 

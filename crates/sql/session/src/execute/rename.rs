@@ -1,4 +1,4 @@
-//! Renames of functions, schemas, sinks and sources, and the rights for all renames (decision 165).
+//! Renames functions, schemas, sinks and sources. Tables and views are renamed in `alter.rs`.
 //!
 //! The owner and the grants belong to a definition, but access rules belong to names. Invariants: a rename gives its user no
 //! right that the user has lacked, and it ends no denial.

@@ -1,4 +1,9 @@
-//! Builds the replacements of materialized views, before the entry that switches to them is proposed.
+//! Builds the new version of a materialized view while the old one still answers queries.
+//!
+//! A view with a new query needs new state, and computing that can take hours. So the commit first creates a
+//! *replacement*: a hidden view with the new query, under a temporary name. This file waits until all members that are
+//! in sync have built it. `pending.rs` then proposes one entry that switches the name to the new state. If the
+//! statement fails or is cancelled, the replacement is dropped, and the old view is unchanged.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,8 @@
-//! The names that a new definition cannot have.
+//! Refuses names that a new definition cannot have.
+//!
+//! All definitions share one namespace, and the server derives names in it for policies, connections and the views of
+//! sinks. A user must not take such a name, nor one that begins with `pg_`. A renamed source or sink also keeps its
+//! first name reserved, because other systems still know it by that name.
 
 use daybook_command::DefinitionKind;
 use daybook_query::SqlError;

@@ -1,4 +1,7 @@
-//! Statements about users and roles, and SET ROLE.
+//! Executes `CREATE`, `ALTER` and `DROP` for users and roles, and `SET SESSION AUTHORIZATION`.
+//!
+//! These are the same users and roles that all other protocols have, and they are stored in the log. PostgreSQL's
+//! syntax is translated into the commands that change them. A password is stored only as a verifier.
 
 pub(crate) mod lookup;
 

@@ -1,4 +1,6 @@
-//! The statements of materialized views with the option `refresh` (decision 298). `write/refresh.rs` computes their rows.
+//! Executes `REFRESH` and `ALTER` for *scheduled views*: materialized views with the option `refresh`. Such a view is
+//! not updated with each change. Its whole query runs at an interval, so it can use SQL that cannot be maintained
+//! incrementally. `write/refresh.rs` computes the rows.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

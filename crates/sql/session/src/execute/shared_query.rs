@@ -1,4 +1,8 @@
-//! Runs a SELECT, or the query of a write, with a shared plan, so that it is not planned again (decision 302).
+//! Runs a SELECT, or the query of a write, with a plan that another query has already made.
+//!
+//! Parsing and planning take much longer than reading a few rows by key. So all sessions share such plans by the
+//! *shape* of the query, which is its text without the constants: `… WHERE id = 7` and `… WHERE id = 8` use one plan.
+//! This file looks up that plan, runs it, and adds a missing one (`plan/shared_plan.rs`).
 //!
 //! If that plan is missing or gives no result, the query continues as it is written. So every error that depends on the
 //! text, on a value or on a right comes from the session's own plan.

@@ -1,4 +1,8 @@
-//! Sink statements: checked against the target, then stored in the log like other definitions (decision 96).
+//! Executes the statements for sinks: `ALTER`, `DROP`, `WAIT FOR` and `VERIFY`. `sink/create.rs` has `CREATE`.
+//!
+//! A sink continuously sends a table, a view or a query to another system, its *target*. A statement checks the rights
+//! and the target, and stores the sink as a definition in the log. The sink runtime then notices the change, and does
+//! the work. A sink with a query has a hidden materialized view that computes it.
 //!
 //! A sink and the materialized view that belongs to it are created in one entry, and dropped in one entry.
 

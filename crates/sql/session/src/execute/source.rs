@@ -1,4 +1,8 @@
-//! Source statements: checked against the upstream system, then stored in the log like other definitions.
+//! Executes the statements for sources: `CREATE`, `ALTER`, `DROP` and `PREVIEW`.
+//!
+//! A source copies the data of another system, called *upstream*, and keeps the copy current. A statement checks the
+//! options against that system, and stores the source as a definition in the log. The source itself runs in the node
+//! process, so this file reaches it through a control interface, and polls it where a statement must wait.
 
 pub(crate) mod counters;
 pub(crate) mod lookup;

@@ -1,4 +1,8 @@
-//! SUBSCRIBE: returns the events of a subscription as rows.
+//! Executes `SUBSCRIBE`, which returns the rows of a query and then their changes, without an end.
+//!
+//! `subscription.rs` produces the events. A PostgreSQL client can only receive rows, so this file turns each event into
+//! rows with additional first columns. For example, `daybook_diff` is 1 for an added row and -1 for a removed one, and
+//! `daybook_lsn` says when that happened.
 
 use std::sync::Arc;
 

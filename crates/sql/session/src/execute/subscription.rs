@@ -1,9 +1,21 @@
-//! Subscriptions: the rows of a query, and then their changes (decision 208).
+//! Runs a subscription: returns the rows of a query, and then each change of that result.
 //!
-//! `plan.rs` binds the parameters, the user and the policies, and `keys.rs` finds the rows of each input that the query
-//! needs. `inputs.rs` reads their changes, `computation.rs` turns those into changes of the result, and `feed.rs` returns
-//! them while `recheck_rights.rs` allows it. A running subscription keeps neither its session nor its plan. If it cannot continue, a
-//! resumable one is planned again from its text. So is any subscription whose input moves, or whose member is lost.
+//! An application can have thousands of subscriptions, such as
+//! `SUBSCRIBE (SELECT * FROM orders WHERE customer = 'ann')` for each signed-in user. A materialized view for each
+//! would cost too much. So a subscription follows the changes that the stored table or view already computes, and
+//! receives only those of the keys that it needs.
+//!
+//! 1. `plan.rs` plans the query with constants for its parameters, its user and its policies. If the query cannot
+//!    follow stored rows, it becomes a temporary materialized view.
+//! 2. `keys.rs` finds the rows of each input that the query needs, here those with `customer = 'ann'`.
+//! 3. `inputs.rs` reads their changes, and `computation.rs` turns those into changes of the result.
+//! 4. `feed.rs` returns the events while `recheck_rights.rs` allows it. An update of one order gives the old row with
+//!    the diff -1, the new row with +1, and then *progress*: the LSN at which the result is complete.
+//!
+//! A running subscription keeps neither its session nor its plan, to save memory. If it cannot continue, for example
+//! after its view was replaced, a *resumable* one (`WITH (RESUME)`) is planned again from its text. It continues at its
+//! last position if possible. Otherwise it sends a *reset*, which tells the client to discard its rows, and then the
+//! current rows. Any subscription is started again if its input moves to another member, or if that member is lost.
 
 mod barriers;
 mod computation;
@@ -68,9 +80,9 @@ struct Restart {
     text: String,
     parameters: Vec<ScalarValue>,
     reporting: Reporting,
-    /// That of the last progress, unless the client has received other events since.
+    /// The position of the last progress event. `None` if the client has received other events since.
     position: Option<String>,
-    /// Since the last complete result.
+    /// The number of restarts since the client last had a complete result.
     attempts: usize,
 }
 

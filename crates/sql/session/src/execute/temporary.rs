@@ -1,4 +1,7 @@
-//! Creates, limits and discards the temporary objects of a session.
+//! Creates and discards the temporary tables and views of a session.
+//!
+//! They exist only in the session, in the schema `pg_temp`, which is created with the first of them.
+//! `context/temporary.rs` has their definitions and rows, and `temporary/limits.rs` limits their size.
 
 pub(crate) mod limits;
 

@@ -1,4 +1,7 @@
-//! Transaction control and modes. Within a transaction block, all statements read at the same LSN.
+//! Executes `BEGIN`, `COMMIT`, `ROLLBACK`, savepoints and `SET TRANSACTION`.
+//!
+//! All statements of a transaction block read at the same LSN. Its writes and its changes of definitions stay in the
+//! session until the commit (`write/commit.rs`), so a rollback only discards them.
 
 pub(crate) mod lifecycle;
 

@@ -1,4 +1,26 @@
-//! Statements that write rows (`docs/reference/sql/writing.md`). Each runs in a transaction, which is implicit unless BEGIN came first.
+//! Runs the statements that write rows, and repeats them after conflicts (`docs/reference/sql/writing.md`).
+//!
+//! A table is the records of a topic, and Kafka producers can write to that topic at any time. So SQL takes no locks. A
+//! transaction reads at one position of the log, its *snapshot*, and collects its records in the session. The commit
+//! proposes them in one entry. It fails with a serialization error if a conflicting change was committed after the
+//! snapshot. Without `BEGIN`, the transaction is *implicit*, and ends with the request.
+//!
+//! A statement passes through these modules:
+//!
+//! 1. `target` finds the table and checks the rights. `plan` turns the expressions into ordinary queries.
+//! 2. `rows` runs these queries. It checks each batch (`policies`, `constraints`, `unique`, `on_conflict`), and adds
+//!    its records to the transaction (`buffer`).
+//! 3. `commit` and `commit_rows` propose the records.
+//!
+//! If the statement is the first of an implicit transaction, the client has seen nothing of a failed attempt. So
+//! [`execute_write`] runs it again after a random pause. For example, two sessions run `UPDATE t SET n = n + 1` while
+//! `n` is 5. Both compute 6. The second commit fails, and that statement runs again and writes 7.
+//!
+//! A long statement could lose to short ones every time. After it has lost [`LOST_TIME_MAX`] of work, it *reserves* its
+//! tables: other SQL transactions then wait with their commits until it has ended.
+//!
+//! `ALTER TABLE`, `CREATE TABLE … AS` and the refresh of a scheduled view also run here, because they read or write
+//! rows.
 
 mod add_primary_key;
 mod alter_table;
@@ -71,7 +93,7 @@ use crate::execute::transaction::lifecycle::{begin_implicit, discard_work, refus
 const BACKOFF_MS_MAX: u64 = 32;
 /// A statement has time for this many attempts, however long each one takes.
 const ATTEMPTS_MIN: u32 = 4;
-/// A statement that has lost this much work to conflicts reserves its tables (decision 269).
+/// A statement that has lost this much work to conflicts reserves its tables.
 const LOST_TIME_MAX: Duration = Duration::from_millis(250);
 /// A reservation does not stop Kafka producers. If these cause the conflicts, it would only delay other sessions.
 const RESERVATIONS_MAX: u32 = 2;
@@ -89,12 +111,12 @@ struct Attempts {
 #[derive(Clone, Copy)]
 pub(crate) enum Work<'a> {
     Rows(&'a Write, &'a [ScalarValue]),
-    /// With a write for each clause.
+    /// A `MERGE`, with one write for each of its `WHEN` clauses.
     Merge(&'a [Write], &'a [ScalarValue]),
     Truncate(&'a Truncate),
-    /// With the name of the table.
+    /// The name of the table, and the actions of `ALTER TABLE`.
     AlterTable(&'a str, &'a [TableAction]),
-    /// With the text of the statement.
+    /// The text of a `CREATE TABLE` statement, and its parsed form.
     CreateTable(&'a str, &'a NewTable),
     /// A materialized view with the option `refresh`.
     CreateView(&'a CreateView),

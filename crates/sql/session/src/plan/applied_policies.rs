@@ -1,4 +1,8 @@
-//! The policies that a plan has applied, and whether they are still current.
+//! Remembers which row policies a plan contains, and tells whether the same ones still apply.
+//!
+//! The conditions of policies are built into a plan, and plans are cached. If a policy is added, or the user gets
+//! another role, the old plan could return rows that are now hidden. So each run compares the recorded policies with
+//! the current ones. Sessions also use this comparison to decide whether they can share a plan.
 
 use std::sync::Arc;
 

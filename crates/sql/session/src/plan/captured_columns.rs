@@ -1,4 +1,5 @@
-//! The columns of captured tables that the plain views or the policies of a plan read.
+//! Keeps a plain view or a row policy from reading a column whose values are missing because of a migration. It
+//! concerns *captured tables*, which a source copies from another database.
 //!
 //! A source can drop such a column after the plan was made. It can also give it a successor, whose values arrive later than
 //! its definition. In both cases the plan would read NULLs, and `USING (hidden IS NOT TRUE)` would allow every row. So a

@@ -1,4 +1,7 @@
 //! System catalogs: `daybook.*`, `information_schema.*` and `pg_catalog.*`. They show only what the user may describe.
+//!
+//! Their rows are not stored. When a query names such a relation, the function for it builds the rows from the current
+//! definitions and the state of the node. This file finds that function by the name.
 
 mod acls;
 mod connections;

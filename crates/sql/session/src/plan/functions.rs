@@ -1,4 +1,8 @@
-//! Session functions: settings, identity, and the functions that clients call in catalog queries.
+//! The SQL functions whose results depend on the session or on the catalog.
+//!
+//! These are functions for the user and the settings, such as `current_setting`, and those that psql and drivers call
+//! in catalog queries, such as `pg_get_viewdef` and `pg_table_is_visible`. One table lists each name with the kind of
+//! its result. Functions for features that Daybook lacks return constants. The larger families are in `functions/`.
 
 pub(crate) mod advisory_locks;
 mod has_privilege;

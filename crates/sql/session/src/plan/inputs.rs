@@ -1,4 +1,8 @@
-//! The relations, topics and files that a plan reads.
+//! [`Uses`]: the list of relations, topics and files that a plan reads.
+//!
+//! `names.rs` fills it while a query is planned. The later stages use it without looking at the plan: to choose the
+//! position and wait for the views, to check the rights again, and to notice that a cached plan is outdated. A
+//! *captured* table is one that a source copies from another database.
 
 use std::collections::{BTreeMap, BTreeSet};
 

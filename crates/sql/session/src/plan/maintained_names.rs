@@ -1,4 +1,8 @@
-//! Applies the policies of a session to the temporary view of its subscription, whose own resolver does not know the user.
+//! The name resolver for a subscription that runs as a temporary materialized view.
+//!
+//! Such a view must be planned with the resolver of the view engine, which provides inputs that it can follow. But that
+//! resolver does not know the user, and the subscriber must get only the rows that its row policies allow.
+//! [`MaintainedNames`] combines the two: relations come from the view engine, and their policies from the session.
 
 use std::sync::Arc;
 

@@ -1,4 +1,21 @@
-//! Name resolution for a session's queries. Every relation that a query reads is resolved here, so reads are authorized here.
+//! Tells the planner what each name in a query means, and checks the right to read it.
+//!
+//! The planner (`daybook_query`) knows neither the catalog nor the user. It calls the trait [`Names`] for each table,
+//! view and function that a query mentions. [`SessionNames`] implements that trait. A query has no other way to get a
+//! relation, so this is where reads are authorized. For each name, it does the following:
+//!
+//! 1. It finds the definition through the search path. Otherwise it tries the system relations.
+//! 2. It checks the right to read the definition.
+//! 3. It returns a scan for a table or a materialized view, and the stored query for a plain view.
+//! 4. It adds the conditions of the row policies (`policies.rs`).
+//! 5. It records the input in [`Uses`]. That list later says what to wait for, and which rights to check again.
+//!
+//! The query of a plain view is planned with a copy of the resolver that has `is_inside_view` set. That copy records
+//! the inputs, but does not check the reader's rights, because a view reads with the rights of its owner. For example,
+//! if the view `totals` reads the table `pay`, then `SELECT * FROM totals` needs only the right for `totals`. `pay` is
+//! recorded in `Uses::view_inputs`, so that errors which could quote its rows are hidden from the reader.
+//!
+//! A user who may not see a name gets "permission denied" whether or not it exists.
 
 use std::sync::Arc;
 
@@ -77,7 +94,7 @@ impl SessionNames {
         }
     }
 
-    /// The same names, with every view computed from the log.
+    /// A resolver that replaces each materialized view by its query, so that the result is computed from the log.
     pub fn rebuilt(self) -> Self {
         Self { from_log: true, ..self }
     }
@@ -119,7 +136,7 @@ impl SessionNames {
         self
     }
 
-    /// The same names for a stored query.
+    /// A resolver for a stored query, whose names do not depend on the session's search path.
     pub fn qualified(&self) -> Self {
         Self { is_qualified: true, ..self.clone() }
     }

@@ -1,7 +1,12 @@
-//! Adds the conditions of policies to the relations that a query resolves.
+//! Adds the conditions of row policies to the relations that a query reads.
 //!
-//! In a policy, the user and the settings become constants. So a condition on them can use a lookup, and a subscription can
-//! maintain it. In a shared plan, they become parameters.
+//! A row policy limits the rows that a user gets, as in PostgreSQL. With `USING (tenant = current_user)` on `orders`,
+//! `names.rs` gives the planner only the rows of `orders` that satisfy this condition. Inside a view, the policies of
+//! the view's owner apply, unless the view has `security_invoker`. A condition can read other relations, whose policies
+//! are added in the same way.
+//!
+//! In a policy, the user and the settings become constants, as in `tenant = 'ann'`. So the condition can use an index,
+//! and a subscription can maintain it. In a plan that several sessions share, they become parameters.
 
 use std::sync::Arc;
 

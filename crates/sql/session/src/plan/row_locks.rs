@@ -1,4 +1,8 @@
-//! Plans a query that can have `FOR UPDATE` or `FOR SHARE`, and decides which relations can be locked (decision 268).
+//! Plans a query that can have `FOR UPDATE` or `FOR SHARE`, and decides which relations can be locked.
+//!
+//! A lock in Daybook is the key of a row, which the commit checks for conflicts. So such a query is planned with the
+//! keys of its tables as additional columns. `execute/write/lock_rows.rs` runs it, and adds these keys to the
+//! transaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,7 @@
-//! The values that a query takes from its session. They become constants in the plan of one session, and parameters in a
-//! shared plan.
+//! The values that a query takes from its session, such as `current_user` and `current_setting('app.tenant')`.
+//!
+//! In the plan of one session, they become constants. A plan that all sessions share must not contain them, so there
+//! each one becomes a parameter, whose value is taken from the session that runs the plan.
 
 use daybook_auth::{Identity, name_in_sql};
 use daybook_query::SqlError;

@@ -1,4 +1,5 @@
-//! A short plan that serves all queries of one shape, in all sessions (decision 302).
+//! A plan that serves all queries of one *shape*, in all sessions. The shape is the text without its constants. Only
+//! *short* plans are shared, which read a few rows by keys or indexes, because planning takes most of their time.
 //!
 //! `SELECT * FROM orders WHERE id = 7` becomes `… WHERE id = $1`. If a policy of the table is `tenant = current_user`, that
 //! becomes `tenant = $3`. The parameters are, in this order: those of the client or else the constants of the text, `now()`,

@@ -1,4 +1,8 @@
-//! The cache of the plans that all sessions of a node share, by the shapes of their queries.
+//! The cache of the plans that all sessions of a node share.
+//!
+//! Its key is the *shape* of a query, which is its text without the constants, so `… WHERE id = 7` and `… WHERE id = 8`
+//! find the same entry. An entry can have several plans, for example for users with different row policies. The cache
+//! has a fixed size, and a plan is valid only for the definitions with which it was made.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,19 @@
-//! Chooses the LSN that a statement reads at and waits until it is readable.
+//! Chooses the LSN at which a statement reads, and waits until its inputs can be read there.
+//!
+//! A materialized view processes the log in *steps*, and can be read only at an LSN that a step has not skipped. A view
+//! that is behind combines many entries into one step. So if one view steps from LSN 90 to 105 and another from 90 to
+//! 100, a join of both has no common LSN after 90. [`announce`] prevents that: it asks all inputs to end a step at the
+//! LSN that the statement needs.
+//!
+//! The result is a *cut*: the LSN, with the end offsets of all partitions if the statement reads topics. [`find`]
+//! serves each kind of request:
+//!
+//! - By default, the statement needs at least the LSN that was applied when it began, or that of its token. It waits
+//!   for its views, and reads at an LSN that all of them have.
+//! - With `daybook.stale_reads`, it reads at the lowest LSN of its views, and does not wait.
+//! - With `AS OF`, it reads the past. The log remembers the offsets for only some of the old LSNs. If the requested one
+//!   is not among them, the statement reads at the nearest earlier one, and a notice says so. Stored tables and views
+//!   need no offsets, so they are exact while they retain their changes.
 
 use std::time::Duration;
 
@@ -116,7 +131,8 @@ pub(crate) fn last_common<'a>(relations: impl Iterator<Item = &'a ViewHandle> + 
     }
 }
 
-/// Like [`nearest`]. The log forgets most of its old cuts, but tables know every LSN in their own history.
+/// Finds the cut for `AS OF`. If the log no longer knows that cut, but all tables of the statement retain their changes
+/// back to it, the result is the exact LSN without offsets. Otherwise it is that of [`nearest`].
 async fn past(
     shard: &ShardClient,
     uses: &Uses,
@@ -220,7 +236,7 @@ pub(crate) async fn reach(
     }
     for (name, view) in &uses.views {
         let reached = view.wait(lsn, wait_limit.deadline.saturating_duration_since(Instant::now()));
-        // The progress counts the rows that a policy hides.
+        // The progress of a view counts all its rows, so it is not shown to a user from whom a row policy hides some.
         let shows_progress = !uses.restricted.contains(name);
         let notices = if shows_progress { wait_limit.notices.clone() } else { Notices::default() };
         match view_progress::report_until(view, &notices, reached).await {

@@ -1,4 +1,4 @@
-//! Lets a query read at an earlier LSN while its inputs process the changes of a source (decision 257).
+//! Lets a query read at an earlier LSN while its inputs process a large change of a source.
 //!
 //! Suppose that a source commits an UPDATE of a million rows at LSN 101. The table and its views need many seconds for it.
 //! Daybook has acknowledged that entry to no client, so a result at LSN 100 looks as if the source were a little further

@@ -1,7 +1,12 @@
-//! Lets a join with few rows on one side look up the other side in its key or in an index (decision 181).
+//! Lets a join with few rows on one side look up the other side by its key or an index, instead of scanning it.
 //!
-//! The few rows are computed first, and replace their part of the plan. The scan of the other side gets their keys as a list
-//! of constants. The join itself stays as it is, so this never changes an answer.
+//! DataFusion's joins read both inputs completely. For five orders joined with a million customers, that is a scan of
+//! all customers. So before the physical plan is built, this file runs the small (*outer*) side, and puts its rows into
+//! the plan as a table in memory. The scan of the other (*inner*) side gets their keys as a condition, such as
+//! `id IN (3, 17, 42)`, for which `scan/index_scan.rs` uses an index.
+//!
+//! The join itself stays in the plan, so this never changes an answer. If the outer side has too many rows or fails,
+//! the plan remains as it was.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Checks for an interruption whenever a batch passes from one operator to the next.
+//! Makes a running query stop soon after it is cancelled, times out or exceeds its memory. For that, a check for such
+//! an interruption is inserted above each operator of DataFusion's physical plan, and runs for each batch.
 //!
 //! A task of DataFusion can process many batches before it returns to the runtime, and can be dropped only then.
 //!

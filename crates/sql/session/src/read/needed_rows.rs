@@ -1,11 +1,25 @@
-//! Tells each scan of stored rows which of them its query discards, so that failing or unfit rows among those do not fail it
-//! (decisions 231 and 255).
+//! Lets a query succeed although its input has a bad row, if the query would discard that row anyway.
 //!
-//! The view knows some values of the rows that a failing row affects, such as `customer = 'eve'`. These values pass through
-//! the nodes above the scan as a row would. If a condition rejects them, the query does not need these rows.
+//! A materialized view has a *failing row* if one of its expressions fails for an input row, for example with a
+//! division by zero. A table has an *unfit row* if a value of a record does not fit the type of its column. Reading
+//! such a relation is an error, because the result could be wrong. But one bad row of one customer should not stop the
+//! queries of all others.
 //!
-//! Invariant: values pass the barrier of a policy only if the policy is known to allow them. Otherwise the reader could
-//! find the values of a hidden row, by trying which conditions make the query fail.
+//! The relation still knows some values of the affected rows, such as `customer = 'eve'`. This file gives each scan a
+//! test that says whether the query can need rows with these values:
+//!
+//! 1. It walks from the scan up through the filters, projections and joins above it, and records what each does with a
+//!    row ([`NodeEffect`]). It stops at any other node, such as an aggregate.
+//! 2. The test passes the known values through these effects. If a condition is certainly false, the rows are not
+//!    needed. If a value is unknown or anything fails, they count as needed.
+//! 3. If the scan would still fail, small subqueries and the other sides of joins are run first. Their results become
+//!    further conditions.
+//!
+//! So `WHERE customer = 'ann'` succeeds, while `WHERE customer = 'eve'` and `WHERE total > 10` report the error.
+//!
+//! A *barrier* is the node above the condition of a row policy, which separates it from the user's own conditions.
+//! Invariant: the test uses conditions above a barrier only if the policy is known to allow the rows. Otherwise a user
+//! could find the values of a hidden row, by trying which conditions make the query fail.
 
 use std::sync::Arc;
 
@@ -32,7 +46,7 @@ use crate::scan::row_versions::VersionScan;
 
 /// What a node above a scan does with each row.
 enum NodeEffect {
-    /// `None` if the values of the row cannot decide it.
+    /// A condition that the row must satisfy. It is `None` if the row's own values cannot decide it.
     Condition(Option<Arc<dyn PhysicalExpr>>, SchemaRef),
     Columns {
         effect: Effect,
@@ -46,19 +60,20 @@ struct Marker<'a> {
     context: &'a QueryContext,
     /// If set, a scan that would fail at this LSN also uses subqueries and the other sides of joins.
     at: Option<Lsn>,
-    /// Those parts of the plan, with their rows once they are computed.
+    /// The subqueries and sides of joins whose results are wanted, each with its rows once they are computed.
     subplans: Vec<(Arc<LogicalPlan>, Option<RecordBatch>)>,
 }
 
 /// A node above a scan, and the number of the input that leads to the scan.
 type Ancestor = (LogicalPlan, usize);
 
-/// Uses only the conditions on the rows themselves, so the result holds at every LSN.
+/// Gives each scan of `plan` its test of needed rows. It runs no subquery, so the returned plan is valid at every LSN.
 pub(crate) fn with_needed_rows(plan: LogicalPlan, context: &QueryContext) -> Result<LogicalPlan, SqlError> {
     Marker { context, at: None, subplans: Vec::new() }.mark_all(plan)
 }
 
-/// For a query at `at`. If that is necessary, it first runs small subqueries, such as the one for the teams of the user.
+/// Like [`with_needed_rows`], for a query that reads at the LSN `at`. If a scan would still fail, this first runs small
+/// subqueries, such as the one for the teams of the user, and uses their results too.
 pub(crate) async fn with_needed_rows_at(
     plan: LogicalPlan,
     context: &QueryContext,
@@ -148,7 +163,8 @@ impl Marker<'_> {
         view.needing(Arc::new(move |rows: &AffectedRows| can_pass(&steps, rows).unwrap_or(true)))
     }
 
-    /// Returns false if the values of a row cannot be followed beyond `node`.
+    /// Appends to `steps` what `node` does with the rows of its input number `input`. Returns false if the values of a
+    /// row cannot be followed beyond `node`.
     fn add_steps(&mut self, node: &LogicalPlan, input: usize, steps: &mut Vec<NodeEffect>) -> bool {
         match node {
             LogicalPlan::Filter(filter) => {
@@ -219,7 +235,8 @@ impl Marker<'_> {
         NodeEffect::Columns { effect, input: Arc::clone(input.inner()), output: Arc::clone(output.inner()) }
     }
 
-    /// `None` if the query could compute another value for the same row.
+    /// Compiles `value`, with the known results of its scalar subqueries. Returns `None` if it is volatile or still has
+    /// a subquery, because the query could then compute another value for the same row.
     fn compile(&mut self, value: &Expr, schema: &DFSchema) -> Option<Arc<dyn PhysicalExpr>> {
         let replaced = value.clone().transform_up(on_expr(&mut |part| {
             let Expr::ScalarSubquery(subquery) = &part else { return Ok(Transformed::no(part)) };

@@ -1,4 +1,8 @@
-//! Notices about the records that tables and views omit from a result.
+//! Warns the client if its result lacks rows, because a table or a view has omitted some of its input.
+//!
+//! A table omits a record that it cannot decode, for example invalid JSON. A view with `on_error = 'skip'` omits rows
+//! for which an expression fails. The query succeeds in both cases, so a notice is the only sign of it. The reason can
+//! quote the record, and is removed for users who may not read that.
 
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;

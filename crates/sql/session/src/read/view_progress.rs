@@ -1,4 +1,7 @@
-//! Reports the progress of a view that is being built while a statement waits for it.
+//! Sends notices with the progress of a materialized view while a statement waits for it.
+//!
+//! A new view must first process all its existing input, which can take minutes. Without these notices, a query of that
+//! view would seem to hang.
 
 use std::time::Duration;
 

@@ -1,6 +1,11 @@
-//! Finds the schema of a name that has none (decision 87).
+//! Finds the schema for a name that is written without one, by the setting `search_path`.
 //!
-//! Only the text that a client sends depends on `search_path`. A stored statement has a scope instead (decision 165).
+//! With the path `sales, public`, the name `orders` means `sales.orders` if that exists, and otherwise the one in
+//! `public`. The result is a *stored name*, the single string under which the catalog has a definition: `sales.orders`,
+//! or only `orders` for `public`.
+//!
+//! Only the text that a client sends depends on the path. A stored view keeps the schemas that were found when it was
+//! created, so that its meaning never changes.
 
 use std::sync::Arc;
 

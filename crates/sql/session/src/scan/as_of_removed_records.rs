@@ -1,4 +1,7 @@
-//! Refuses a read of the past if records that it needs have been removed (decision 78).
+//! Refuses a read of the past (`AS OF`) if records that it needs have been removed since.
+//!
+//! Retention, compaction and scavenges delete records. A query as of last week would then silently return fewer rows
+//! than the table had at that time. So the read fails, or only gets a notice if `daybook.partial_history` is on.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! Chooses the key or the index that serves the conditions of a scan, or its `ORDER BY … LIMIT` (decision 178).
+//! Chooses the primary key or the index that can serve a scan, and reads that range of it.
+//!
+//! With an index on `(customer, time)`, the query `WHERE customer = 'ann' ORDER BY time DESC LIMIT 10` needs only ten
+//! entries. A [`RangeScan`] has equal values for the first *parts* (columns or expressions) of an index, and limits or
+//! an order for the next part. The index with the most matching parts is tried first.
 //!
 //! The scan returns at least the rows that the query needs, and the plan filters and sorts them as before. An index
 //! therefore never changes an answer.

@@ -1,4 +1,6 @@
-//! Which side of a join is read first, so that its keys can be looked up in the other side.
+//! Names the two sides of a join that uses lookups. The *outer* side is read first, and its keys are then looked up in
+//! the *inner* side. Either can be the left one in the query. This is correct only if the join does not need the inner
+//! rows without a partner, so a `LEFT JOIN` cannot begin with its right side.
 
 use datafusion::common::{JoinType, NullEquality};
 use datafusion::logical_expr::Join;

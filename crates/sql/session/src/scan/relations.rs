@@ -1,5 +1,9 @@
-//! Table providers for tables over topics, events and materialized views. They store no position; each scan uses the
-//! session's.
+//! The two kinds of tables that DataFusion can scan: [`TopicScan`] for a table or for the records of a topic, and
+//! [`ViewScan`] for a materialized view.
+//!
+//! Each chooses the cheapest way to get the rows: a lookup by key, a range of an index, all stored rows, or decoding
+//! the records of the topic. Plans are cached, so a scan contains no position. It takes that from the session when its
+//! physical plan is built.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,6 @@
-//! Reads a table without a key whose rows `UPDATE` and `DELETE` can remove (decision 190).
+//! Reads a table without a key inside a transaction that has updated or deleted some of its rows. In such a table, a
+//! row is removed by a record that repeats its values. The table's *envelope* says whether it obeys such records, and
+//! the transaction itself can have changed that.
 //!
 //! The committed rows are read as the log defines the table, even if the transaction knows it with another envelope. The
 //! records of the transaction are then applied to them.

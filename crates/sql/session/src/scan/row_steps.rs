@@ -1,4 +1,8 @@
-//! The part of a plan that filters, projects, sorts and limits the rows of one node, in a form that needs no physical plan.
+//! Filters, projects, sorts and limits a small batch of rows, without a physical plan of DataFusion.
+//!
+//! Building a physical plan takes longer than reading a few rows by key. So a chain of such nodes in the logical plan
+//! is compiled once into [`RowSteps`]. Short plans run them directly, and index scans use them to see how many rows an
+//! `ORDER BY … LIMIT` needs.
 //!
 //! It contains neither the read position nor the values of parameters, so it is kept with a cached plan.
 //! The steps run in the order of the plan, so an expression gets only the rows that a row policy below it allows. Any
@@ -44,7 +48,7 @@ enum CompiledNode {
     Columns(Vec<usize>, SchemaRef),
     Filter(Computed),
     Project(Vec<Computed>, SchemaRef),
-    /// With the number of rows that remain.
+    /// The sort keys, and the number of rows to keep if there is a limit.
     Sort(Vec<(Computed, SortOptions)>, Option<usize>),
     Limit {
         skip: Option<Computed>,

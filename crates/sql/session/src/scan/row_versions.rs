@@ -1,4 +1,5 @@
-//! `row_versions(table)`: the rows of a table with the earlier versions that it retains (decision 184).
+//! The table function `row_versions(table)`. It returns the rows of a table together with their earlier versions, as
+//! far as the table retains its changes. A user can see there how a row has changed over time.
 //!
 //! The name is resolved like the table itself, so it needs the same rights and gets the same row policies.
 

@@ -1,4 +1,7 @@
-//! The errors of reading a view or a table at a position.
+//! Converts the errors of reading a materialized view or a stored table at one LSN into SQL errors with hints.
+//!
+//! Two of them are not final: the relation has not reached the LSN yet, or it no longer has that state. These get
+//! internal codes, on which `read.rs` tries again with another position.
 
 use daybook_query::SqlError;
 use daybook_table::unfit_error;
@@ -32,7 +35,7 @@ pub(crate) fn snapshot_error(error: &SnapshotError) -> SqlError {
     }
 }
 
-/// The messages of `error` speak of a view.
+/// Converts an error of reading the stored rows of `table`. Its own message would call the table a view.
 pub(crate) fn table_error(table: &str, error: SnapshotError) -> SqlError {
     let cause = match error {
         SnapshotError::Stalled { reason: cause, .. } | SnapshotError::Unreadable { cause, .. } => cause,

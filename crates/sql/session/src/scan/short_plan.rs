@@ -1,4 +1,5 @@
-//! Runs a plan whose inputs are keys or short ranges of indexes, without a physical plan (decision 301).
+//! Runs a *short plan*: a query whose inputs are a few rows, found by keys or in short ranges of indexes. It needs no
+//! physical plan of DataFusion.
 //!
 //! A physical plan contains the read position and the values of the parameters, so each execution needs its own. Building
 //! one takes much longer than reading a few rows. A [`ShortPlan`] contains nothing of one execution or one session.

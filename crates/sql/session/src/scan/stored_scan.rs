@@ -1,4 +1,7 @@
-//! Plans the scan of all rows of a stored table or a materialized view, from its chunks and its store (decision 188).
+//! Plans the scan of all rows of a stored table or a materialized view.
+//!
+//! These relations are stored row by row, which is slow for large scans. The column cache has copies of ranges of rows
+//! in columnar files, called *chunks*. The scan reads the chunks where they exist, and the store for the rest.
 
 use std::sync::Arc;
 

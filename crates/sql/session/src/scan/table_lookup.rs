@@ -1,4 +1,8 @@
-//! Finds the rows of a table that SQL can write by their primary key, without waiting for its stored rows (decision 176).
+//! Finds rows by their primary key for a session that writes, without waiting for the stored table.
+//!
+//! The stored rows of a table follow the log in the background. If each `UPDATE … WHERE id = 7` waited for them, a
+//! series of writes would be slow. So a lookup reads the stored rows as far as they are, and the few records of the
+//! topic after that. It also includes the uncommitted writes of the transaction.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Reads a table with keys from its stored rows, with the writes of the transaction (decision 175).
+//! Scans a table with a key. Daybook stores the current row of each key apart from the topic, so the scan reads these
+//! *stored rows*, and replaces those that the open transaction has written.
 //!
 //! The topic is replayed only if those rows do not reach back to the position, or have other columns than the statement.
 

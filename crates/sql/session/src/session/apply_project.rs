@@ -1,4 +1,6 @@
-//! `APPLY PROJECT`: makes the definitions of the server equal to those of a folder of SQL files (decision 309).
+//! `APPLY PROJECT`: makes the definitions of the server equal to those of a *project*, a folder of SQL files.
+//! `daybook apply` and `daybook plan` send this statement. A *draft* is the private copy of the catalog that a
+//! transaction changes.
 //!
 //! A project has `CREATE` statements in any order. Each runs as `CREATE OR REPLACE` in a draft, and is taken back if it has
 //! changed nothing. What the project has declared earlier, and no longer does, is dropped. There are three stages:

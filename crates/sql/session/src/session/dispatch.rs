@@ -1,4 +1,5 @@
-//! Passes each kind of statement to its handler in `execute/`.
+//! Passes each kind of statement to its handler in `execute/`. There is one `match` that describes a statement (the
+//! types of its parameters and its result), and one that executes it. A new kind of statement is connected here.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! A node's SQL engine, which opens sessions.
+//! [`Sql`]: the SQL engine of a node, and the entry point of this crate. The node creates one, and connects it to its
+//! other services. The protocols then open a session from it for each client.
 
 use std::io;
 use std::sync::{Arc, Weak};

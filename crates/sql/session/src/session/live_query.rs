@@ -1,4 +1,8 @@
 //! Turns a session into a subscription that outlives it.
+//!
+//! A client that only follows the changes of one query needs no settings, plans or cursors afterwards. A server can
+//! have many thousands of these, so the session is freed once the subscription has started, and the caller gets only
+//! its stream of events.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! Checks records for a topic with the config `daybook.constraint.validation` (decision 173).
+//! Checks the records of Kafka producers against the constraints of a SQL table. Normally, only SQL writes are checked.
+//! If a topic has the config `daybook.constraint.validation`, the node also sends each produced batch here before it
+//! accepts it.
 //!
 //! Any reader of a topic can define a table over it. Such a table must not be able to stop the producers, so only some
 //! tables count: see [`EngineContext::validating_tables`].

@@ -1,10 +1,11 @@
-//! Refreshes the materialized views with the option `refresh` when they are due (decision 298).
+//! Refreshes each materialized view with the option `refresh` when its interval has passed. Such a view is not
+//! maintained incrementally, but runs its whole query each time.
 //!
-//! The leader does this. The log has the time of each view's last refresh, so a new leader continues the schedule. Nothing
-//! here needs a fence: if a former leader is still computing, the commit refuses one of the two refreshes.
+//! Only the leader does this. The log has the time of each view's last refresh, so a new leader continues the schedule.
+//! If a former leader is still computing, the commit refuses one of the two refreshes.
 //!
-//! After an erasure in its input, a view is refreshed at once. That refresh writes all rows again, and a follow-up of the
-//! erasure then removes all earlier values from the topic of the view, as for a changelog (decision 136).
+//! After an erasure in its input, a view is refreshed at once. That refresh writes all rows again, so that the erasure
+//! can then remove all earlier records from the topic of the view.
 
 use std::collections::BTreeMap;
 use std::pin::pin;

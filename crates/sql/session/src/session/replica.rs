@@ -1,4 +1,8 @@
-//! A session on a member of a cluster: statements see all acknowledged writes, and clients can tell whether it leads.
+//! What a session does in addition on a member of a cluster.
+//!
+//! A follower can be behind the leader, and a client can have written through another member. So before a statement
+//! reads, the member confirms that it has applied all acknowledged writes. A follower also reports itself as a standby,
+//! so that PostgreSQL's drivers can find the leader.
 
 use daybook_query::SqlError;
 use daybook_statement::{Kind, ROLE, SettingStatement, Statement};

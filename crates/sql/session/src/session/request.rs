@@ -1,4 +1,5 @@
-//! The implicit transaction of a request: a query string, or the statements before a Sync message (decision 138).
+//! Runs the statements of one request in one implicit transaction, as PostgreSQL does. A request is a query string with
+//! one or more statements, or the statements before a Sync message of the extended protocol.
 //!
 //! If a statement fails, nothing remains of the rows that the request has written, or of what it has changed or dropped.
 //! Some statements cannot be part of a transaction. A request may combine them only with statements that add something new,

@@ -1,4 +1,5 @@
-//! Answers the statements that another member forwards.
+//! Answers the queries that another member forwards, because this member stores their tables or views and that one does
+//! not. `execute/forward.rs` is the other side.
 //!
 //! Each runs in an ordinary session with the client's identity and settings, so this member checks all rights again.
 //! Such a session only reads, and never forwards a statement itself.

@@ -1,4 +1,7 @@
-//! Lists the rights that the query of a definition needs for its inputs, and which of them its owner lacks.
+//! Lists the rights that the owner of a view, a sink or a function needs for its inputs, and which of them are missing.
+//!
+//! A definition reads with the rights of its owner, and stops when one of them is revoked. The rights are identified by
+//! the ids of the inputs, so that lists from before and after a rename can be compared.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! The rights that the owner of each kind of definition must keep. Each function returns the first one that is missing.
+//! The rights that the owner of each kind of definition must keep, or else the definition stops. For example, the owner
+//! of a table must be able to read its topic, and the owner of a sink must be able to use its connection. Each function
+//! returns a description of the first right that is missing, or `None`.
 //!
 //! Nothing here is audited, because no client has made a request.
 

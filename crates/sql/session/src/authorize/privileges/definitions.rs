@@ -1,4 +1,8 @@
-//! What the owner and the grants of a definition allow, in addition to the rules (decision 169).
+//! Decides what a user may do with a table, a view or another definition, according to its owner and its grants.
+//!
+//! Rights have two origins. *Access rules* are Kafka's ACLs, which allow or deny an operation for a name or a prefix.
+//! Owners and `GRANT` work as in PostgreSQL, and are stored with the definition. This file combines both. A table's
+//! *own topic* is the one that `CREATE TABLE` has created for it.
 //!
 //! Invariants: a rule that denies overrides both. Neither gives a right on a topic. Through a table over a topic that is
 //! not its own, they give at most the rights that the owner of the table has on that topic.
@@ -32,7 +36,7 @@ impl EngineContext {
     }
 }
 
-/// The definitions whose owners and grants decide.
+/// The version of the catalog whose owners and grants are used for a check.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Basis {
     #[default]

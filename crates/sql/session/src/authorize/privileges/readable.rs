@@ -1,4 +1,7 @@
-//! The kinds of data for which a reader needs a right, and whether row policies restrict a reader.
+//! [`Readable`] names a piece of data for which a reader needs a right, such as a table, a view or a topic.
+//!
+//! The planner records one for each input of a query. The rights can then be checked again without planning, for
+//! example when a cached plan runs, or while a subscription continues.
 
 use daybook_auth::Identity;
 use daybook_handle::Definition;

@@ -1,4 +1,7 @@
 //! The task that renews and releases the advisory locks of a session, and that ends the session if they can have expired.
+//!
+//! The log gives locks to a session only for a limited time, so that the locks of a crashed member become free. A
+//! session that cannot renew them, for example without a leader, must end before another session can get them.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,9 @@
-//! The connection to the SQL process of one other member. It carries all statements that are forwarded to that member.
+//! The connection to the SQL process of one other member. It carries all queries that are forwarded to that member,
+//! because it stores their inputs and this one does not.
 //!
-//! Each call has its own window, so the connection is always read, and a slow client delays no other one.
+//! Each forwarded statement is a *call* with its own id. A call has a *window*: the number of bytes that the other
+//! member may send before our client has taken them. So the socket can always be read, and a slow client delays no
+//! other one.
 
 use std::collections::HashMap;
 use std::io;

@@ -1,4 +1,8 @@
 //! The messages between two SQL processes, and their bytes (`docs/formats/forwarded-queries.md`).
+//!
+//! A member sends a query to another one if only that one stores its inputs. Many such *calls* share a connection. The
+//! caller sends [`Request`]s, and the other member answers with [`Reply`]s. It may be only a *window* of bytes ahead of
+//! the client, and the caller extends that window as the client takes rows.
 
 use std::io;
 

@@ -1,4 +1,8 @@
 //! The statements of a dump that create definitions, and the topics that these use.
+//!
+//! Most definitions are printed from their stored statements. This file adds what is stored beside them, such as
+//! indexes, comments and the positions of sequences. It also removes what has no meaning on another server, such as
+//! ids.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The statements of a dump for users, roles, rules, grants and owners.
+//! Writes the part of `SHOW DUMP` that restores who may do what: users, roles, access rules, grants and owners.
+//! `dump.rs` chooses the order of these parts, so that a restore never allows more than the original server did.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! Chooses the member that runs a forwarded statement, and tries the others if it does not answer.
+//!
+//! A statement is forwarded if this member does not store one of its tables or views. The candidates are the members
+//! that store all of them. A member that has recently failed is the last choice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

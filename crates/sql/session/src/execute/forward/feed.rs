@@ -1,4 +1,6 @@
-//! The events of a subscription that runs on another member.
+//! Receives the events of a subscription that runs on another member, because only that member stores its inputs.
+//! [`ForwardedFeed`] turns the replies into the same events that a local subscription produces, and passes on the
+//! client's requests for progress.
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_handle::ShardClient;

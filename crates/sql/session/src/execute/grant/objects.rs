@@ -1,4 +1,5 @@
-//! GRANT and REVOKE on definitions. They are changes of the transaction, like CREATE TABLE.
+//! `GRANT` and `REVOKE` on existing objects, as in `GRANT SELECT ON orders TO ann`. The grant is stored with the
+//! definition of the object, so it follows a rename, ends with a `DROP`, and can be rolled back with its transaction.
 
 use std::sync::Arc;
 

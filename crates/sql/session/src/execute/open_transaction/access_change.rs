@@ -1,4 +1,8 @@
-//! The changes of rules, users and roles that run after the commit of a transaction.
+//! A change of access rules, users or roles that waits for the commit of its request.
+//!
+//! Such a change is an entry of its own in the log, and cannot be rolled back. If a request has several statements, a
+//! later one can still fail. So the change is kept as an [`AccessChange`], and `execute/grant.rs` makes it after the
+//! commit.
 
 use daybook_auth::{Acl, PutUser, Resource, SetLimits};
 use daybook_statement::Rules;

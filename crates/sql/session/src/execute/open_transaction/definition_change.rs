@@ -1,4 +1,8 @@
 //! The changes of definitions that a transaction keeps until it commits.
+//!
+//! A [`Change`] is what one statement asks for, such as a rename. It is applied to a *draft*, the transaction's private
+//! copy of the catalog. [`Pending`] keeps the change with the draft after it, so a rollback to a savepoint only has to
+//! remove entries from a list.
 
 use std::collections::BTreeMap;
 

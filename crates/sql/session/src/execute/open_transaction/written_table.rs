@@ -1,4 +1,8 @@
-//! A table that a transaction has written, as it was when its constraints were checked.
+//! Remembers the constraints that a table had when a transaction wrote to it.
+//!
+//! Another session can add a `CHECK` constraint or a unique index before this transaction commits. Our rows were not
+//! checked against it, and that session could not see them. So the commit compares the remembered table with the
+//! current one, and fails if the current one is stricter.
 
 use std::sync::Arc;
 

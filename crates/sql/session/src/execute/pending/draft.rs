@@ -1,4 +1,8 @@
-//! The definitions as the open transaction has changed them.
+//! Access to the *draft* of the open transaction: its private copy of the catalog, with its uncommitted changes.
+//!
+//! The functions here return the current draft, discard changes after a rollback, and make the draft visible to the
+//! session's later plans and checks of rights. They also turn the errors of a draft into SQL errors that do not name
+//! another user's views.
 
 use std::sync::Arc;
 

@@ -1,8 +1,11 @@
-//! Lets concurrent transactions replace or change different inputs of one view (decision 190).
+//! Lets concurrent transactions replace or change different inputs of one view, without a conflict.
 //!
-//! Each of them stores that view again, so the second commit would conflict, although no statement has named the view. Tools
-//! such as dbt do this in several threads. The commits of a member therefore take turns, and each first repeats its changes
-//! on the current definitions. Apply still refuses a commit whose definitions have changed since then.
+//! Suppose that the view `report` reads `a` and `b`, and dbt replaces these two in separate threads. Each transaction
+//! also stores `report` again, because its input changes. The second commit would then conflict, although no statement
+//! has named `report`.
+//!
+//! So the commits of a member that affect the same dependents take turns. Each first repeats its changes on the current
+//! definitions, like a rebase in git. Apply still refuses a commit whose definitions have changed after that.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

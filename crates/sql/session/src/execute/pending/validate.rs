@@ -1,4 +1,8 @@
-//! Checks the rights for the changes of a transaction again when it commits.
+//! Checks a transaction's changes of definitions again when it commits.
+//!
+//! Each statement was checked when it ran. But before `COMMIT`, other sessions can revoke a right, or create a view
+//! that depends on something that this transaction drops. The check also returns the definitions that the changes rely
+//! on, so that apply can refuse the commit if one of them changes at the last moment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Warns when other rights expose the rows that policies hide.
+//! Warns if the rows that a row policy hides can still be read in another way.
+//!
+//! Policies apply only to SQL. A user who may read the topic of the table with a Kafka consumer gets all its records.
+//! So a statement that protects a table, or that grants access to its topic, returns a warning with the rules and
+//! definitions that expose the rows.
 
 use std::sync::Arc;
 

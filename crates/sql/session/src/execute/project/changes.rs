@@ -1,4 +1,7 @@
 //! Whether a statement of a project has changed anything, and the list of changes that the client gets.
+//!
+//! A *project* is a folder of `CREATE` statements that `daybook apply` deploys. Each statement runs in a private copy
+//! of the catalog. Comparing that copy before and after shows whether the server already had this definition.
 
 use daybook_connector_statements::sink::sink_of_view;
 use daybook_handle::DefinitionKind;

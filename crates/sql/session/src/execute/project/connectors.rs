@@ -1,4 +1,7 @@
 //! Compares the connections, sources and topics of a project with those of the server, and changes their options.
+//!
+//! A *project* is a folder of `CREATE` statements that `daybook apply` deploys. Most definitions are simply replaced.
+//! But replacing a source or a topic would lose its position or its records, so these are compared option by option.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

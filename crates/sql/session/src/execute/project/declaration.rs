@@ -1,4 +1,5 @@
-//! What each statement of a project declares, and the order in which the statements run.
+//! What each statement of a project declares, and the order in which the statements run. A *project* is a folder of
+//! `CREATE` statements that `daybook apply` deploys.
 //!
 //! The files of a project can have their statements in any order. Each statement gets a [`Rank`] by its kind. Within the ranks
 //! of tables and queries, it also follows the definitions that it names.

@@ -1,4 +1,6 @@
-//! What a project has declared when it was last applied. Only that is removed when it is no longer declared.
+//! Records what a project declared when it was last applied. A *project* is a folder of `CREATE` statements that
+//! `daybook apply` deploys. If a statement disappears from the folder, its object is removed. This record ensures that
+//! objects which were created by hand or by another project remain.
 //!
 //! Each definition has this in a property, so it follows renames, backups and restores. A project can manage parts of a
 //! definition that it has not declared, such as an index of a table that a source has created.

@@ -1,4 +1,5 @@
-//! Finds the user or role that a statement names.
+//! Turns a role in a statement, such as the grantee of `GRANT`, into a name. `CURRENT_USER` and `SESSION_USER` are
+//! replaced by the names that the session has.
 
 use daybook_auth::AccessRefusal;
 use daybook_query::{RoleName, SqlError};

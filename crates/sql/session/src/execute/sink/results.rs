@@ -1,4 +1,6 @@
-//! The results of `WAIT FOR SINK` and `VERIFY SINK`.
+//! The columns and rows that `WAIT FOR SINK` and `VERIFY SINK` return. The first statement waits until a sink has
+//! delivered its input to the target, and the second compares the two. A client can ask for the columns before the
+//! statement runs, so they are declared apart from the rows.
 
 use std::sync::Arc;
 

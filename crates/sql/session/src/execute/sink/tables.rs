@@ -1,4 +1,7 @@
-//! What the statements check for a sink with several tables (decision 199).
+//! Checks a sink that sends several tables, such as all tables of a source or of a schema.
+//!
+//! The user must be allowed to read each of them. Some tables can be omitted, and an exclusion can be misspelled, so
+//! the statement also returns warnings that name them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,7 @@
-//! Asks the sources of a sink which ids their databases have used, for `ALTER SINK … FINISH`.
+//! Asks the databases behind a sink which values their id counters have reached, for `ALTER SINK … FINISH`.
+//!
+//! That statement completes a move from one database to another. The sink has copied the rows, but the sequences of the
+//! target have not advanced. They must be set beyond the used ids, or the application's next insert would fail.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Finds a source, and the service that runs it.
+//! Finds the definition of the source that a statement names, and the interface of the service that runs sources. The
+//! statements for sources and sinks share these lookups and their error messages.
 
 use std::sync::Arc;
 

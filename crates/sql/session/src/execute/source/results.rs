@@ -1,4 +1,6 @@
-//! The results of `PREVIEW SOURCE`, `WAIT FOR SOURCE` and `VERIFY SOURCE`.
+//! The columns and rows that `PREVIEW SOURCE`, `WAIT FOR SOURCE` and `VERIFY SOURCE` return. These statements show what
+//! a source would capture, wait until it has caught up with its database, and compare it with that database. A client
+//! can ask for the columns before the statement runs, so they are declared apart from the rows.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! The SQL tables of a source: one by `CREATE TABLE … FROM SOURCE`, or all with their schemas (decision 109).
+//! Creates the SQL tables through which queries read what a source captures.
+//!
+//! A source writes the changes of each database table to a topic. This file generates the `CREATE TABLE` statement over
+//! that topic, with the columns that the database has. It does so for one table (`CREATE TABLE … FROM SOURCE`), or for
+//! all tables of the source together with their schemas.
 
 use std::collections::BTreeSet;
 

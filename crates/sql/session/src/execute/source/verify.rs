@@ -1,4 +1,4 @@
-//! `VERIFY SOURCE`: compares what queries read with the database, in two parts (decision 193).
+//! `VERIFY SOURCE`: checks that the copies of captured tables have the same rows as their database. It has two parts.
 //!
 //! The source compares the database with the topic of each table. This member then compares that topic with the rows
 //! that a scan of each SQL table returns. Each part reads both of its sides at one position, so load causes no differences.

@@ -1,5 +1,8 @@
-//! Waits until sources have everything that their databases had committed (decision 193): `WAIT FOR SOURCE`, and the
-//! token [`SOURCES_TOKEN`].
+//! Waits until sources have copied everything that their databases had committed when the statement began.
+//!
+//! An application that writes to PostgreSQL and then reads from Daybook gets no token for its write. To see it, the
+//! application runs `WAIT FOR SOURCE`, or sets `daybook.token` to [`SOURCES_TOKEN`], after which each query waits for
+//! the sources behind its inputs.
 //!
 //! With the token, errors name only the relation in the statement, unless the user may see the status of sources.
 

@@ -1,4 +1,8 @@
-//! Computes the changes of a subscription's result from those of its scans.
+//! Computes how the result of a subscription changes, given the changes of the relations that it scans.
+//!
+//! A change is a batch of rows with weights: +1 adds a row, and -1 removes it. If the query only filters and projects
+//! one relation, its expressions are applied to each change, and no state is needed. Joins and aggregates use a
+//! dataflow, as a materialized view does, but with its state in memory.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,6 +1,11 @@
-//! A running subscription: its first rows, its changes, its progress and its notices.
+//! Produces the events of a subscription that runs on this member: its first rows, their changes, and progress.
 //!
-//! It computes one batch or one step when the previous events were taken, so a slow client does not make it grow.
+//! A [`Feed`] first waits for an LSN at which all inputs can be read. It sends the rows of the query at that LSN,
+//! unless the client continues from an earlier position. Then it follows the changes of the inputs. A *progress* event
+//! tells the client that its result is complete as of an LSN. A timer adds notices, for example if a source is behind.
+//!
+//! The feed computes one batch or one step only when the previous events were taken, so a slow client does not make it
+//! grow. The rights are checked again before each event is returned.
 
 use std::collections::VecDeque;
 use std::time::Duration;

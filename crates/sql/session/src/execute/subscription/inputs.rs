@@ -1,4 +1,17 @@
-//! Reads the selected changes of all scans of a subscription, one LSN at a time.
+//! Reads the changes of all inputs of a subscription, and aligns them by LSN.
+//!
+//! Each scan in the query follows a stored table or a materialized view, and these advance independently. If a join got
+//! the change of one input at LSN 12 before the other input had reached 12, the client could see half of a transaction.
+//! So changes wait in a queue for each input, and are released in *steps*:
+//!
+//! 1. The *goal* is the LSN of the first waiting change, or the LSN for which the client wants progress.
+//! 2. An input that was behind can have combined several LSNs into one change. If the goal lies inside such a change,
+//!    it moves to the end of that change.
+//! 3. The step waits until every input has reached the goal, and returns all changes up to it.
+//!
+//! A scan receives only its *selected* rows, which are those with the keys from `keys.rs`. These keys can depend on
+//! another scan. For example, when Ann joins team 7, the scan of `members` returns that row. Key 7 is then added to the
+//! scan of `tasks`, and the existing tasks of that team enter in the same step.
 //!
 //! Invariant: after each step, the returned changes of a scan add up to its selected rows at the LSN of that step.
 
@@ -22,7 +35,7 @@ pub(super) struct InputPlan {
     pub view: ViewHandle,
     /// The columns that the scan reads.
     pub columns: Vec<usize>,
-    /// `None` if it needs all rows.
+    /// The keys of the rows that the query needs. `None` if it needs all rows.
     pub keys: Option<Keys>,
 }
 
@@ -38,7 +51,7 @@ struct Input {
     subscription: Subscription,
     /// The changes that wait until the other inputs have reached them.
     pending: VecDeque<Arc<Change>>,
-    /// There are no other changes up to here. `None` until the subscription has confirmed its position.
+    /// All changes up to this LSN have been received. `None` until the subscription has confirmed its position.
     reached: Option<Lsn>,
 }
 

@@ -1,4 +1,5 @@
-//! Finds the keys of the rows that a query needs from each of its scans.
+//! Finds the keys of the rows that a subscription needs from each of its scans, so that it does not receive every
+//! change of a large table.
 //!
 //! A key comes from a comparison with a constant, or from a join with a scan whose keys are already known. For example, with
 //! `team IN (SELECT team FROM members WHERE name = 'ann')`, the query needs the members with that name, and the rows of their

@@ -1,4 +1,7 @@
-//! Checks that the rights, policies and definitions with which a subscription was planned still apply.
+//! Ends a subscription when the rights, row policies or definitions with which it was planned no longer apply.
+//!
+//! A subscription can run for days, and its user can lose a right meanwhile. So `feed.rs` asks the [`Guard`] before it
+//! returns each event.
 //!
 //! Invariant: rows are checked after they were read, so the check includes every revocation before them.
 

@@ -1,4 +1,5 @@
-//! Counts the temporary objects of a session against the limits of its user.
+//! Limits the size of temporary tables and views. They are kept by the SQL process and not in the log, so no retention
+//! bounds them. The bytes of all sessions of a user count together, and a statement that exceeds the limit fails.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,7 @@
-//! Begins a transaction, applies its modes, and discards its work.
+//! Begins a transaction, sets its *modes* (read-only, the isolation level), and discards its uncommitted work.
+//!
+//! `BEGIN` and `ROLLBACK` use these functions, and so do the *implicit* transactions that a write or a request with
+//! several statements begins without `BEGIN`.
 
 use daybook_query::SqlError;
 use daybook_statement::{Effect, Kind, Modes, Statement};

@@ -1,4 +1,5 @@
-//! `ALTER TABLE` for columns and constraints (decision 173). The actions of a statement take effect together.
+//! `ALTER TABLE` for columns and constraints. The actions of a statement take effect together. Most of them change only
+//! the definition, and so how the existing records are read. The records themselves are not rewritten.
 //!
 //! A new constraint is validated at the snapshot of the transaction. Its commit fails if the table has later rows, and the
 //! commit of a write fails if its table has a later constraint. So no row escapes both checks.

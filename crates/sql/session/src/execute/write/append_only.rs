@@ -1,4 +1,8 @@
-//! Which tables refuse UPDATE and DELETE.
+//! Refuses `UPDATE` and `DELETE` for the tables without a key that must stay append-only.
+//!
+//! In such a table, a row is removed by a further record that repeats its values. That is not possible if the topic was
+//! not created for the table, if a watermark relies on rows never being removed, or if a column comes from the record's
+//! key.
 
 use daybook_query::SqlError;
 use daybook_table::TableDefinition;

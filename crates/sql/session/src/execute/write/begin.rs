@@ -1,4 +1,8 @@
-//! Prepares a transaction for writes: its time, its snapshot and its buffer of rows.
+//! Prepares a transaction for its first write.
+//!
+//! Without `BEGIN`, this opens an implicit transaction. It fixes the time that `now()` returns and that the new records
+//! get. It also chooses the *snapshot*: the position in the log at which the writes read, and from which the commit
+//! looks for conflicts.
 
 use daybook_handle::Cut;
 use daybook_query::SqlError;

@@ -1,4 +1,7 @@
-//! The rows that a transaction has written and not yet committed.
+//! Gives a write access to the buffer in which its records wait.
+//!
+//! The records for ordinary tables stay in the transaction's buffer until the commit proposes them. Those for a
+//! temporary table never reach the log, so they go to the session's rows of that table, whose size is limited.
 
 use daybook_query::SqlError;
 use daybook_table::TableDefinition;

@@ -1,4 +1,8 @@
-//! `UPDATE` and `DELETE` in a table without a key (decision 190).
+//! `UPDATE` and `DELETE` in a table without a key.
+//!
+//! Such a table begins as append-only: each record adds a row. There is no key by which a later record could replace
+//! one. So a row is removed by a record that repeats its values and is marked as a removal. The table must then read
+//! its topic with the rule `ENVELOPE CHANGES`.
 //!
 //! The first such statement gives the table the envelope `CHANGES`, in its own transaction. That is refused while something
 //! relies on the table being append-only.

@@ -1,4 +1,4 @@
-//! The defaults that `ALTER TABLE` gives to columns (decision 244).
+//! The defaults that `ALTER TABLE` gives to columns.
 //!
 //! The records that a table already has lack the field of a new column. So its default is computed once, and is stored as
 //! the value of all such records: `ADD n int DEFAULT 3 + 4` adds the column `n int DEFAULT 3 + 4 MISSING '7'`.

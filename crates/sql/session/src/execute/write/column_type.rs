@@ -1,4 +1,4 @@
-//! `ALTER COLUMN … TYPE` (decision 244). The records stay as they are, and the table reads them with the new type.
+//! `ALTER COLUMN … TYPE`. The records stay as they are, and the table reads them with the new type.
 //!
 //! Invariant: each row gets the value that a cast of its old value gives. If the two types do not guarantee that, the column
 //! is read once with each type, and the results are compared. The exception is [`TypeChange::follows_producers`], after

@@ -1,4 +1,8 @@
-//! Ends a transaction: its rows, its definitions and the topics of its tables change at one LSN.
+//! Commits a transaction: its rows, its definitions and the topics of its tables change at one LSN.
+//!
+//! The rights are checked again first, because they can have been revoked since the statements ran. The work is then
+//! taken out of the session, so the transaction ends even if the commit fails, and `execute/pending.rs` proposes it.
+//! Changes of users and access rules follow in entries of their own.
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::Stage;

@@ -1,4 +1,8 @@
-//! Proposes the rows of a transaction, together with the topics that it creates and deletes.
+//! Proposes the records of a committing transaction to the log, in one entry with its changes of definitions.
+//!
+//! A table that was created without `FROM TOPIC` owns a topic. This file finds the topics that the same entry must
+//! create and delete for such tables. It also refuses the commit if a written table has got a constraint against which
+//! the rows were not checked. `daybook_table` does the proposal and detects conflicts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

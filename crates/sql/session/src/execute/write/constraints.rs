@@ -1,4 +1,6 @@
-//! What the declaration of a table means for its new rows: `CHECK` constraints, and the values of identity columns.
+//! Applies the declaration of a table to the new rows of a write: evaluates its `CHECK` constraints, and takes values
+//! for its identity columns. It also records which version of the table was used, so that the commit fails if another
+//! session has added a constraint meanwhile.
 
 use std::sync::Arc;
 

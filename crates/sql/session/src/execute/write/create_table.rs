@@ -1,4 +1,8 @@
-//! `CREATE TABLE` without `FROM TOPIC`, and `CREATE TABLE … AS`. The commit creates the topic together with the table.
+//! `CREATE TABLE` without `FROM TOPIC`, and `CREATE TABLE … AS`.
+//!
+//! The rows of every table are the records of a topic, so such a table gets a topic of its own. This file chooses its
+//! name and its configs, and inserts the rows of the query. The commit creates the topic, the table and the rows in one
+//! entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,8 @@
-//! Finds or makes the plan of a write for a session, and describes its parameters and its result.
+//! Returns the plan of an `INSERT`, `UPDATE`, `DELETE` or `MERGE` from the session's cache, or makes it, and checks the
+//! rights.
+//!
+//! A driver that prepares a statement also asks for the types of its parameters and for the columns of `RETURNING`,
+//! before it runs. These are derived here from the plan.
 
 use std::sync::Arc;
 

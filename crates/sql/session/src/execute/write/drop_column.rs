@@ -1,4 +1,6 @@
-//! `ALTER TABLE … DROP COLUMN` (decision 173). The records keep the field, and the views that do not use it keep their state.
+//! `ALTER TABLE … DROP COLUMN`. Only the definition changes: the existing records keep the field, and the table no
+//! longer reads it. Views that do not use the column keep their state. Definitions that use it prevent the statement,
+//! unless it has `CASCADE`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! Reads rows for a write, at the snapshot of its transaction.
+//! Reads the rows that a write needs: those that `UPDATE` and `DELETE` choose, those that have the keys of new rows, or
+//! all rows for the check of a new constraint.
+//!
+//! All these reads use the *snapshot* of the transaction, its fixed position in the log, and include its own earlier
+//! writes. The commit later fails if another writer has changed what the write relied on.
 
 use std::sync::Arc;
 

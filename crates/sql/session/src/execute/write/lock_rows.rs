@@ -1,4 +1,7 @@
-//! Runs a query with `FOR UPDATE` or `FOR SHARE`, and adds the keys of its rows to the transaction (decision 268).
+//! Runs a query with `FOR UPDATE` or `FOR SHARE`.
+//!
+//! Daybook has no row locks that make others wait. Instead, the keys of the returned rows are added to the transaction,
+//! and its commit fails if another writer has changed one of these rows meanwhile.
 //!
 //! The query runs to its end before the client gets a row, so the locks do not depend on how many rows the client fetches.
 

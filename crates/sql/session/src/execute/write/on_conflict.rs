@@ -1,4 +1,8 @@
-//! `ON CONFLICT`: the key or the unique index that it names, and the new rows that conflict with existing ones.
+//! `INSERT … ON CONFLICT`: decides which of the new rows are inserted, and which conflict with an existing or an
+//! earlier new row.
+//!
+//! As in PostgreSQL, the *arbiter* is the primary key or the unique index that the clause names. A row that violates it
+//! is skipped or updates the existing row. A violation of any other constraint is an error.
 
 use std::collections::{BTreeSet, HashSet};
 

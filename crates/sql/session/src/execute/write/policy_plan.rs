@@ -1,4 +1,8 @@
-//! The conditions that row policies add to the plan of a write.
+//! Plans the row policies of an `INSERT`, `UPDATE` or `DELETE`.
+//!
+//! Policies decide which stored rows a statement may change, and which new rows it may write. The first becomes a
+//! filter on the rows that the statement chooses. The second becomes queries that return the rows which pass.
+//! `policies.rs` runs those for each batch, and fails the statement if a row is missing.
 
 use datafusion::sql::sqlparser::ast::{Expr, TableWithJoins, Value};
 use daybook_query::{PolicyCommand, SqlError, WRITTEN_SCHEMA, build};

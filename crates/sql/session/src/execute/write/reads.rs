@@ -1,4 +1,8 @@
-//! Notes from which topics a write has computed its rows, so that an erasure can follow them (decisions 144 and 145).
+//! Records from which topics a write has computed its rows, so that an erasure can find the copies.
+//!
+//! `INSERT INTO b SELECT * FROM a` copies data. If a person is later erased from `a`, the report of that erasure must
+//! name `b`. So the topic of `b` stores that it is derived from that of `a`. If the erasure happens between the read
+//! and the commit, the commit fails, because it would bring the erased data back.
 
 use daybook_auth::Operation;
 use daybook_command::{Derivation, DerivedFrom, NoteDerivation};

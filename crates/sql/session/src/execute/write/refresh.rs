@@ -1,4 +1,6 @@
-//! Computes a materialized view with the option `refresh`, and adds the difference to the transaction (decision 298).
+//! Computes a *scheduled view*, which is a materialized view with the option `refresh`. It is stored like a table that
+//! only refreshes write. A refresh runs the whole query, and adds the difference from the stored rows to the
+//! transaction.
 //!
 //! `CREATE`, `REFRESH` and the schedule all come here, so a refresh is an ordinary write:
 //!

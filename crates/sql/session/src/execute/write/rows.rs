@@ -1,4 +1,23 @@
-//! Computes the rows of a write batch by batch, checks their keys, and adds their records to the transaction.
+//! Executes one `INSERT`, `UPDATE` or `DELETE`: computes its rows, checks them, and adds their records to the
+//! transaction.
+//!
+//! Nothing here writes to the log. The checks use the snapshot of the transaction together with its own earlier writes,
+//! and the commit later detects what other writers have changed since. The *source* of a write is what supplies its
+//! rows: a `VALUES` list, a query, or for `UPDATE` and `DELETE` the query that `plan.rs` has made from `SET` and
+//! `WHERE`. Rows are processed batch by batch.
+//!
+//! An insert has these steps:
+//!
+//! 1. Missing columns get their defaults, and the rows are encoded as records.
+//! 2. Row policies and `CHECK` constraints are checked.
+//! 3. The primary keys and the unique values are looked up. A duplicate is an error, unless `ON CONFLICT` handles it.
+//! 4. `RETURNING` is computed, and the new records are added. Their unique values are noted as *claims*, so that later
+//!    rows of the transaction and the commit can check them.
+//! 5. For `ON CONFLICT DO UPDATE`, the conflicting rows continue as an update.
+//!
+//! An update changes only the assigned fields in the existing record, so fields that the table does not declare remain.
+//! If the key changes, as in `UPDATE t SET id = 2 WHERE id = 1`, it writes a deletion for key 1 and a record for key 2.
+//! In a table without a key, it writes a record that removes the old values, and one with the new values.
 
 use std::sync::Arc;
 
@@ -87,7 +106,7 @@ async fn check_replaced_rows(session: &mut SessionState, run: &Run, (schema, cho
     Ok((schema, Box::pin(chosen)))
 }
 
-/// `result` comes from `query_source`.
+/// Writes the rows of the statement's source. `result` is what [`query_source`] has returned.
 pub(super) async fn write_source(
     session: &mut SessionState,
     run: &mut Run,
@@ -103,7 +122,8 @@ pub(super) async fn write_source(
     written.map_err(|error| without_hidden_values(&session.privileges, &plan, error))
 }
 
-/// The detail of a violated constraint has the values of the row.
+/// Removes the detail of `error` if the user may not read all rows of the table. For a violated constraint, that detail
+/// has the values of the row.
 fn without_hidden_values(privileges: &Privileges, plan: &WritePlan, error: SqlError) -> SqlError {
     let is_hidden = writes_blindly(privileges, plan) || plan.policy_checks.is_some();
     if is_hidden && matches!(plan.source, Source::Changes(_)) { SqlError { detail: None, ..error } } else { error }
@@ -460,7 +480,8 @@ async fn push_records(
     })?
 }
 
-/// Such a load needs no lookup of the keys, because the offsets alone make its records win.
+/// Whether the statement replaces existing rows without reading them, in a topic with one partition. It then needs no
+/// lookup of the keys, because a later offset always replaces an earlier one.
 fn replaces_in_one_partition(shared: &EngineContext, run: &Run) -> bool {
     matches!(run.plan.conflict, ConflictAction::Replace)
         && shared.shard.catalog().topic(&run.plan.table.definition.topic).is_some_and(|topic| topic.partitions == 1)

@@ -1,4 +1,8 @@
-//! The state of one execution of a statement that writes rows.
+//! [`Run`]: the state of one execution of an `INSERT`, `UPDATE`, `DELETE` or a clause of `MERGE`.
+//!
+//! A write processes its rows in batches. Between them, the run keeps the plan, the parameters, the number of affected
+//! rows and the result of `RETURNING`. It also remembers the changed keys, because a join can return one row several
+//! times, and that row must be changed only once.
 
 use std::sync::Arc;
 

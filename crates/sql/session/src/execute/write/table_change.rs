@@ -1,4 +1,5 @@
-//! Adds the change of a table's definition to the open transaction.
+//! The last step of the actions of `ALTER TABLE`: checks the new `CREATE TABLE` statement that an action has made, and
+//! adds it to the open transaction as the table's definition. It reaches the log at the commit.
 
 use daybook_query::SqlError;
 use daybook_table::CreateTable;

@@ -1,4 +1,6 @@
-//! Finds the table that a statement writes, and checks the rights for it.
+//! Finds the table that an `INSERT`, `UPDATE` or `DELETE` names, and checks the right to write to it. Each right is
+//! also noted in the transaction, so that the commit can check it again: it can be revoked while the transaction is
+//! open.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Checks the rows of a write against the unique indexes of its table (decision 181).
+//! Checks the rows of a write against the unique indexes of its table. For each new value, it finds the *holders*: the
+//! rows that have this value now. It uses the index if that is available, and otherwise scans the table.
 //!
 //! A value is taken if a stored row has it that the transaction has not written, or if a row of the transaction has it. The
 //! stored rows are at least as new as the snapshot, and the commit checks all records after the snapshot.

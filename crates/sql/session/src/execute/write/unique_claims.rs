@@ -1,4 +1,8 @@
-//! The unique indexes of a table, and the values that new rows claim in them.
+//! The unique indexes of a table, and the *claims* of new rows: the values that they need in such an index.
+//!
+//! For example, an insert of a user claims its e-mail address. [`Claims`] has the hashes of the wanted values, and the
+//! existing rows that already have one of them. `unique.rs` fills it. The insert then reports a violation, or
+//! `ON CONFLICT` updates the existing row.
 
 use std::collections::HashMap;
 use std::sync::Arc;

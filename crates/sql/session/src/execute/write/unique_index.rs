@@ -1,4 +1,4 @@
-//! Adds a unique index or a `UNIQUE` constraint to a table (decision 181).
+//! Adds a unique index or a `UNIQUE` constraint to a table, and checks that its existing rows have no duplicates.
 //!
 //! The rows are checked at the snapshot of the transaction, and its commit checks the later ones. The commit of a write fails
 //! if its table has a later unique index. So no row escapes both checks.

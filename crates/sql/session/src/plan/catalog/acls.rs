@@ -1,4 +1,5 @@
-//! `daybook.acls`: the access rules. Without DESCRIBE on the cluster, a user sees only what it is allowed.
+//! The system table `daybook.acls`, which lists the access rules (Kafka's ACLs). A user without DESCRIBE on the cluster
+//! sees only the rules that allow something to that user.
 
 use daybook_auth::{Acl, Operation, Permission, Resource};
 

@@ -1,4 +1,5 @@
-//! `daybook.definitions`: all definitions with their statements.
+//! The system table `daybook.definitions`: one row for each table, view, function, source, sink or other object that
+//! the user may see, with the `CREATE` statement that defines it.
 
 use datafusion::scalar::ScalarValue;
 use daybook_sql_catalog::{Commented, UNCOMMITTED};

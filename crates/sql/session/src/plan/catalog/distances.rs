@@ -1,4 +1,9 @@
-//! `daybook.readers`, `reader_partitions`, `consumer_groups`, `stuck`, `contracts` and `frequent_keys` (`docs/reference/distances.md`).
+//! The system tables that show how far consumers and other readers are behind, and whether retention will remove
+//! records that they have not read (`docs/reference/distances.md`).
+//!
+//! They are `daybook.readers`, `reader_partitions`, `consumer_groups`, `stuck`, `contracts` and `frequent_keys`. The
+//! node measures these *distances* periodically. This file turns its latest sample into rows, without the topics and
+//! readers that the user may not see.
 
 use std::sync::Arc;
 

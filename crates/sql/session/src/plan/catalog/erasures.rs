@@ -1,4 +1,5 @@
-//! `daybook.erasures`: one row for each location of each erasure. Only administrators see any.
+//! The system table `daybook.erasures`, which shows how far each erasure (the removal of a person's data) has come. It
+//! has one row for each place that can have a copy, such as a topic or a view. Only administrators get rows.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! `daybook.grants` and `information_schema.table_privileges`: what the visible definitions allow.
+//! The system tables `daybook.grants` and `information_schema.table_privileges`. They list who has which privilege on
+//! the tables, views and other objects that the user may see.
 
 use daybook_auth::{Grantee, Operation, Privilege, Resource};
 use daybook_handle::Definition;

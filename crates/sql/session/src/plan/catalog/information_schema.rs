@@ -1,4 +1,6 @@
-//! The parts of `information_schema` that drivers and tools use.
+//! Builds the relations of `information_schema`, the SQL standard's description of tables, columns and constraints.
+//! Drivers, ORMs and BI tools read it to discover what exists. It has the parts that they use, with PostgreSQL's column
+//! names and values, and lists only what the user may see.
 
 use std::sync::Arc;
 

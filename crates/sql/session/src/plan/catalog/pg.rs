@@ -1,4 +1,6 @@
-//! The parts of `pg_catalog` that clients use. Relations for unsupported features are empty.
+//! Finds the relations of `pg_catalog` by name. psql, drivers and tools query these to discover tables, columns and
+//! types, so Daybook builds their rows from its own definitions. Relations for features that it lacks exist, but are
+//! empty.
 
 mod activity;
 mod attribute;

@@ -1,4 +1,5 @@
-//! `daybook.placements`: one row for each table, materialized view, index and sink on each of its members.
+//! The system table `daybook.placements`, which shows which members of a cluster keep each table, materialized view,
+//! index and sink. It has one row for each object on each of its members.
 
 use datafusion::scalar::ScalarValue;
 use daybook_view::PlacedCopy;

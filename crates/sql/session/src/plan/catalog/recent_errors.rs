@@ -1,4 +1,6 @@
-//! `daybook.recent_errors`. No error in it quotes a row, but a message needs the same rights as the present error.
+//! The system table `daybook.recent_errors`: the last errors of sources, tables, views and sinks, including those that
+//! have ended. An operator can see there why something was interrupted during the night. These errors quote no rows,
+//! but a message still needs the same rights as the object's current error.
 
 use datafusion::scalar::ScalarValue;
 use daybook_connector_statements::recent_errors::RecentError;

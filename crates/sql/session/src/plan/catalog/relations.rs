@@ -1,4 +1,6 @@
-//! Every relation with its columns: what information_schema and pg_catalog show.
+//! Describes each table and view that the user may see, with its columns, key and indexes. `information_schema` and
+//! `pg_catalog` both build their rows from these descriptions. A view does not store its columns, so they are found by
+//! planning its query.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

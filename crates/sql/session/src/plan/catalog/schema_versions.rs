@@ -1,4 +1,5 @@
-//! `daybook.schema_versions`: the columns of the records in captured topics. It reveals values, so it needs `Read`.
+//! The system table `daybook.schema_versions`. Each migration of a table that a source captures gives its records a new
+//! list of columns, and this table shows these versions. It can reveal values, so it needs the right to read the topic.
 
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;

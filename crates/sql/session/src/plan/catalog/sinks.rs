@@ -1,4 +1,5 @@
-//! `daybook.sinks` and `daybook.parked_rows`.
+//! The system tables `daybook.sinks`, with the state of each sink, and `daybook.parked_rows`, with the rows that a sink
+//! has set aside because it could not deliver them.
 //!
 //! Errors and parked rows contain values of the input, so they need READ on the sink.
 

@@ -1,4 +1,5 @@
-//! `daybook.source_omissions`, and the notices that refer to it.
+//! The system table `daybook.source_omissions`, and the notices that refer to it. An *omission* is something in the
+//! upstream database that a source does not copy completely, so that the user should not assume an exact copy.
 //!
 //! An omission names a table and its columns. So it needs the same rights as the row of that table in `daybook.source_tables`.
 

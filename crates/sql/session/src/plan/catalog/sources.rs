@@ -1,4 +1,6 @@
-//! `daybook.sources` and `daybook.source_tables`.
+//! The system tables `daybook.sources` and `daybook.source_tables`, in which an operator sees whether a source works:
+//! its state, its lag and its error, and for each captured table the progress of its copy. The rows combine the stored
+//! definitions with the status that the running sources report.
 
 use std::collections::HashMap;
 use std::sync::Arc;

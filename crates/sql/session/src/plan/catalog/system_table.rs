@@ -1,4 +1,6 @@
-//! A relation whose rows are made when it is scanned.
+//! [`SystemTable`]: gives DataFusion a list of rows as a table. The system relations, such as `daybook.views` and
+//! `pg_class`, are not stored, but build their rows in memory for each query. This file also has the short functions
+//! with which they declare columns and values.
 
 use std::fmt;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! `daybook.tables` and `daybook.table_errors`.
+//! The system tables `daybook.tables`, with the definition, the state and the size of each table, and
+//! `daybook.table_errors`, with the records that a table has rejected because they do not match its columns.
 //!
 //! Invariant: each figure depends on all records of the topic. So a user whose rows a policy restricts gets none, and a table
 //! whose owner has lost the right to its topic has none.

@@ -1,4 +1,5 @@
-//! `daybook.topics` and `daybook.partitions`.
+//! The system tables `daybook.topics` and `daybook.partitions`. They show Kafka's topics in SQL, with their offsets,
+//! sizes and rates of writes. A user gets only the topics that it may describe.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! `daybook.view_operators`, and who may see what a table or a view costs.
+//! The system table `daybook.view_operators`, which shows why a materialized view is slow or large. It has one row for
+//! each operator of the view, such as a join or an aggregate, with its cost. These figures reveal something about the
+//! inputs, so this file also decides who may see them, here and in other system tables.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! `daybook.views`, `daybook.indexes` and `daybook.errors`.
+//! The system tables `daybook.views` (the state, lag and size of each view), `daybook.indexes`, and `daybook.errors`
+//! (the input that a view could not process).
+//!
+//! The rows come from the status of the running views. Sizes and error messages can reveal rows, so they are omitted
+//! for a user who may not read all inputs.
 
 use std::collections::HashMap;
 use std::ops::Range;

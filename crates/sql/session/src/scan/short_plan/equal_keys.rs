@@ -1,4 +1,5 @@
-//! Finds the rows with equal keys in small batches. Sorting needs less preparation than a hash table.
+//! Finds the rows with equal keys, for the joins and the `GROUP BY` of short plans. These plans read at most about a
+//! thousand rows. For so few, sorting needs less preparation than a hash table.
 
 use std::cmp::Ordering;
 

@@ -1,4 +1,6 @@
-//! Groups a short input, and computes its aggregates with the accumulators that a physical plan uses.
+//! `GROUP BY` and aggregates in a short plan, which reads a few rows by keys and runs without a physical plan. All
+//! input is one batch. The aggregates use the same accumulators as DataFusion's operators, so both ways give the same
+//! values.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Joins two short inputs. The outer one is read first, and the inner one gets its keys to look up.
+//! A join in a short plan, which reads a few rows by keys and runs without a physical plan. The *outer* input is read
+//! first, and the *inner* one gets its keys to look up. Both orders are compiled, and the cheaper one is kept.
 //!
 //! The inner side can return more rows than those with these keys, because the join compares the keys itself.
 

@@ -1,4 +1,8 @@
-//! Reads a few rows of a view or a table by their full key, or in a range of the key or of an index.
+//! The leaf of a short plan: reads a few rows of a view or a table by their full key, or in a range of the key or of an
+//! index.
+//!
+//! The values come from constants, parameters or the other side of a join. If no key or index fits, the query has no
+//! short plan. If a run finds too many rows, it returns `None`, and the query runs with a physical plan instead.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

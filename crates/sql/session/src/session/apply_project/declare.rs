@@ -1,4 +1,8 @@
-//! Makes the server have what one statement of a project declares.
+//! Runs the statements of a project, so that the server has what each of them declares.
+//!
+//! A *project* is a folder of `CREATE` statements that `daybook apply` deploys. Depending on its kind, an existing
+//! object is replaced or altered. A statement that has changed nothing is taken back, so that it rebuilds no view. One
+//! whose inputs do not exist yet is postponed. `apply_project.rs` decides the stages and the commits.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
-//! Removes what a project has declared earlier and no longer does, and stores what it declares now.
+//! Removes what a project has declared earlier and no longer does, and stores what it declares now. A *project* is a
+//! folder of `CREATE` statements that `daybook apply` deploys, so deleting a file from it drops the objects of that
+//! file.
 //!
 //! No declared definition is dropped with `CASCADE`. So if a definition outside the project needs one that is removed, the run fails.
 

@@ -1,4 +1,5 @@
-//! The columns of a scheduled view, and the conversion of a result to them.
+//! The columns of a scheduled view (a materialized view with the option `refresh`, which is stored like a table), and
+//! the conversion of a query's result to them.
 //!
 //! The columns keep the types that they had at `CREATE`. A migration can give the query other types. Each value is then
 //! converted, and the refresh fails if one of them would change.
@@ -23,7 +24,7 @@ pub(super) fn result_columns(schema: &Schema) -> Vec<ResultColumn> {
     columns.collect()
 }
 
-/// An enum with a name is stored without its labels, so that a new label changes no column (decision 297).
+/// An enum with a name is stored without its labels, so that a new label changes no column.
 fn stored_comparison(comparison: Comparison) -> String {
     match comparison {
         Comparison::Enum(kind) if kind.name.is_some() => Comparison::Enum(kind.without_labels()).encode(),

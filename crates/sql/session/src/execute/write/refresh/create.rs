@@ -1,5 +1,8 @@
 //! `CREATE [OR REPLACE] MATERIALIZED VIEW … WITH (refresh = …)`. The definition, its topic and its first rows are committed
 //! together.
+//!
+//! Such a view is not maintained incrementally. It is stored like a table with a topic of its own, and each refresh
+//! writes the difference to that topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

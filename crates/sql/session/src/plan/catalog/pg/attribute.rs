@@ -1,4 +1,5 @@
-//! Columns: `pg_attribute`, and their defaults: `pg_attrdef`.
+//! `pg_catalog.pg_attribute` and `pg_attrdef`, from which psql and drivers read the columns of each relation and their
+//! defaults. The rows are built from the relations that the user may see, with PostgreSQL's columns and type OIDs.
 
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;

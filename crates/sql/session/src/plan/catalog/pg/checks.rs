@@ -1,4 +1,5 @@
-//! `CHECK` constraints in `pg_constraint` and `pg_get_constraintdef`.
+//! Shows the `CHECK` constraints of tables as PostgreSQL does, for psql's `\d` and for tools that compare schemas:
+//! their rows in `pg_catalog.pg_constraint`, and the text that `pg_get_constraintdef` returns.
 
 use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;

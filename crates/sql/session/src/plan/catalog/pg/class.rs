@@ -1,4 +1,6 @@
-//! Relations: `pg_class`, `pg_tables`, `pg_views` and `pg_matviews`.
+//! `pg_catalog.pg_class`, `pg_tables`, `pg_views` and `pg_matviews`, from which psql and drivers read the list of
+//! relations. As in PostgreSQL, `pg_class` also has rows for indexes and sequences. Columns that describe PostgreSQL's
+//! own storage have constant values.
 
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;

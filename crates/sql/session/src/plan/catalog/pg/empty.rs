@@ -1,4 +1,6 @@
-//! Empty relations that clients join. A column is text unless it has a `type:` prefix.
+//! The relations of `pg_catalog` for features that Daybook does not have. Clients join them in their catalog queries,
+//! which would fail if they were missing. So they exist with their columns, and have no rows. In the lists here, a
+//! column is text unless it has a `type:` prefix.
 
 use datafusion::arrow::datatypes::{DataType, Field};
 

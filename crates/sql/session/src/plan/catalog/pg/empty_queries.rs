@@ -1,4 +1,8 @@
-//! Answers client queries over always-empty relations that use syntax the planner does not support.
+//! Simplifies the catalog queries of clients that read relations which are always empty.
+//!
+//! psql and other tools ask `pg_catalog` about features that Daybook does not have, sometimes with syntax that the
+//! planner does not support. The answer is known without planning: no rows, or NULL for a subquery. So these parts of
+//! the syntax tree are replaced by that answer.
 
 use datafusion::sql::sqlparser::ast::{
     ArrayElemTypeDef, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectNamePart, Query,

@@ -1,4 +1,5 @@
-//! Indexes and constraints: `pg_index`, `pg_indexes`, `pg_constraint`, and the functions that print their definitions.
+//! Shows primary keys, indexes and constraints as PostgreSQL's catalogs do, so that psql and ORMs can discover them:
+//! `pg_index`, `pg_indexes`, `pg_constraint`, and the functions that print their definitions.
 
 use std::sync::Arc;
 

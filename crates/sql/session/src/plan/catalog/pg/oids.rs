@@ -1,4 +1,7 @@
-//! The OIDs that link the relations of pg_catalog.
+//! The OIDs that link the relations of `pg_catalog`.
+//!
+//! PostgreSQL identifies each table, schema and type by a number, its OID, and clients join the catalogs by it. Daybook
+//! stores no such numbers. A type gets the OID that it has in PostgreSQL, and other objects get a hash of their name.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,4 +1,6 @@
-//! Catalogs of a few rows: schemas, the database, settings.
+//! The small relations of `pg_catalog` that clients read when they connect or list objects: `pg_namespace` (the
+//! schemas), `pg_database`, `pg_settings` (the settings of the session), `pg_am` and `pg_tablespace`. Daybook has only
+//! one database, so several of them have constant rows.
 
 use datafusion::scalar::ScalarValue;
 

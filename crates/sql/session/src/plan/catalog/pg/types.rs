@@ -1,4 +1,5 @@
-//! `pg_type`: the types that columns here have, and their arrays.
+//! `pg_catalog.pg_type`: the types that a column can have in Daybook, and their array types. Drivers read it to decode
+//! results, so each type has the same OID as in PostgreSQL. The same list serves `format_type` and casts to `regtype`.
 
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
