@@ -1,4 +1,8 @@
-//! The account of one statement or view.
+//! [`Account`]: counts the memory of one statement or view, and lets other threads stop that work.
+//!
+//! All statements share one process, so one that uses too much must be found and ended alone. A thread runs its work
+//! inside an account, and the allocator charges each block to it. A cancel request, a timeout or a limit *interrupts*
+//! the account. That only sets a flag and wakes the task: the work must notice it and return.
 
 use std::fmt;
 use std::os::fd::RawFd;

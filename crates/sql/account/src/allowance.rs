@@ -1,4 +1,6 @@
-//! An amount for each minute, such as statements or processor time. It can be used at once, and returns evenly.
+//! A rate limit for one user, such as statements or processor time for each minute. It works like a token bucket: the
+//! whole amount can be used at once, and it returns evenly over a minute. Only the time at which it will be full again
+//! is stored.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,6 @@
-//! The bytes that each account and the whole process hold.
+//! Counts the bytes that each account (a statement, a view or a user) and the whole process hold, and checks their
+//! limits at each allocation. A statement that exceeds its limit is marked as interrupted. If it continues to grow, or
+//! the process reaches its own limit, the allocation fails or the process ends.
 //!
 //! The allocator calls this module, so it does not allocate. Each thread collects its changes and adds them in batches. A
 //! counter is therefore wrong by at most two batches for each running thread, and the error does not accumulate.

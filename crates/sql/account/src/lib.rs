@@ -1,5 +1,6 @@
 //! Attributes the memory, the threads and the crashes of the SQL process to statements and views, and enforces their
-//! limits (`docs/decisions/0067-accounts-for-statements-and-views.md`).
+//! limits. All sessions share that process, so one statement that uses too much must not end the others.
+//! `docs/design/queries.md` explains the design.
 //!
 //! Work runs inside an [`Account`]. To end work, its account is interrupted, which the work notices between two batches.
 //! A thread cannot be stopped from outside, so work that does not notice ends the process.

@@ -1,4 +1,5 @@
-//! Lets a step of a view or of a subscription fail before it exhausts the memory of the process.
+//! Lets a step of a view or of a subscription fail before it exhausts the memory of the process. A *step* is the
+//! processing of one set of input changes.
 //!
 //! The allocator can only end the process. Code whose result can be far larger than its input, such as a join or `repeat`,
 //! therefore announces the size of that result first. What the step has allocated so far is known from its account.

@@ -1,4 +1,6 @@
-//! Safe functions for the calls of the C library that this crate needs. None of them allocates.
+//! Safe wrappers for the calls of the C library with which the SQL process handles a crash: catching fatal signals such
+//! as a stack overflow, and exiting at once. They are used inside signal handlers and the allocator, so none of them
+//! allocates.
 #![expect(unsafe_code, reason = "these calls have no safe interface")]
 
 use std::ffi::{c_int, c_void};

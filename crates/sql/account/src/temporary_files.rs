@@ -1,4 +1,4 @@
-//! Files for rows that exceed the memory of a statement or a source (decision 189).
+//! Temporary files for rows that exceed the memory of a statement or a source, for example in a large sort.
 //!
 //! A file has no name, so the system removes it when its user or its process ends. It is encrypted with a key that is only
 //! in memory. So its rows are never readable on the disk, and an erasure need not wait for it.

@@ -1,4 +1,8 @@
-//! Records which accounts each thread works for.
+//! Records for each thread which accounts (statements or views) it is working for.
+//!
+//! A thread that computes cannot watch its own timeout. So the monitor thread reads these records, to find work that
+//! runs too long or ignores an interruption, and to charge processor time. This file also limits how many workers of
+//! the async runtime may compute at once, so that some remain for other connections.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

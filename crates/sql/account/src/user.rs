@@ -1,4 +1,5 @@
-//! What the statements, subscriptions and temporary views of one user use together (decision 229).
+//! Counts what the statements, subscriptions and temporary views of one user use together: memory, processor time, and
+//! the number and rate of statements.
 //!
 //! A limit for each statement is not enough, because a user can start many. And each HTTP request has its own session. So
 //! the account of a user lasts until the user has no more work, and its allowances for a minute are full again.

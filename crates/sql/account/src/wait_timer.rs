@@ -1,4 +1,5 @@
-//! Measures how long a statement waits for its inputs.
+//! Measures how long a statement waits until the tables and views that it reads have caught up with the log. The
+//! statistics of statements show this time separately, so that an operator can tell a slow query from a slow view.
 
 use std::time::Instant;
 

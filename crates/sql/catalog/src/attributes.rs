@@ -1,4 +1,5 @@
-//! What the log stores about a definition besides its statement (decision 165).
+//! Stores facts about a definition that its statement does not express, such as the schemas in which its names were
+//! found. The log has only one text for each definition, so these *attributes* are a part of that text.
 //!
 //! The attributes are a comment on the first line of the stored text. A statement begins with a keyword, so a user cannot
 //! write that line. It is omitted while all attributes have their defaults.

@@ -1,7 +1,12 @@
-//! What the names in a materialized view's query meant when its state was created (decision 76).
+//! The *binding* of a materialized view: a record of what the names in its query meant when its state was created.
 //!
-//! The binding is a comment on the last line of the stored statement. A view is planned only from its binding, so a new
-//! column or a new name changes neither its plan nor its state.
+//! The stored state of a view fits only the plan that has built it. But inputs are renamed, tables gain columns, and
+//! the plain views in between are replaced. If the view were planned from the current catalog after a restart, it could
+//! get another plan, and would have to be built again from records that may be gone.
+//!
+//! So the binding has its own copy of all that planning needs: the query, the inputs as they were, the time zone and
+//! the order of joins. A view is planned only from it. It also names the directory of the state. It is stored as JSON,
+//! in a comment on the last line of the view's statement.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +29,7 @@ pub struct Binding {
     /// `None` until the entry that creates the state is known.
     pub origin: Option<Origin>,
     pub select: String,
-    /// Of `select`. It leads to the names in `inputs`, so later renames do not change it.
+    /// The scope of `select`. It leads to the names in `inputs`, so later renames do not change it.
     #[serde(default, skip_serializing_if = "Scope::is_empty")]
     pub scope: Scope,
     /// The time zone in which `select` is planned. `None` is UTC.
@@ -33,7 +38,7 @@ pub struct Binding {
     /// The view's option of this name. It decides at which LSNs a recursive query fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recursion_limit: Option<String>,
-    /// The order of the joins of `select`, which was chosen for this state (decision 306). Empty for the written order.
+    /// The order of the joins of `select`, which was chosen when this state was created. Empty for the written order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub join_order: Vec<u32>,
     /// By the stored name that each had when the view was bound.
@@ -43,7 +48,8 @@ pub struct Binding {
     /// A build omits the events that were hidden at these cuts, and then retracts those that were hidden later.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hiding_cuts: HidingCuts,
-    /// Whether it retracts no events, because a sink appends its rows (decision 276).
+    /// Whether the view keeps the events that are hidden later, because a sink appends its rows and could not take them
+    /// back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_events: bool,
     /// Whether it reads the stored rows of tables with keys. False only after [`Self::read_topics_of_tables`].

@@ -1,4 +1,6 @@
-//! Compares the columns to which views, policies and the queries of sinks are bound with the present ones (decision 243).
+//! Compares the columns that a view, a policy or the query of a sink was created with (its *bound* columns) with those
+//! that its inputs have now. This tells whether a migration has made the definition invalid, and how it must be printed
+//! to keep its meaning.
 //!
 //! A migration stores none of these definitions again. So what they read, whether they are still valid, and how they are
 //! shown depends on the whole catalog.

@@ -1,4 +1,8 @@
-//! All definitions at one moment, and the dependencies between them.
+//! [`SqlCatalog`]: all tables, views, functions, sources and other definitions at one moment, with their dependencies.
+//!
+//! The log stores definitions as text, and this type gives their parsed form. A shared catalog never changes, so a plan
+//! can keep the one with which it was made. [`CatalogReader`] returns a new one after each change in the log, which
+//! shares the unchanged items. A transaction changes its own copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;

@@ -1,4 +1,6 @@
-//! When an append-only table became a stored one (decision 190). It has no rows of the records that were removed before.
+//! Records the LSN at which an append-only table was *converted* into one whose rows are stored and can be removed. The
+//! first `UPDATE` or `DELETE` of a table without a key does that. The stored rows are built from the records that exist
+//! then, so readers must know that earlier removed records are not among them.
 //!
 //! A change cannot contain the LSN of its own entry. The property is therefore empty at first, and then means the last change
 //! of the table. Each later change, and a rename, stores that LSN first.

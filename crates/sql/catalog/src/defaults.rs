@@ -1,4 +1,5 @@
-//! The functions that the defaults of a table call. The table depends on them, so it follows their renames.
+//! Finds the user-defined functions that the column defaults of a table call, as in `DEFAULT next_code()`. The table
+//! depends on them, so they cannot be dropped, and the defaults follow their renames.
 
 use std::collections::BTreeSet;
 

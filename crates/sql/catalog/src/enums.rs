@@ -1,4 +1,6 @@
-//! The enums of captured databases. They have no definitions of their own, so they are found in the columns that use them.
+//! Finds the enum types of the databases that sources capture, with the order of their labels. The planner needs them
+//! for casts such as `'paid'::status`, and for sorting. Daybook has no `CREATE TYPE`, so an enum is known only from the
+//! captured columns that use it.
 
 use std::collections::BTreeMap;
 

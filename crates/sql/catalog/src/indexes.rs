@@ -1,8 +1,9 @@
-//! The definition of an index. That of a view is in its binding. That of a table is a property, so a source that rewrites
-//! the statement keeps it.
+//! The definition of an index, and how it is stored. An index is not a definition of its own. That of a materialized
+//! view is stored in the view's binding. That of a table is a *property*, a key and a value beside the table's
+//! statement, so it remains when a source rewrites that statement after a migration.
 //!
 //! The index of a table is stored with the names that its columns had at `CREATE INDEX`, and with the id of each name.
-//! [`indexes_of`] returns it with the present names, so a migration does not have to change it (decision 244).
+//! [`indexes_of`] returns it with the present names, so a migration does not have to change it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,8 @@
-//! The topics that a materialized view reads, as its binding records them (decision 146).
+//! The topics that a materialized view reads directly, as they are stored with its definition.
+//!
+//! A view can be built again only while the log has all records that it needs. With this list, the server can tell
+//! whether retention or compaction has removed some, without planning the query and on a member that does not run the
+//! view.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

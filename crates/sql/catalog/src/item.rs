@@ -1,7 +1,9 @@
-//! One version of one definition, with the typed values that its text stands for.
+//! [`CatalogItem`]: one version of one definition, such as a table or a view. The log stores it as text. Methods such
+//! as `table` and `view` parse that text on their first call, and keep the result.
 //!
-//! A rename does not change a stored text. Every value here has the current name of the definition and of its inputs instead
-//! (decision 165), so code that stores a definition again must begin with these values, and not with the field `text`.
+//! A rename does not change any stored text. Instead, every value here has the current names of the definition and of
+//! its inputs. So code that stores a definition again must begin with these values, and not with the field `text`,
+//! which can have the old names.
 
 use std::collections::BTreeMap;
 use std::fmt;

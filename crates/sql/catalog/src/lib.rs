@@ -1,4 +1,5 @@
-//! The SQL catalog: the definitions of the log as typed values (decision 164).
+//! The SQL catalog: the definitions of tables, views, functions, sources and sinks as typed values.
+//! `docs/design/definitions.md` explains the design.
 //!
 //! The log stores each definition as text, and does not interpret it. A [`SqlCatalog`] has the definitions at one LSN, or
 //! with the changes of an open transaction. Planning, rights, the system relations and the connectors all read it, and

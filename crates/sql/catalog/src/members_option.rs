@@ -1,4 +1,5 @@
-//! The option `members`, which names the label of the members that keep something (decision 215).
+//! The option `members` of a table, a view, an index or a sink. Its value is a label, and only the members of the
+//! cluster with that label store or run the object. This file checks labels, and stores and reads the option.
 //!
 //! A view and a sink have it in their statements. For a table and an index it is a property, so a source that rewrites the
 //! statement keeps it.

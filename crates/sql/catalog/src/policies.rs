@@ -1,4 +1,5 @@
-//! What the definitions store about row security (decision 171).
+//! How row security is stored in the definitions. A row policy is a condition that limits the rows which a role can
+//! read or write. It applies only if the relation has `ENABLE ROW LEVEL SECURITY`, and to the owner only with `FORCE`.
 //!
 //! The two switches are properties of the relation. The roles of a policy are grants on it, so that they go with a deleted role.
 

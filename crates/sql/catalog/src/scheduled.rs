@@ -1,4 +1,5 @@
-//! Materialized views with the option `refresh`, which are computed on a schedule (decision 298).
+//! How *scheduled views* are stored. These are materialized views with the option `refresh`, whose whole query runs at
+//! an interval instead of being maintained incrementally.
 //!
 //! The log has such a view as a table with its own topic, so everything that reads a stored table can read it. Its statement
 //! is still `CREATE MATERIALIZED VIEW`, and it depends on the inputs of that query. An attribute describes the table.

@@ -1,4 +1,6 @@
-//! Binds the names in the options of a sink to columns and tables, and finds their present names (decision 245).
+//! Lets the options of a sink follow renames. An option such as `key` or `exclude_tables` names columns or tables. If
+//! one of them is renamed, the option must still mean the same one. So each name is *bound* to an id when the sink is
+//! created, and this file finds the present names from these ids.
 //!
 //! The columns of a query or a view keep their names, so only those of tables are bound.
 

@@ -1,4 +1,5 @@
-//! Which tables a sink with several tables has (decision 199). A materialized view counts as a table here.
+//! Finds the tables of a sink that sends several, for example all tables of a source or of a schema. A materialized
+//! view counts as a table here.
 //!
 //! The tables of a source or a schema follow from the catalog and are not stored. So a table belongs to the sink from the
 //! entry that creates it, and the sink does not prevent its removal.

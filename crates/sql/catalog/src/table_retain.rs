@@ -1,4 +1,6 @@
-//! The option `retain` of a table. It is a property of its definition, so a source that rewrites the statement keeps it.
+//! Stores and reads the option `retain` of a table, which says how long its earlier versions stay readable. It is a
+//! *property*, a key and a value beside the table's statement, so it remains when a source rewrites that statement
+//! after a migration.
 
 use daybook_command::DefinitionChange;
 use daybook_handle::Definition;

@@ -1,4 +1,6 @@
-//! The files in the bucket of a connection.
+//! Reads and writes the files in an object store such as S3, for `read_parquet`, `read_csv`, `read_json` and
+//! `COPY … TO`. The address and the credentials come from a connection that an administrator has created. The *tier* is
+//! the place to which Daybook uploads its own data, and can be in the same bucket.
 //!
 //! Invariants: no error contains a secret, and the objects of the server's own tier are neither read nor written.
 

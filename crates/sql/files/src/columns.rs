@@ -1,4 +1,8 @@
-//! Chooses the names and types of the columns, from a sample of the files and from their paths.
+//! Chooses the names and types of the columns that `read_csv`, `read_json` or `read_parquet` returns.
+//!
+//! A query needs them before it runs, so they come from a sample of the first and the last files. A directory such as
+//! `year=2026` in the paths adds a column too. If a later value does not fit the sampled type, the query fails instead
+//! of changing that value.
 
 use std::collections::{HashMap, HashSet};
 

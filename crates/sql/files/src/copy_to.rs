@@ -1,4 +1,5 @@
-//! `COPY … TO` a file, and the format Parquet with the types that the sinks write.
+//! Writes the rows of `COPY … TO 'path'` to a file on the server or in a bucket. The file becomes visible only when it
+//! is complete. This module also has the encoder for Parquet, which uses the same types as the sinks that write files.
 
 use std::collections::HashSet;
 use std::fmt::{self, Display};

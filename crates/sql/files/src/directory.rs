@@ -1,4 +1,5 @@
-//! The files below `sinks.directory`.
+//! Reads and writes local files for SQL statements. They must be below the directory that the setting `sinks.directory`
+//! names, so that a query cannot reach other files of the server.
 //!
 //! Invariant: no symbolic link below the root is followed. Each name is opened relative to its open directory, so a link that
 //! appears during a statement is not followed either.

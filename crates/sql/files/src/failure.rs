@@ -1,4 +1,6 @@
-//! The errors of reading and writing files.
+//! Turns the errors of reading and writing files into SQL errors that name the file. A query can read thousands of
+//! files, and a decoder does not know which one it has. A panic of a decoder on a damaged file becomes such an error
+//! too.
 
 use std::error::Error;
 use std::io;

@@ -1,4 +1,9 @@
-//! Files outside the log: `read_parquet`, `read_csv`, `read_json` and `COPY … TO` (decision 191).
+//! Reads and writes files outside the log: `read_parquet`, `read_csv`, `read_json` and `COPY … TO`.
+//! `docs/design/queries.md` explains the design.
+//!
+//! `allowed_paths` checks the rights, and opens a `store`: a local `directory` or a `bucket`. `table` and `columns`
+//! turn the files of a call into a relation, and `scan` reads it with `parquet`, `csv` or `json`. `copy_to` writes a
+//! file.
 //!
 //! Invariants: every file is reached through a `FileLocation`, which exists only after the rights are checked. The contents
 //! of a file are untrusted, so each reader limits its memory before it decodes.

@@ -1,4 +1,8 @@
-//! Reads the files of a call on several threads, without the files and row groups that the conditions exclude.
+//! Executes the scan of `read_parquet`, `read_csv` or `read_json`.
+//!
+//! Several threads take the files one after another, decode them, and convert the values to the types of the columns.
+//! The conditions of the query skip whole files by the values in their paths, such as `year=2026`, and row groups of
+//! Parquet by their minimum and maximum.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;

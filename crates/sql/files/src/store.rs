@@ -1,4 +1,6 @@
-//! What a local directory and a bucket have in common. Paths are relative, and have `/` between their names.
+//! [`Store`]: the interface through which SQL statements find, read and write files. `directory.rs` implements it for
+//! local files and `bucket.rs` for an object store, so the readers of CSV, JSON and Parquet work with both. Paths are
+//! relative, and have `/` between their names.
 
 use std::io::{self, Read};
 use std::ops::Range;

@@ -1,4 +1,6 @@
-//! The files of one call as a relation. Its files and columns are fixed when the statement is planned.
+//! Presents the files of one call of `read_parquet`, `read_csv` or `read_json` to DataFusion as a table. The list of
+//! files and the columns are fixed when the statement is planned. `columns.rs` chooses the types, and `scan.rs` reads
+//! the rows.
 
 use std::collections::HashMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! Reads CSV and JSON as columns of texts.
+//! Reads a CSV or JSON file in batches, with each value as text. The scan later converts these texts to the types of
+//! the columns. The file can be compressed.
 //!
 //! The decoders collect a number of rows of any size. So this module passes them the bytes, and ends a large batch early.
 

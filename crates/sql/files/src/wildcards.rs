@@ -1,4 +1,6 @@
-//! Paths with wildcards: `*` and `?` within a name, and `**` for any number of directories.
+//! Matches the paths of files against a pattern, as in `read_csv('logs/**/*.csv')`. `*` and `?` match within a name,
+//! and `**` matches any number of directories. A path is matched one name at a time, so that a search can skip a
+//! directory in which nothing can match.
 
 /// The names in a path, and the depth of a search.
 pub(super) const NAMES_MAX: usize = 32;

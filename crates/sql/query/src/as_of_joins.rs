@@ -1,4 +1,6 @@
-//! Plans `ASOF` joins and `FOR SYSTEM_TIME AS OF` as a window function (decision 82).
+//! Plans `ASOF` joins and `FOR SYSTEM_TIME AS OF`, which give each left row the right row that was current at its time.
+//! DataFusion has no such join, so it becomes a window function. This query finds the exchange rate that applied to
+//! each order:
 //!
 //! ```sql
 //! SELECT o.id, r.rate FROM orders o ASOF LEFT JOIN rates r ON o.currency = r.currency AND o.at >= r.at

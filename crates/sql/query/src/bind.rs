@@ -1,4 +1,6 @@
-//! Turns a rewritten syntax tree into a logical plan with DataFusion's planner. The types in this plan are approximate.
+//! Turns a rewritten syntax tree into a logical plan, by calling DataFusion's planner. This resolves each name to a
+//! relation, a column or a function, which is called *binding*. The modules in `bind/` supply our relations, types and
+//! operators to that planner. The types in the plan are approximate, and `typing` corrects them later.
 
 pub(crate) mod expansion;
 pub(crate) mod grouped_subqueries;

@@ -1,4 +1,8 @@
-//! Binds a stored query to the columns of its inputs, and later plans it against these lists (decision 243).
+//! Keeps the meaning of a stored query when the columns of its inputs change.
+//!
+//! A view with `SELECT * FROM orders` must not gain a column when `orders` does, and must survive the rename of a
+//! column. So its definition records the columns that each input had when it was created. These are its *bound*
+//! columns. This file records them, and later shows the planner each input as it was then.
 //!
 //! To bind a query, it is planned with an empty table in the place of each table and view that it names. `read_columns`
 //! finds in that plan which of their columns it reads. A policy also needs `row_references`.

@@ -1,4 +1,9 @@
-//! Runs the planning stages in order, from query text to a plan.
+//! [`QueryContext`]: the entry point of the planner. It runs the stages in order, from the text of a query to a plan.
+//!
+//! A context has the name resolver, the settings and the functions for one session or view.
+//! [`QueryContext::plan_query`] returns a logical plan with PostgreSQL's types, [`QueryContext::optimize`] optimizes
+//! it, and [`QueryContext::physical`] makes it executable. A materialized view uses [`QueryContext::maintainable`]
+//! instead, which also refuses what cannot be maintained. `lib.rs` lists the stages.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,7 +1,27 @@
-//! Correlated subqueries, scalar or in FROM, that DataFusion cannot convert to joins.
+//! Turns correlated subqueries into joins, where DataFusion cannot do that or would do it wrongly.
 //!
-//! Such a subquery is computed once for every combination of the outer values that it refers to, and its results are joined to the outer
-//! rows by them.
+//! A subquery is *correlated* if it refers to columns of the enclosing (*outer*) query. PostgreSQL runs it once for
+//! each outer row. DataFusion and our materialized views can only run joins, and DataFusion converts only simple forms
+//! (`pull_up.rs`). This pass handles the others, such as the `LIMIT` here:
+//!
+//! ```sql
+//! SELECT c.name, (SELECT o.total FROM orders o WHERE o.customer = c.id ORDER BY o.at DESC LIMIT 1) FROM customers c
+//! ```
+//!
+//! 1. The distinct outer values that the subquery refers to become a relation. Here these are all values of `c.id`.
+//! 2. `outer.rs` rewrites the subquery so that it computes its result for all these values at once. Here it joins them
+//!    with `orders`, and keeps the newest order for each `c.id`.
+//! 3. The result is joined back to the outer rows by these values. It is a left join, so a customer without orders gets
+//!    NULL.
+//! 4. If the subquery could return several rows for one value, they are counted, and a second row is an error as in
+//!    PostgreSQL.
+//!
+//! `LATERAL` relations use the same method. The subqueries of `EXISTS`, `IN`, `ANY` and `ALL` are only rewritten until
+//! one filter refers to the outer row, which DataFusion can convert. Before all this, subqueries are moved out of join
+//! conditions (`join_conditions.rs`), and references across several levels are shortened (`distant_references.rs`).
+//!
+//! Step 1 copies the plan of the outer rows. So plans grow with each level of nesting (`size.rs`), and both copies must
+//! return the same rows (`crate::shared_rows`).
 
 mod distant_references;
 mod free_columns;
@@ -91,7 +111,8 @@ fn has_random_values(subquery: &LogicalPlan) -> bool {
     has_node(subquery, |node| is_volatile(node) && is_correlated(node))
 }
 
-/// A test is rewritten before those inside it, because they copy rows into their subqueries that must not be correlated.
+/// Simplifies each *test*, which is an `EXISTS`, `IN`, `ANY` or `ALL` with a subquery. An outer test comes before those
+/// inside it. They copy their input rows into their own subqueries, and these rows must not be correlated any more.
 fn simplify_tests(plan: LogicalPlan, joined: &mut usize) -> Result<Transformed<LogicalPlan>> {
     plan.transform_up(on_plan(&mut |node| {
         with_simple_tests(node, joined)?.transform_data(|node| node.map_subqueries(|own| simplify_tests(own, joined)))

@@ -1,4 +1,5 @@
-//! Finds what a stored query or a function names itself, without the inputs of the views and functions that it names.
+//! Finds the relations, functions and topics that a stored query or a function names itself, without the inputs of the
+//! views that it names. The owner of a definition needs rights for exactly these.
 //!
 //! The query is not planned, because a materialized view continues after a change that makes its text ambiguous.
 //! The names can include too much, such as built-in functions, but never too little.

@@ -1,4 +1,5 @@
-//! Finds the order of the enums whose columns have only the name of their type (decision 297).
+//! Gives a plan the order of an enum's labels, where it sorts a column that has only the name of that type. An enum is
+//! stored as text, but is sorted in the order in which its database has declared the labels.
 //!
 //! A materialized view sees no labels in its inputs, and has none in its result, so that a new label changes no column. A plan
 //! needs them only where it sorts such a column, as in `SELECT * FROM totals ORDER BY state`. The typing pass has already

@@ -1,4 +1,8 @@
-//! Maps the errors of DataFusion and Arrow to SQLSTATE codes and messages.
+//! Converts the errors of DataFusion and Arrow into errors with PostgreSQL's SQLSTATE codes.
+//!
+//! Drivers and applications react to the code, such as 42703 for an unknown column. DataFusion has only a few kinds of
+//! errors, so many are recognized by their text. Messages also lose what would confuse a user: internal names, printed
+//! syntax trees and Arrow's names of types.
 
 mod type_names;
 

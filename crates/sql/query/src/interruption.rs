@@ -1,4 +1,6 @@
-//! The errors of a statement that was cancelled, or has exceeded its time or its memory.
+//! Turns the interruption of a statement into its SQL error. A cancel request, a timeout or a memory limit only sets a
+//! flag in the statement's account (`daybook_account`). Code that computes for long must call [`check_interruption`]
+//! regularly, and stops by returning that error.
 
 use daybook_account::Interruption;
 use daybook_text::sqlstate;

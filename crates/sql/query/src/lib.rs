@@ -40,6 +40,8 @@
 //! - For all stages: `build` creates syntax trees, `walk` traverses trees and plans, and `error` converts DataFusion's
 //!   errors.
 //! - The expected results of functions, operators and casts: `tests/answers`.
+//!
+//! `docs/design/queries.md` explains the design.
 
 mod as_of_joins;
 mod bind;

@@ -1,4 +1,8 @@
-//! Name resolution for queries, implemented by the owner of the tables and views.
+//! [`Names`]: the interface through which the planner finds tables, views and functions.
+//!
+//! This crate has no catalog and knows no users. A session implements the trait with scans that read at one position,
+//! and checks the user's rights there. The view engine implements it with inputs whose changes it can follow. So both
+//! use the same planner.
 
 use std::fmt::Debug;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Expressions over the rows of one relation, as constraints and indexes have them.
+//! Plans expressions over the rows of one table, such as a `CHECK` constraint or the `lower(email)` of an index. They
+//! are wrapped in a `SELECT` from a placeholder relation, so that they have the same meaning as in a query.
 //!
 //! They are planned without a session, in UTC, and can call only built-in functions.
 

@@ -1,4 +1,5 @@
-//! Decides which constants of a query can become parameters, so that one plan serves all their values (decision 302).
+//! Decides which constants of a query can become parameters, so that one cached plan serves `id = 7` as well as
+//! `id = 8`.
 //!
 //! The value of a constant often decides the plan or a type, as in `ORDER BY 1`, `round(x, 2)` or `date_trunc('day', at)`.
 //! So only these are replaced:

@@ -1,4 +1,8 @@
-//! Analyzes and optimizes a logical plan with DataFusion's rules, some of which are restricted or have a workaround.
+//! Runs DataFusion's analyzer and optimizer over a logical plan. The analyzer adds implicit casts, and the optimizer
+//! simplifies expressions and moves filters towards the scans.
+//!
+//! Some of DataFusion's rules fail or change the result for certain plans. One table here lists each rule that is
+//! replaced, restricted or accompanied by one of ours. The reasons are in `workarounds/`.
 
 mod conversions;
 mod time_casts;

@@ -1,4 +1,8 @@
-//! Parses SQL text into syntax trees and reports error positions.
+//! Parses the text of a query into a syntax tree, with the library sqlparser.
+//!
+//! That library does not know Daybook's own syntax, and reads some of PostgreSQL's differently. So the tokens are
+//! adjusted before parsing, here and in `parse/`, and the tree is completed afterwards. The depth of a query is
+//! limited, so that later stages cannot overflow the stack. Syntax errors get their position in the text.
 
 pub(crate) mod as_of;
 mod as_of_join;

@@ -1,4 +1,8 @@
-//! Turns an optimized plan into a physical one. Of this stage, a materialized view uses only `join_order`.
+//! Turns an optimized logical plan into a physical plan, whose operators DataFusion can execute.
+//!
+//! It first plans the scans, because their statistics decide the order of joins. DataFusion's planner and its physical
+//! rules then run, some of them replaced because they can change a result. Finally, scans get hints, and joins become
+//! able to continue on disk. A materialized view has no physical plan, and uses only `join_order`.
 
 pub(crate) mod join_order;
 mod late_columns;

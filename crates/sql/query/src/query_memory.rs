@@ -1,4 +1,6 @@
-//! Divides the memory for sorts, groupings and joins among users (decision 166).
+//! Divides the memory for sorts, groupings and joins among users, so that one user's large query cannot make those of
+//! all others fail. DataFusion's operators reserve memory from a pool here, and write their rows to disk (*spill*) if
+//! it refuses.
 //!
 //! A user may reserve a share of what the other users leave. The operators that can spill to disk divide that amount
 //! equally. All administrators count as one user whose share is everything, so a node without users is not restricted.

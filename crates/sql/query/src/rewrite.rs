@@ -1,4 +1,9 @@
-//! Rewrites a query's syntax tree before planning to give it PostgreSQL's semantics.
+//! Rewrites the syntax tree of a query before DataFusion plans it, so that it gets PostgreSQL's meaning.
+//!
+//! DataFusion lacks some of PostgreSQL's syntax, and gives some of it another meaning. For example, its cast of 1.7 to
+//! an integer truncates, whereas PostgreSQL rounds. Each such form is replaced by one that DataFusion plans correctly,
+//! often a call of one of our functions. This file walks the tree, and calls the rule for each subject in `rewrite/`.
+//! Rules that need the types of operands are in `typing` instead.
 
 mod arguments;
 mod arrays;

@@ -1,4 +1,4 @@
-//! A relation of which a query may read only some rows (decision 171).
+//! Plans a relation of which a query may read only some rows, because a row policy applies to it.
 //!
 //! It is planned as `SELECT * FROM rows WHERE condition OFFSET 0`. No expression is moved below `OFFSET 0`, so the reader's
 //! expressions, whose errors can quote a row, get only the rows that satisfy the condition. The scan still needs the reader's

@@ -1,4 +1,5 @@
-//! Finds the rows that `FOR UPDATE` and `FOR SHARE` lock (decision 268).
+//! Finds the rows that `FOR UPDATE` and `FOR SHARE` lock. A lock in Daybook is the primary key of a row, which the
+//! transaction remembers so that its commit can detect a conflicting change.
 //!
 //! A plan has no node that locks. Instead, each `SELECT` with such a clause becomes a *keyed query*, which also returns the
 //! primary keys of its locked tables: `SELECT seats FROM shows FOR UPDATE` becomes `SELECT seats, shows.id FROM shows`.

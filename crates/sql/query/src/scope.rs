@@ -1,4 +1,8 @@
 //! Finds the names of relations and functions in a syntax tree, to create a [`Scope`] or to apply one.
+//!
+//! A view is stored with its query as it was written. Its *scope* records what the names meant: the schema in which the
+//! search path found each, and later renames. For example, if `orders` was renamed to `sales`, applying the scope turns
+//! `FROM orders` into `FROM sales AS orders` before planning.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -1,4 +1,6 @@
-//! The temporary files of sorts, groupings and joins that exceed their memory (decision 189).
+//! Gives DataFusion the temporary files to which sorts, groupings and joins write (*spill*) rows that exceed their
+//! memory. Its own files would be readable on disk, and remain after a crash. Ours are encrypted and have no name
+//! (`daybook_account`).
 
 #[cfg(test)]
 mod tests;

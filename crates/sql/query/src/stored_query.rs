@@ -1,4 +1,8 @@
-//! The query of a definition. The log stores its text and its scope. The text never changes, and is parsed at most once.
+//! [`StoredQuery`]: the query of a view or a sink, as the log stores it.
+//!
+//! The text remains as the user wrote it, and is parsed at most once. Its *scope* says what the names in it mean now:
+//! in which schema each was found, and what has been renamed since. The planner gets the syntax tree with that scope
+//! applied.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,5 @@
-//! `ORDER BY` in a subquery, a WITH query or a view.
+//! Keeps the effect of `ORDER BY` in a subquery, a `WITH` query or a view. Users rely on it in queries such as
+//! `SELECT array_agg(x) FROM (SELECT x FROM t ORDER BY x) s`, although SQL does not promise it.
 //!
 //! In PostgreSQL, rows keep their order through projections and filters. Parallel and maintained plans have no such
 //! order. The sort keys are therefore passed up as additional columns to each node that depends on the order, and that

@@ -1,4 +1,6 @@
-//! Conditions on the log's clock and on watermarks (decisions 79 and 80).
+//! Conditions in a plan that depend on the log's clock (`now()`) or on a *watermark*, the time before which a table
+//! accepts no further records. An example is "the window of this row has closed". This file also has the time
+//! arithmetic that the modules in `time/` share.
 //!
 //! Their values change while their arguments stay the same, so the optimizer must not evaluate them. They are calls of a
 //! [`TimeCondition`] or a [`clock::ClockComparison`]. A view computes these with an operator, and a query replaces them once

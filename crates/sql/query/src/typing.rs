@@ -1,8 +1,25 @@
-//! Gives the expressions of a plan PostgreSQL's types and operators. See decision 0037.
+//! Gives the expressions of a plan PostgreSQL's types and operators.
 //!
-//! DataFusion's planner resolves names with approximate types. This pass rebuilds its plan from the scans upwards. It
-//! chooses the representation of each number, converts operands, and compares by a key where equal values can have
-//! different bytes. Every column keeps its name, so the nodes above still find it.
+//! DataFusion's rules differ from PostgreSQL's, and Arrow lacks several types. For example, PostgreSQL gives each
+//! `numeric` value its own number of decimal places, while an Arrow decimal has one *scale* for the whole column. And
+//! `uuid`, `jsonb` and `char(n)` are all Arrow strings. They differ only in an *annotation*, an entry in the metadata
+//! of the field, which DataFusion often loses.
+//!
+//! So DataFusion's planner is used only to resolve names, with approximate types. This pass then rebuilds its plan from
+//! the scans upwards. For each expression, after its operands, it does the following:
+//!
+//! 1. It refuses operands that PostgreSQL rejects (`refusals.rs`).
+//! 2. It chooses the operator or function for the real types, and converts the operands. A number stays an Arrow
+//!    decimal while its scale is known from the plan. Otherwise it becomes our `numeric`, which is encoded as bytes.
+//! 3. It annotates the result.
+//! 4. Where values are compared, sorted or grouped, it replaces them by a *key* whose bytes compare as PostgreSQL
+//!    compares the values. For example, the `numeric` values 1.0 and 1.00 have different bytes, but the same key.
+//!
+//! With `price numeric(10, 2)`, `price * 2` remains a decimal with two places. `price / 3` becomes a `numeric`, because
+//! the scale of a quotient depends on the values. Queries and materialized views use the same pass, so they give the
+//! same digits.
+//!
+//! Invariant: every column keeps its name, so the nodes above still find it.
 
 mod aggregates;
 mod alternatives;
@@ -86,7 +103,7 @@ struct Typing {
     /// Whether [`refusals`] apply. A materialized view is checked as a query when it is created, so that a new refusal does
     /// not stop an existing one. The catalog is exempt, because it represents types such as `regproc` as text.
     is_strict: bool,
-    /// That of the session or the view.
+    /// The time zone of the session or the view.
     time_zone: String,
     widened: Vec<String>,
     /// The columns of the enclosing queries, innermost last.

@@ -1,4 +1,6 @@
-//! Replaces calls of user-defined functions by their bodies, before any other stage (decision 84).
+//! Replaces each call of a user-defined function by the body of that function, before any other stage. If `twice(x)`
+//! is defined as `x * 2`, then `twice(price)` becomes `price * 2`, with casts to the declared types. So the later
+//! stages and materialized views need no support for such functions.
 //!
 //! A body is one expression that names only its parameters. It has no subquery, so it can neither read a relation nor
 //! capture a column of the caller. The body of a function in JavaScript is one call of its code.

@@ -1,4 +1,5 @@
-//! ALTER for tables and views.
+//! Parses `ALTER TABLE`, `ALTER VIEW` and `ALTER MATERIALIZED VIEW`: renames, `SET SCHEMA` and changes of options. The
+//! actions for columns and constraints are read by `alter_table.rs`. The session executes the resulting [`Alter`].
 
 use std::collections::BTreeMap;
 

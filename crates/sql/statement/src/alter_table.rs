@@ -1,4 +1,6 @@
-//! The actions of `ALTER TABLE` that change columns and constraints.
+//! Parses the actions of `ALTER TABLE` that change columns and constraints, such as `ADD COLUMN` and `DROP CONSTRAINT`.
+//! A table is stored as the text of its `CREATE TABLE` statement, so new columns and expressions are kept as text,
+//! which the session later inserts there.
 
 use daybook_query::SqlError;
 use daybook_sql_catalog::{IndexDefinition, IndexKind};

@@ -1,4 +1,5 @@
-//! `COMMENT ON`.
+//! Parses `COMMENT ON kind name IS 'text'`, with which users and tools such as dbt describe a table, a column or
+//! another object. The result names the object as it was written. The session finds it, and stores the text.
 
 use daybook_command::DefinitionKind;
 use daybook_handle::connection_name;

@@ -1,4 +1,5 @@
-//! The formats of COPY.
+//! The formats in which `COPY` reads and writes rows, as its option `FORMAT` chooses them. The parser sets the format,
+//! and the protocol or the writer of a file encodes the rows accordingly.
 
 use daybook_value::CopyLines;
 use parquet::basic::Compression;

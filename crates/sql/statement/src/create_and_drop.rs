@@ -1,4 +1,5 @@
-//! CREATE and DROP.
+//! Parses `DROP` and `REFRESH MATERIALIZED VIEW`, and decides from the words after `CREATE` which parser reads the
+//! rest. Tables, views, functions and the other kinds of objects each have their own.
 
 use daybook_connector_statements::source::SourceKind;
 use daybook_query::{CreateFunction, CreateView, RoleName, SqlError};

@@ -1,4 +1,5 @@
-//! DECLARE, FETCH, MOVE and CLOSE.
+//! Parses the statements for cursors: `DECLARE`, `FETCH`, `MOVE` and `CLOSE`. A cursor lets a client take the rows of a
+//! query or a subscription in portions. It can only move forward.
 
 use daybook_connector_statements::source::SourceKind;
 use daybook_query::SqlError;

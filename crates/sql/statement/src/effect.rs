@@ -1,4 +1,8 @@
-//! What each kind of statement does. Read-only transactions and the transaction of a request both depend only on this.
+//! Classifies each kind of statement by its [`Effect`]: whether it only reads, adds something, changes something, or
+//! cannot be undone.
+//!
+//! The session needs this before the statement runs. A read-only transaction refuses all that write. And a request with
+//! several statements must not combine one that no rollback can undo with other changes.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! `ERASE FROM table [[AS] alias] WHERE condition [WITH (option, …)]`.
+//! Parses `ERASE FROM table [[AS] alias] WHERE condition [WITH (option, …)]`. Unlike `DELETE`, this statement removes
+//! the records of the matching rows permanently, also from the history and from views. It is used for a person's
+//! request to be forgotten.
 //!
 //! Invariant: no error quotes the statement, because its constants identify a person.
 

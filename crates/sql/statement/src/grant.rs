@@ -1,4 +1,9 @@
-//! The syntax of GRANT, REVOKE and ALTER DEFAULT PRIVILEGES.
+//! Parses `GRANT`, `REVOKE` and `ALTER DEFAULT PRIVILEGES`.
+//!
+//! These statements have several targets. Privileges on existing objects, as in `GRANT SELECT ON orders`, work as in
+//! PostgreSQL. *Rules* are Kafka's ACLs, which allow an operation for a name or a prefix, such as that of a topic.
+//! `GRANT role TO user` adds a member. Some of PostgreSQL's grants are not needed here, and are accepted without an
+//! effect.
 
 use daybook_auth::{Operation, PatternType, Privilege, Resource, ResourceType};
 use daybook_command::DefinitionKind;

@@ -1,4 +1,5 @@
-//! CREATE, ALTER and DROP INDEX, and the parts of an index, which `ON CONFLICT` also names.
+//! Parses `CREATE INDEX`, `ALTER INDEX` and `DROP INDEX`. An index belongs to the definition of its table or view, so
+//! `CREATE INDEX` becomes a change of that relation. `index_parts.rs` reads the list of columns and expressions.
 
 use daybook_query::{SqlError, view_options};
 use daybook_sql_catalog::{IndexDefinition, IndexKind, MEMBERS_OPTION, check_label};

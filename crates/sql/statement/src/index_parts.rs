@@ -1,4 +1,5 @@
-//! The columns and expressions of an index, as CREATE INDEX and ON CONFLICT list them.
+//! Parses the *parts* of an index: the columns and expressions in `(customer, lower(email))`. `CREATE INDEX` declares
+//! them, and `ON CONFLICT` lists them to name a unique index. An expression is kept as text.
 
 use daybook_query::SqlError;
 use daybook_sql_catalog::IndexPart;

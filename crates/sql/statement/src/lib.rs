@@ -1,4 +1,11 @@
-//! Parses text into statements, without resolving names.
+//! Parses the text that a client sends into statements. This is the first stage of a SQL session.
+//!
+//! [`Statement::split`] divides a text at its semicolons, and chooses a parser by the first keywords. Queries are
+//! parsed by the library sqlparser. Most other statements have a small parser here, one module for each family, because
+//! they have syntax that only Daybook has. [`Kind`] lists all results. Nothing here reads the catalog, so names are not
+//! resolved yet.
+//!
+//! `docs/design/queries.md` shows the later stages.
 
 mod acl;
 mod alter;

@@ -1,4 +1,6 @@
-//! `ALTER … OWNER TO`, `REASSIGN OWNED` and `DROP OWNED`.
+//! Parses `ALTER … OWNER TO`, `REASSIGN OWNED` and `DROP OWNED`. As in PostgreSQL, the first gives one object to
+//! another role. The other two give away or drop everything that a role owns, which is needed before that role can be
+//! deleted.
 
 use daybook_command::DefinitionKind;
 use daybook_query::{CreateFunction, RoleName, SqlError};

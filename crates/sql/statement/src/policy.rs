@@ -1,4 +1,6 @@
-//! CREATE, ALTER and DROP POLICY, and the forms of ALTER TABLE that switch row security.
+//! Parses `CREATE`, `ALTER` and `DROP POLICY`, and `ALTER TABLE … ENABLE ROW LEVEL SECURITY` with its related forms. As
+//! in PostgreSQL, a policy is a condition that limits the rows which a role can read or write, and it applies only
+//! while row security is enabled.
 
 use daybook_query::{CreatePolicy, PolicyClauses, SqlError};
 use daybook_sql_catalog::{FORCED_ROW_SECURITY_KEY, ROW_SECURITY_KEY};

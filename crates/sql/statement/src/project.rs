@@ -1,4 +1,7 @@
-//! `APPLY PROJECT name [DRY RUN] [WITHOUT CONNECTORS] AS $$ statements $$`, which `daybook apply` sends.
+//! Parses `APPLY PROJECT name [DRY RUN] [WITHOUT CONNECTORS] AS $$ statements $$`.
+//!
+//! A *project* is a folder of `CREATE` statements. `daybook apply` sends all of them in this one statement, and the
+//! server makes its definitions equal to them.
 
 use daybook_connector_statements::source::SourceKind;
 use daybook_query::SqlError;

@@ -1,4 +1,6 @@
-//! SELECT, VALUES and WITH, with the position in the log that they are to be read at.
+//! [`QueryStatement`]: a parsed `SELECT`, `VALUES` or `WITH`. Its optional clause `AS OF`, which asks for an earlier
+//! state of the log, is kept apart from the syntax tree, because the session handles it and not the planner. The server
+//! also uses this type for the queries that it builds for writes.
 
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::scalar::ScalarValue;

@@ -1,4 +1,6 @@
-//! `RENAME TO` and `SET SCHEMA` for the definitions that are not relations.
+//! Parses `ALTER … RENAME TO` and `ALTER … SET SCHEMA` for functions, schemas, sinks and sources. A move to another
+//! schema is a rename too, because the schema is a part of the stored name. Tables and views have these forms in
+//! `alter.rs`.
 
 use daybook_command::DefinitionKind;
 use daybook_query::{CreateFunction, SqlError};

@@ -1,4 +1,6 @@
-//! `ALTER ROLE … SET` and `RESET`, and the text form of a limit's value.
+//! Parses `ALTER ROLE … SET` and `RESET`, with which an administrator limits what the members of a role may use, such
+//! as memory or the time of a statement. Values have units, as in `'30s'`. The same form is printed for dumps and
+//! catalogs.
 
 use daybook_auth::Limit;
 use daybook_query::SqlError;

@@ -1,4 +1,6 @@
-//! SET, SHOW and RESET.
+//! Parses `SET`, `SHOW` and `RESET` for the settings of a session, including PostgreSQL's special forms such as
+//! `SET TIME ZONE`. The result has the name and the value as text. The session checks whether that setting exists and
+//! accepts the value.
 
 use daybook_query::SqlError;
 use daybook_text::{Token, TokenCursor, quoted};

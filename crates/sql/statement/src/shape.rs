@@ -1,4 +1,5 @@
-//! The shape of a query: its text without its constants (decision 302).
+//! Finds the *shape* of a query, which is its text without its constants. Sessions use it to find a cached plan without
+//! parsing the query.
 //!
 //! `SELECT * FROM t WHERE id = 7` and `… id = 8` have the same shape, and can use the same plan. Finding the shape must cost
 //! much less than parsing, so this is not the tokenizer. It gives up on backslashes, dollar quotes and nested comments.

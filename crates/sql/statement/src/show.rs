@@ -1,4 +1,6 @@
-//! The forms of SHOW that list or print definitions, and DESCRIBE.
+//! Parses the forms of `SHOW` that list or print definitions, such as `SHOW TABLES`, `SHOW CREATE VIEW` and
+//! `SHOW DUMP`, and `DESCRIBE`. Some of them are short for a query of a system table. `SHOW` for a setting is in
+//! `setting.rs`.
 
 use daybook_query::SqlError;
 use daybook_text::TokenCursor;

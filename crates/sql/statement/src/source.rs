@@ -1,4 +1,6 @@
-//! Statements for sources and for tables created from them.
+//! Parses `CREATE TABLE … FROM SOURCE`, and passes the other statements for sources to `daybook_connector_statements`.
+//! A source copies the tables of another (*upstream*) database into topics. This statement makes one of them readable
+//! in SQL.
 
 use daybook_connector_statements::source::{SourceKind, SourceStatement, TableName};
 use daybook_query::SqlError;

@@ -1,4 +1,10 @@
-//! `SUBSCRIBE [TO] (SELECT …) | name [WITH (SNAPSHOT, PROGRESS, RESUME ['position'])] [AS OF LSN n]`.
+//! Parses `SUBSCRIBE`, which returns the rows of a query and then each change of that result, without an end.
+//!
+//! ```text
+//! SUBSCRIBE [TO] (SELECT …) | name [WITH (SNAPSHOT, PROGRESS, RESUME ['position'])] [AS OF LSN n]
+//! ```
+//!
+//! With `RESUME`, the client receives positions from which it can continue after a disconnect.
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;

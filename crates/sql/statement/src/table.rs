@@ -1,4 +1,6 @@
-//! The forms of `CREATE TABLE`.
+//! Recognizes the form of a `CREATE TABLE` statement. The rows of a table are the records of a topic. With
+//! `FROM TOPIC`, the table reads an existing one. Otherwise it gets a topic of its own, and can take its columns from a
+//! query (`AS`) or from another table (`LIKE`).
 //!
 //! The columns and clauses are read when the statement runs, because `IF NOT EXISTS` can make them irrelevant.
 

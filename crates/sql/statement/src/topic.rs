@@ -1,5 +1,10 @@
-//! `CREATE TOPIC [IF NOT EXISTS] name [WITH (partitions = n, config = value, …)]`, and
-//! `ALTER TOPIC {name | OF TABLE table} [SET (partitions = n, config = value, …)] [RESET (config, …)]`.
+//! Parses the statements that create and change Kafka topics in SQL. They exist so that a dump or a project can contain
+//! the topics that its tables read.
+//!
+//! ```text
+//! CREATE TOPIC [IF NOT EXISTS] name [WITH (partitions = n, config = value, …)]
+//! ALTER TOPIC {name | OF TABLE table} [SET (partitions = n, config = value, …)] [RESET (config, …)]
+//! ```
 
 use std::collections::BTreeMap;
 

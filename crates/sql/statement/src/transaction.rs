@@ -1,4 +1,5 @@
-//! Parses transaction control statements.
+//! Parses `BEGIN`, `COMMIT`, `ROLLBACK`, the statements for savepoints, and `SET TRANSACTION`, with their synonyms. Of
+//! the modes that they can name, it keeps those that the session needs, such as `READ ONLY`.
 
 use daybook_query::SqlError;
 use daybook_text::TokenCursor;

@@ -1,4 +1,7 @@
-//! INSERT, UPDATE, DELETE and TRUNCATE. Their expressions and clauses are syntax trees, which become parts of queries later.
+//! Parses `INSERT`, `UPDATE`, `DELETE` and `TRUNCATE` into a [`Write`].
+//!
+//! The session later builds ordinary queries from the expressions and clauses, so these are kept as syntax trees. A
+//! value that is only a constant or a parameter gets no tree, which keeps large inserts fast.
 
 use std::any::Any;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! How the inputs of a stored query looked when it was created (decision 243).
+//! The *bound columns* of a stored query: the columns that its inputs had when the view or policy was created.
 //!
 //! A query names columns, and a name can change its meaning. In `EXISTS (SELECT FROM members WHERE org = tenant)`, `tenant`
 //! is a column of the enclosing query only until `members` gets one with that name. A definition therefore stores the

@@ -1,4 +1,4 @@
-//! Prints a statement for a script, so that psql reads it as we do (decision 235).
+//! Prints a statement for a dump in a form that psql splits into the same tokens as Daybook does.
 //!
 //! A definition is stored as its user wrote it, and an administrator runs the dump with psql. Outside of strings, psql runs
 //! `\! …` in a shell, and replaces `:name` with a variable. So it must agree with us on where each token ends, also in text

@@ -1,10 +1,13 @@
-//! Quoting of identifiers, and names with a schema (decision 87).
+//! Quotes identifiers, and converts between written names and *stored names*.
+//!
+//! A schema is only a prefix. The catalog, access rules and messages know each object by one string: `sales.orders`, or
+//! just `orders` in the schema `public`. Unlike a written name, that string has no quotes.
 
 /// The schema that always exists.
 pub const PUBLIC: &str = "public";
 /// The schemas of the catalogs, in which nothing can be created.
 pub const SYSTEM_SCHEMAS: [&str; 3] = ["daybook", "information_schema", "pg_catalog"];
-/// The schema of a session's temporary tables and views (decision 174).
+/// The schema of a session's temporary tables and views.
 pub const TEMPORARY: &str = "pg_temp";
 /// The stored name of the schema [`TEMPORARY`]. The stored names of its objects begin with it.
 pub const TEMPORARY_PREFIX: &str = "pg_temp.";

@@ -10,6 +10,8 @@
 //! - `scope`, `references`: what the names in a stored statement refer to, and how it is shown after a rename.
 //! - `bound_columns`: the same for the names of columns.
 //! - `error`, `sqlstate`: `SqlError` and its codes.
+//!
+//! `docs/design/definitions.md` explains how stored statements keep their meaning.
 
 mod bound_columns;
 mod canonical;

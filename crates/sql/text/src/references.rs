@@ -1,4 +1,6 @@
-//! Finds the names of relations and functions in the tokens of a query, so that it can be printed with other names.
+//! Finds the names of relations and functions in the tokens of a query. A view is stored as it was written, so after an
+//! input was renamed, `SHOW CREATE` must replace that name in the text. Working on tokens keeps the layout and the
+//! comments, which a syntax tree would lose.
 //!
 //! The planner finds the names in the syntax tree instead. For a policy, whose printed text is planned, both must agree.
 

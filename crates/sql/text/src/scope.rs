@@ -1,7 +1,12 @@
-//! What the names in a stored statement refer to (decision 165).
+//! The *scope* of a stored statement, which says what the names in its text refer to.
 //!
-//! The query of a definition is stored as it was written. Without an entry in its scope, a name means what it says, and a
-//! name without a schema is in `public`.
+//! The query of a view is stored as it was written, and must keep its meaning when the search path differs or an input
+//! is renamed. Suppose that `FROM orders` was found in the schema `sales`, and that this table is later renamed to
+//! `purchases`. The scope then has `sales` as the schema of `orders`, and `sales.purchases` as the new name of
+//! `sales.orders`. The text stays the same.
+//!
+//! Without an entry, a name means what it says, and a name without a schema is in `public`. This file also prints a
+//! query with the current names, for `SHOW CREATE` and dumps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

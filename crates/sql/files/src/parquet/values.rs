@@ -1,4 +1,5 @@
-//! Converts the values and the statistics of a Parquet file to the types of SQL columns.
+//! Converts the values of a Parquet file to the types of SQL columns, for `read_parquet`. It also converts the minimum
+//! and maximum that the file stores for each row group, with which a scan skips groups.
 //!
 //! Values that Arrow cannot convert exactly pass through their text, and so get the checks of an `INSERT`.
 

@@ -1,4 +1,9 @@
-//! The right side of a join with `FOR SYSTEM_TIME AS OF`: all versions of the rows of a keyed table.
+//! Prepares the right side of `JOIN rates FOR SYSTEM_TIME AS OF o.at`, which needs each row of a table as it was at a
+//! time.
+//!
+//! A table with a key normally shows only the current row of each key. This file replaces its scan by one of all
+//! *versions*: a row for each record of its topic, with the time from which it applied. It also checks that the join
+//! compares the whole primary key. `as_of_joins.rs` then picks the last version before each left row.
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue};

@@ -1,4 +1,8 @@
-//! Subqueries above an aggregate, which can read only its grouped columns. The planner checks only the columns outside subqueries.
+//! Checks the subqueries of a query with `GROUP BY`.
+//!
+//! In `SELECT (SELECT … WHERE x = t.b) FROM t GROUP BY a`, the subquery reads `b`, which has no single value in a
+//! group. PostgreSQL refuses that. DataFusion's planner checks only the columns outside subqueries, so this file adds
+//! the check.
 
 use std::mem::take;
 use std::sync::Arc;

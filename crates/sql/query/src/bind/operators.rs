@@ -1,4 +1,6 @@
-//! PostgreSQL operators that DataFusion lacks or implements differently. Consulted before DataFusion's own planners.
+//! Plans the operators of PostgreSQL that DataFusion lacks or implements differently, such as those for JSON, arrays
+//! and times. DataFusion's planner asks this file first for each operator, and usually gets a call of one of our
+//! functions. The types are still approximate at this stage, so the typing pass can correct the choice.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! How DataFusion's planner asks for relations and functions: relations come from the `Names`, functions from the state.
+//! Answers the questions of DataFusion's planner: which relation a name means, and which functions exist.
+//!
+//! Relations come from the caller's `Names`. If a name is a plain view, or a table with row policies, its query is
+//! planned here, and that plan takes the place of the name. So views are fully expanded, up to a limited depth. Each
+//! `timestamptz` column is also given the time zone of the session.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;

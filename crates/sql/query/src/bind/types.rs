@@ -1,4 +1,6 @@
-//! Names of types as PostgreSQL has them.
+//! Tells DataFusion's planner which Arrow type a PostgreSQL type name means, in casts such as `x::numeric` or
+//! `x::uuid`. It covers the names that DataFusion does not know or reads differently. Several of these types are stored
+//! as text, with a note in the metadata of the field.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Finds the columns of its scans on which the result of a plan depends.
+//! Finds the columns of its tables on which the result of a stored query depends. A migration may drop any other column
+//! without making that view or policy invalid.
 //!
 //! The optimizer knows this only for one session. It reduces `current_user = 'admin' OR tenant = 'acme'` to `true` if the
 //! administrator creates that policy. So here every column in an expression counts. A column is unread only if projections

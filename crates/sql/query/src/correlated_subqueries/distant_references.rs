@@ -2,6 +2,10 @@
 //!
 //! The values that they read are joined to the rows of the level in between, and the references are redirected to that copy.
 //! Afterwards, each subquery refers only to the rows of the node that contains it.
+//!
+//! For example, in `FROM a WHERE EXISTS (SELECT FROM b WHERE EXISTS (SELECT FROM c WHERE c.x = a.x))`, the innermost
+//! query skips the level of `b`. A subquery can be turned into a join only with the query directly around it, so `b`
+//! gets a copy of `a.x`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The columns of enclosing queries that a subquery refers to.
+//! Finds the *free columns* of a subquery: those of enclosing queries that it refers to. A subquery that has any is
+//! *correlated*, and the planner needs their list to turn it into a join.
 //!
 //! A plan marks a reference as outer without saying to which level it belongs. One in a LATERAL relation belongs to the
 //! relations before it if they have that column, even if an enclosing query has a column of the same name.

@@ -1,4 +1,8 @@
-//! Moves correlated subqueries from the condition of a join into a filter, where they can become joins themselves.
+//! Moves correlated subqueries out of the `ON` condition of a join.
+//!
+//! A subquery that refers to the outer row must be turned into a join, which is possible only in a node with one input.
+//! For an inner join, `ON … AND EXISTS (…)` means the same as a filter above the join, so it is moved there. In an
+//! outer join, a condition that reads only the optional side can filter that side instead. Other cases are refused.
 
 use std::sync::Arc;
 

@@ -1,8 +1,24 @@
-//! Turns a correlated subquery into one relation: its rows for each outer row, together with the outer columns that it
-//! refers to.
+//! Rewrites a correlated subquery into one relation that has its result for all outer rows at once.
 //!
-//! The outer rows are joined to the subquery's input and carried up to its result, as in Neumann and Kemper, "Unnesting
-//! Arbitrary Queries" (2015).
+//! The subquery refers to some columns of the enclosing query. [`Outer`] is a relation with the values of these
+//! columns, usually without duplicates. [`Outer::with`] joins it to the inputs of the subquery, and carries its columns
+//! up through each node, as in Neumann and Kemper, "Unnesting Arbitrary Queries" (2015):
+//!
+//! - A part that does not refer to the outer row is cross joined with the outer values.
+//! - In a filter or a projection, each outer reference becomes an ordinary column.
+//! - An aggregate also groups by the outer values, and a window also partitions by them.
+//! - A limit becomes a condition on `row_number()` for each outer value.
+//!
+//! For example, `SELECT count(*) FROM orders WHERE customer = c.id` becomes:
+//!
+//! ```sql
+//! SELECT k.id, count(*) FROM (SELECT DISTINCT id FROM customers) k, orders WHERE customer = k.id GROUP BY k.id
+//! ```
+//!
+//! That has no row for a customer without orders, whereas the subquery returns 0. So an aggregate without `GROUP BY` is
+//! joined with the outer values once more, and a missing count becomes 0.
+//!
+//! Outer values are compared with `IS NOT DISTINCT FROM`, because the subquery also has a result for NULL.
 
 use std::sync::Arc;
 
@@ -40,7 +56,7 @@ pub(super) struct Outer {
     rows: LogicalPlan,
 }
 
-/// Whether outer rows are deduplicated. Required unless the subquery processes each row independently.
+/// Whether outer rows with equal values become one. They must, unless the subquery processes each row independently.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rows {
     Each,

@@ -1,4 +1,8 @@
-//! The correlated subqueries that DataFusion converts correctly. It moves their conditions up into a join.
+//! Recognizes the correlated subqueries that can be left to DataFusion.
+//!
+//! DataFusion turns `EXISTS (SELECT FROM b WHERE b.x = a.x)` into a join by moving the condition `b.x = a.x` up, out of
+//! the subquery. That gives the best plan, but it is wrong if the condition passes an aggregate, a window or `DISTINCT`
+//! on its way. Subqueries that fail the tests here get the general method of `outer.rs`.
 
 use std::collections::HashSet;
 

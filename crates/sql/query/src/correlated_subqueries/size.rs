@@ -1,4 +1,5 @@
-//! Limits the size of a plan, which can multiply with each level of correlated subqueries.
+//! Refuses a plan that has become too large while its correlated subqueries were turned into joins. Each of them gets a
+//! copy of the plan of its outer rows, so a short query with deep nesting could use all memory during planning.
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::TreeNodeRecursion;

@@ -1,4 +1,7 @@
-//! Makes a correlated `LIMIT` keep the same rows in each copy of its subquery.
+//! Makes a `LIMIT` inside a correlated subquery keep the same rows in each copy of that subquery.
+//!
+//! A plan can have several copies of a subquery, whose results are joined with each other. If rows tie in its
+//! `ORDER BY`, each copy could keep other ones, and rows would be lost in that join.
 //!
 //! The limit is computed with `row_number`, whose ties are ordered here by all columns. Sharing its rows instead would keep them
 //! in memory whenever they are among the outer rows of another subquery.

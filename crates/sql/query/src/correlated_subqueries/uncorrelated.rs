@@ -1,4 +1,5 @@
-//! Uncorrelated scalar subqueries of materialized views.
+//! Makes a materialized view fail, as a query does, if a scalar subquery such as `(SELECT rate FROM settings)` returns
+//! more than one row. This concerns subqueries that do not refer to the outer row.
 //!
 //! DataFusion joins such a subquery to the outer rows without a check, so that a second row of the subquery would repeat them.
 

@@ -1,4 +1,6 @@
-//! Replaces the casts in which Arrow differs from PostgreSQL with calls of functions.
+//! Two rules of the analyzer that replace Arrow's casts by calls of our own functions, where Arrow would give another
+//! result than PostgreSQL. DataFusion's *type coercion* adds the implicit casts of a plan, so one rule runs before it
+//! and one after it.
 
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;

@@ -1,4 +1,7 @@
-//! Refuses functions whose value is not determined by their arguments, because they cannot be maintained incrementally.
+//! Refuses a materialized view whose query calls a function such as `random()` or `current_user`.
+//!
+//! A view removes a row by computing the same values again with a negative weight. That works only if each function
+//! depends on nothing but its arguments, which PostgreSQL calls *immutable*.
 
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};

@@ -1,4 +1,6 @@
-//! `AS OF LSN …` and `AS OF TIMESTAMP …` in a query: the position in the log it is to be read at.
+//! Finds `AS OF LSN …` or `AS OF TIMESTAMP …` in a query, which asks to read an earlier state of the log. The parser
+//! does not know this clause. So it is replaced by spaces, which keeps the positions of errors, and its expression is
+//! returned to the session separately.
 
 use daybook_text::{SpannedToken, Token, is_keyword};
 

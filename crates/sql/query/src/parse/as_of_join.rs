@@ -1,4 +1,6 @@
-//! The tokens of `ASOF` joins and `FOR SYSTEM_TIME AS OF`.
+//! Lets the parser read `ASOF` joins and `FOR SYSTEM_TIME AS OF`, which give each left row the right row that was
+//! current at its time. The parser does not know our form of `ASOF`, so that token is replaced by one that it accepts
+//! in the same place. `crate::as_of_joins` later plans the join.
 
 use datafusion::sql::sqlparser::keywords::Keyword::{
     self, ASOF, FOR, FULL, GLOBAL, INNER, JOIN, LEFT, RIGHT, SYSTEM_TIME,

@@ -1,4 +1,5 @@
-//! Finds the names of columns in the text of an expression, and replaces them without changing its layout.
+//! Finds and renames the columns in the text of an expression, such as a `CHECK` constraint or a part of an index.
+//! These are stored as text, so after `RENAME COLUMN` they need the new name. The rest of the text keeps its layout.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,4 +1,8 @@
-//! Parses and prints CREATE FUNCTION and CREATE AGGREGATE.
+//! Parses and prints `CREATE FUNCTION` and `CREATE AGGREGATE`.
+//!
+//! The log stores a function as the text of this statement, and the catalog parses it again with this file. The body is
+//! one SQL expression or JavaScript code. An aggregate names a function that computes its next state.
+//! [`CreateFunction`] keeps the parts of the text as they were written, so that it can be printed with another name.
 
 use std::ops::Range;
 

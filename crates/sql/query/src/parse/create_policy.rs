@@ -1,4 +1,8 @@
 //! Parses and prints `CREATE POLICY`, and the clauses that it shares with `ALTER POLICY`.
+//!
+//! A row policy limits the rows of a relation that a role can read (`USING`) or write (`WITH CHECK`). It is stored as
+//! the text of this statement. So after a relation or a column was renamed, this file also prints it with the present
+//! names.
 
 use std::ops::ControlFlow;
 

@@ -1,4 +1,5 @@
-//! A user or a role, as grants, owners and policies name it.
+//! Parses the name of a user or a role, as `GRANT … TO`, `OWNER TO` and `CREATE POLICY … TO` have it. It can also be
+//! `PUBLIC`, `CURRENT_USER` or `SESSION_USER`. The session replaces the last two when the statement runs.
 
 use daybook_text::{Token, TokenCursor, sqlstate};
 

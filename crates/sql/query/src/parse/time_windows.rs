@@ -1,5 +1,8 @@
-//! Reads the table functions of time windows, `late_rows`, `row_versions` and `EMIT ON WINDOW CLOSE`, and replaces them
-//! with ordinary syntax.
+//! Replaces Daybook's syntax for time with ordinary SQL, because DataFusion does not know it.
+//!
+//! A window function in `FROM`, such as `TUMBLE(orders, at, INTERVAL '1 hour')`, becomes a subquery that adds the
+//! columns `window_start` and `window_end`. `late_rows(t)` and `row_versions(t)` become names in internal schemas.
+//! `EMIT ON WINDOW CLOSE` becomes a marked filter, which `crate::time` completes when the query has a plan.
 
 use std::ops::ControlFlow;
 

@@ -1,4 +1,5 @@
-//! Chooses the order of joins, and the side that each one keeps in memory, by the statistics of the scans (decision 189).
+//! Chooses the order of joins, and the side that each one keeps in memory, by the statistics of the scans. DataFusion
+//! would join the relations in the order in which the query lists them, which can build a huge intermediate result.
 //!
 //! The new plan returns the same rows and columns. A wrong estimate only costs time.
 //!

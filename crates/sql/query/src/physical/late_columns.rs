@@ -1,4 +1,4 @@
-//! Computes the select list of `ORDER BY … LIMIT` only for the rows that the query returns (decision 304).
+//! Computes the select list of `ORDER BY … LIMIT` only for the rows that the query returns.
 //!
 //! In `SELECT props->>'path' FROM events ORDER BY at DESC LIMIT 50`, the plan has the select list below the sort, because a
 //! sort key can be one of its values. So the path of every event would be extracted. This rule adds a second sort with the

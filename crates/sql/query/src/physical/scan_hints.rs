@@ -1,4 +1,4 @@
-//! Tells a running scan which of its rows cannot affect the result (decision 304).
+//! Tells a running scan which of its rows cannot affect the result, so that it can skip them without decoding.
 //!
 //! Two operators learn this while the query runs. When `ORDER BY at DESC LIMIT 50` has seen 50 rows, it needs no row that is
 //! older than all of them. When a join has read its smaller side, it needs no row of the other side with another key.

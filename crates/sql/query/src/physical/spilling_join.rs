@@ -1,7 +1,19 @@
-//! Joins whose left input can exceed the memory for queries (decision 189).
+//! Lets a join continue on disk if its left input does not fit in the memory for queries.
 //!
-//! DataFusion's hash join and cross join fail in that case. So each join reads its left input here first. If that fits, DataFusion's
-//! operator gets the rows and runs as usual. Otherwise the join continues [`on_disk`].
+//! DataFusion's joins keep their whole left input in memory, and fail if it is too large. The planner puts the smaller
+//! input on the left, but its estimate can be wrong, and both inputs can be large. So each join of the physical plan is
+//! wrapped in a [`SpillingJoinExec`], which decides while the query runs:
+//!
+//! 1. It reads the left input itself, until that ends or the join's share of memory is full (`memory.rs`).
+//! 2. If the input has ended, DataFusion's operator gets these rows, and runs as usual.
+//! 3. Otherwise both inputs are written to temporary files, split by the hash of their keys. [`on_disk`] joins these in
+//!    pairs.
+//!
+//! In both cases, a copy of DataFusion's operator compares the rows. So conditions and NULL have only one
+//! implementation.
+//!
+//! A *partition* is the part of an operator that one thread executes. Usually all partitions share one left input,
+//! which is then read only once.
 
 mod input;
 mod memory;
@@ -31,7 +43,7 @@ use on_disk::Bucket;
 
 type Plan = Arc<dyn ExecutionPlan>;
 type Rows = BoxStream<'static, Result<RecordBatch>>;
-/// Any partition that waits for the left input continues to read it.
+/// The reading of the left input. It is a shared future, so any partition that waits for it continues that work.
 type Build = Shared<BoxFuture<'static, SharedResult<Built>>>;
 
 /// Wraps each join of a finished plan. `largest_scan` is a number of rows, or 0.
@@ -42,7 +54,7 @@ pub(super) fn wrap(plan: Plan, largest_scan: usize) -> Result<Plan> {
     Ok(wrapped?.data)
 }
 
-/// `EXPLAIN` shows it as the join that it wraps.
+/// Runs a join in memory or on disk. `EXPLAIN` shows it as the join that it wraps.
 struct SpillingJoinExec {
     join: Join,
     /// The left input if all partitions share it, and the number of those that have not taken it yet. The last one removes it,
@@ -52,7 +64,7 @@ struct SpillingJoinExec {
 
 #[derive(Clone)]
 struct Join {
-    /// Only copies of it are executed.
+    /// DataFusion's join. It is a template: only copies with other inputs are executed.
     plan: Plan,
     join_type: JoinType,
     /// Whether each partition has its own left input.

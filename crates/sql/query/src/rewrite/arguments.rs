@@ -1,4 +1,8 @@
-//! Named, default and `VARIADIC` arguments, and rows as arguments of JSON functions.
+//! Rewrites the arguments of calls into the plain list that DataFusion's planner expects.
+//!
+//! Named arguments such as `make_interval(days => 3)` are put in their positions, missing ones get their defaults, and
+//! `VARIADIC` arrays are expanded. A whole row as the argument of a JSON function, as in `to_json(t)`, is converted to
+//! an object.
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,

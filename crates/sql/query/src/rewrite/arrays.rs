@@ -1,4 +1,6 @@
-//! Array expressions that the planner gives another type or another result for NULL elements.
+//! Rewrites the array expressions for which DataFusion would give another result than PostgreSQL. For example, its
+//! `array_length` returns an unsigned integer, and its `x < ANY (a)` ignores NULL elements, although they must make a
+//! false result NULL.
 
 use datafusion::sql::sqlparser::ast::BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
 use datafusion::sql::sqlparser::ast::{DataType, Expr, Query, UnaryOperator};

@@ -1,4 +1,8 @@
-//! Makes casts to integers round, and casts to text use PostgreSQL's output format.
+//! Rewrites the casts in a syntax tree where Arrow's cast would differ from PostgreSQL's.
+//!
+//! For example, `1.7::int` must round, and a cast to text must use PostgreSQL's output format. Types that Arrow does
+//! not have, such as `uuid` or `regclass`, need a function that checks or looks up the value. Such casts become calls
+//! of our own functions.
 
 use datafusion::sql::sqlparser::ast::{
     Array, ArrayElemTypeDef, BinaryOperator, CastKind, CharacterLength, DataType, Expr, Ident, Parens, Value,

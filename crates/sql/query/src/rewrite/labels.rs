@@ -1,6 +1,9 @@
-//! The planner names a cast after its operand, so it cannot group by both `at::date` and `at::time`, or compute both
-//! `sum(a)` and `sum(a::float8)`. A label with the type makes the names different. A subquery, which is named after its
-//! column, is labeled with its text.
+//! Gives different names to expressions that differ only in a cast or a subquery. DataFusion identifies each computed
+//! column by a name that it derives from the expression, and refuses a plan in which two are equal.
+//!
+//! It names a cast after its operand, so it cannot group by both `at::date` and `at::time`, or compute both `sum(a)`
+//! and `sum(a::float8)`. A *label* with the type makes the names different. A subquery, which is named after its
+//! column, is labeled with its text. The planner uses this only in a second attempt, after the first has failed.
 
 use std::ops::ControlFlow;
 

@@ -1,4 +1,5 @@
-//! String constants and array literals.
+//! Builds and reads string constants in a syntax tree, for the other rewrites. It also splits PostgreSQL's text form of
+//! an array, such as `'{1,2}'`, into its elements, because DataFusion does not know that form.
 
 use datafusion::sql::sqlparser::ast::{Expr, Value, ValueWithSpan};
 use daybook_value::array_elements;

@@ -1,4 +1,8 @@
-//! Keeps the planner from changing the digits of numbers before the typing pass sees them.
+//! Keeps DataFusion's planner from changing the digits of numbers before the typing pass sees them.
+//!
+//! A constant such as `1e40` is exact in PostgreSQL, but does not fit an Arrow decimal, so it is read as our `numeric`.
+//! And the typing pass removes the casts that the planner adds to `VALUES`, so the casts that the user has written
+//! there are marked.
 
 use datafusion::sql::sqlparser::ast::{
     DataType, ExactNumberInfo, Expr, Query, SelectItem, SetExpr, Value, ValueWithSpan,

@@ -1,4 +1,6 @@
-//! Parameter types declared by casts, and the casts that the planner needs.
+//! Finds the types that a query declares for its parameters with casts, as in `$1::uuid`. A driver asks for these types
+//! before it sends the values, and the planner needs them before it begins. This file also adds a cast where the
+//! planner would misread a parameter.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -1,4 +1,5 @@
-//! Turns the syntax for regular expressions into calls, so that all of it uses the same matcher.
+//! Turns the operators for regular expressions, such as `~` and `SIMILAR TO`, into calls of our own functions.
+//! DataFusion would use Rust's `regex` crate, whose syntax and choice of matches differ from PostgreSQL's.
 
 use datafusion::sql::sqlparser::ast::BinaryOperator::{PGRegexIMatch, PGRegexMatch, PGRegexNotIMatch, PGRegexNotMatch};
 use datafusion::sql::sqlparser::ast::{Expr, UnaryOperator, Value};

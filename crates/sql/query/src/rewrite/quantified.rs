@@ -1,4 +1,6 @@
-//! `ANY` and `ALL` over the constant or the constructor of an array, and `BETWEEN SYMMETRIC`, as several comparisons.
+//! Rewrites `ANY` and `ALL` over a written array as separate comparisons: `x < ALL (ARRAY[a, b])` becomes
+//! `x < a AND x < b`. That gives PostgreSQL's result for NULL with every operator. `BETWEEN SYMMETRIC`, which
+//! DataFusion lacks, is expanded in a similar way.
 
 use datafusion::sql::sqlparser::ast::BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
 use datafusion::sql::sqlparser::ast::{Expr, Value};

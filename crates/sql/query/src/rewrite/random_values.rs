@@ -1,4 +1,6 @@
 //! Refuses a call of `random()` or `gen_random_uuid()` that would run more often or less often than in PostgreSQL.
+//! Several rewrites copy an expression, for example to compare it with each element of an array. Each copy would get
+//! its own random value, and the result would silently be wrong.
 
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Select, SelectItem, TableFactor, VisitMut};
 

@@ -1,4 +1,8 @@
-//! Names of result columns as PostgreSQL gives them.
+//! Names the columns of a result as PostgreSQL does: `count(*)` is `count`, and `1 + 1` is `?column?`. Applications
+//! read columns by these names.
+//!
+//! PostgreSQL allows two columns with one name, but DataFusion does not. So a repeated name gets a *mark*, an invisible
+//! character with a number, which is removed before a client sees the name.
 
 use std::collections::HashSet;
 

@@ -1,9 +1,13 @@
-//! Resolves the names that the planner would resolve differently from PostgreSQL: columns merged by `USING`, wildcards
-//! over them, names in `ORDER BY` that are both an input and an output column, and names that occur more than once.
+//! Resolves the names in a query that DataFusion's planner would resolve differently from PostgreSQL.
 //!
-//! DataFusion identifies a column by its name and that of its relation, and moves conditions from one level of a query to
-//! another. A relation therefore gets a marked name if an enclosing query has one of the same name (decision 50).
-//! All other names are left to the planner, which also reports unknown ones.
+//! A *scope* is the set of columns that one `FROM` clause makes visible. This pass walks the syntax tree with a stack
+//! of scopes, and rewrites a name only where the two differ: columns merged by `USING`, wildcards over them, names in
+//! `ORDER BY` that are both an input and an output column, and names that occur more than once. All other names are
+//! left to the planner, which also reports unknown ones.
+//!
+//! DataFusion identifies a column by its name and that of its relation, and moves conditions from one level of a query
+//! to another. In `SELECT * FROM t WHERE a >= ALL (SELECT a FROM t)`, both sides would then be the inner `t.a`. So a
+//! relation gets a *marked* name, with an invisible suffix, if an enclosing query has one of the same name.
 //!
 //! `grouping_keys` uses the resolved names to complete a `GROUP BY` that has a primary key.
 

@@ -1,5 +1,8 @@
-//! Rewrites set-returning functions in FROM as an unnest of parallel lists, or as a subquery. A join with an alias also
-//! becomes a subquery.
+//! Rewrites the functions in `FROM` that return rows, such as `jsonb_each(x)`, into a form that DataFusion can plan.
+//!
+//! DataFusion's table functions accept only constants. So our versions of these functions return a list for each
+//! column, and the call becomes an `unnest` of these lists, or a subquery. A join with an alias also becomes a
+//! subquery.
 
 use datafusion::sql::sqlparser::ast::{
     DataType, Expr, Function, FunctionArg, FunctionArgExpr, Ident, ObjectName, ObjectNamePart, SetExpr, TableAlias,

@@ -1,4 +1,8 @@
-//! Rewrites subqueries into forms that the planner accepts.
+//! Rewrites subqueries into forms that DataFusion's planner accepts, with the same result as in PostgreSQL.
+//!
+//! For example, it cannot compare a row with a subquery, so `(a, b) IN (SELECT x, y …)` becomes an `EXISTS`. It accepts
+//! `IN` and `EXISTS` only in some places, so elsewhere they become scalar subqueries. `ARRAY(SELECT …)` becomes an
+//! aggregate.
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, LimitClause, Query,

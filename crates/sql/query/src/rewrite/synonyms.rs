@@ -1,4 +1,8 @@
-//! Translates names and syntax that differ between PostgreSQL and DataFusion.
+//! Translates the functions and the syntax that PostgreSQL and DataFusion spell differently.
+//!
+//! Some functions only get another name. Others are built from ones that exist: `jsonb_agg` and `percentile_disc`
+//! collect their values with `array_agg`, and a function of ours computes the result from that array. `FETCH FIRST`
+//! becomes `LIMIT`.
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CastKind, DataType, DuplicateTreatment, ExactNumberInfo, Expr, Function, FunctionArg,

@@ -1,4 +1,6 @@
-//! The syntax for dates, times and intervals.
+//! Rewrites the syntax for dates, times and intervals that DataFusion lacks or reads differently from PostgreSQL: casts
+//! such as `'today'::date`, interval constants, `EXTRACT` and `OVERLAPS`. Most of these become calls of our own
+//! functions.
 
 use datafusion::sql::sqlparser::ast::{BinaryOperator, DataType, Expr, Interval, Value};
 use daybook_function::time_input_error;

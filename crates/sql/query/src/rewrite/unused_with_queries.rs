@@ -1,4 +1,8 @@
-//! WITH queries that nothing reads. The planner leaves them out of the plan, so their types and grouping would not be checked.
+//! Finds errors in `WITH` queries that nothing reads.
+//!
+//! PostgreSQL refuses a query if such a part has a wrong type or an ungrouped column. DataFusion leaves it out of the
+//! plan, so our later checks would not see it. This file builds a variant of the query that reads all of them. That
+//! variant is planned only for its errors.
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;

@@ -1,4 +1,8 @@
-//! Executes one copy of a shared node, and gives its rows to all copies. The rows count towards the query's memory.
+//! Executes a part of a plan once, and gives its rows to all its copies.
+//!
+//! A plan has a copy of a `WITH` query for each reference. The planner marks such copies as *shared* if they could
+//! return different rows, for example with a `LIMIT` over ties. Sharing is *optional* if it only saves work. The rows
+//! are kept in memory, and count towards the query's limit.
 //!
 //! If sharing is optional and the rows are too many, the first copy takes them, and each other copy executes its own input.
 

@@ -1,4 +1,6 @@
-//! Executes the branches of `UNION ALL` one after the other, like PostgreSQL's `Append` node.
+//! Executes the branches of `UNION ALL` one after the other, like PostgreSQL's `Append` node. DataFusion would run them
+//! in parallel and mix their rows. But users expect, for example, a row with totals to follow the rows of the first
+//! branch.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Sort keys in which no two rows of a view tie: a hash of the row, and its number among the rows with that hash.
+//! Gives the rows of a materialized view a fixed order where a query would use the order in which they arrive. That is
+//! needed, for example, to keep the elements of each unnested array together.
+//!
+//! The order has two sort keys in which no two rows tie: a hash of the row, and its number among the rows with that
+//! hash.
 //!
 //! A change therefore moves no other rows. The hash must not make the view compute values that it does not need, because
 //! those can fail. The optimizer therefore sees only a placeholder, a window that reads no columns and that filters can pass.

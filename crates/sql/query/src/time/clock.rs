@@ -1,7 +1,11 @@
-//! Replaces the comparisons with `now()` in the conditions of a materialized view (decision 207).
+//! Prepares the comparisons with `now()` in the conditions of a materialized view.
 //!
-//! Each one becomes a call of a [`ClockComparison`], whose argument is the time of the row. The conditions around it are
-//! not changed.
+//! With `WHERE at > now() - INTERVAL '1 day'`, a row must leave the view after a day, although no input has changed.
+//! Testing all rows at each tick would be too slow. So the view computes for each row the times at which the comparison
+//! changes its result, and wakes up then.
+//!
+//! This file replaces each such comparison by a call of a [`ClockComparison`], whose argument is the time of the row,
+//! and which can compute those times. The conditions around it are not changed.
 
 mod operands;
 mod step;

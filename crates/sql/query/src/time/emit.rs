@@ -1,4 +1,6 @@
-//! `EMIT ON WINDOW CLOSE`: omits each row until it is final and its window has closed (decisions 80 and 204).
+//! `EMIT ON WINDOW CLOSE`: omits each row of a result until its time window has closed, and no later input can change
+//! it. A window closes when the *watermark* reaches its end, which is the time before which a table accepts no further
+//! records.
 //!
 //! The clause becomes filters that compare a column with its watermark. They are filtered before the plan is optimized, so a
 //! query and a view have the same ones. The search begins at the result, and ends at the first nodes that have such a column.

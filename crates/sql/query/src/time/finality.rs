@@ -1,10 +1,15 @@
-//! Which rows of a relation are final (decision 204).
+//! Derives which rows of a relation are *final*, which means that no later input can change them.
 //!
-//! A [`Finality`] makes two statements about all later changes of a relation: whether they only add rows, and the time before
-//! which a column no longer changes. It is derived for each node of a plan from all inputs of that node. A node without a rule
-//! promises nothing, which is always correct.
+//! The result of a materialized view can usually change anywhere, at any time. But if a table is append-only and has a
+//! *watermark* (a time before which no further record is accepted), old results are settled. For example, in `count(*)`
+//! for each hour, the row for 9:00 to 10:00 is final once the watermark has reached 10:00.
 //!
-//! `EMIT ON WINDOW CLOSE`, the deletion of state, sinks that append, and views of views all use these rules.
+//! A [`Finality`] makes two statements about all later changes of a relation: whether they only add rows, and for each
+//! time column the value below which no row changes. It is derived for each node of a plan from the inputs of that node
+//! (`nodes.rs`). A node without a rule promises nothing, which is always correct.
+//!
+//! `EMIT ON WINDOW CLOSE`, the deletion of old state, sinks that append, and views of views all use these rules. A
+//! promise that is too strong would make a view delete state that it still needs.
 
 mod joins;
 mod nodes;

@@ -1,4 +1,6 @@
-//! Constant intervals in a plan.
+//! Computes how much a constant interval can add to a time. A month has 28 to 31 days, and a local day can have 23 or
+//! 25 hours, so the answer is a range. The planner needs it to derive a safe bound for `at + INTERVAL '1 month'` from
+//! the watermark of `at`.
 
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, Operator};

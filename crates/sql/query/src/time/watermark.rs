@@ -1,4 +1,8 @@
-//! The watermarks of tables, and the bounds that follow from them. All times are microseconds since 1970.
+//! Identifies the watermarks of tables, and describes the bounds that a plan derives from them.
+//!
+//! The *watermark* of a table is the time before which it accepts no further records. A computed column inherits a
+//! bound from it, such as "the watermark of `orders` minus 15 minutes". A plan has only this formula, because the value
+//! advances while a view runs. All times are microseconds since 1970.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,8 @@
-//! Aggregate and window calls. The average and the variance of exact numbers are computed from exact sums, which a view
-//! can update row by row.
+//! Gives aggregate and window calls PostgreSQL's result types and values, as a part of the typing pass. For example,
+//! the sum of `bigint` is a `numeric`, whereas DataFusion's would overflow.
+//!
+//! One call can become several. The average and the variance of exact numbers are computed from exact sums and counts,
+//! which a materialized view can update row by row.
 
 use std::sync::Arc;
 

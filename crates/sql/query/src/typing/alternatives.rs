@@ -1,4 +1,5 @@
-//! The common type of expressions that are alternatives for one value.
+//! Finds the common type of expressions of which one becomes the value, such as the branches of a `CASE`. In
+//! `CASE WHEN c THEN 1 ELSE 2.5 END`, both numbers must be converted to one type, which PostgreSQL's rules choose.
 
 use datafusion::common::Result;
 

@@ -1,4 +1,8 @@
-//! Chooses between the variants of a function for integers, exact numbers and doubles.
+//! Gives function calls PostgreSQL's types, as a part of the typing pass.
+//!
+//! PostgreSQL has variants of a function for integers, exact numbers (`numeric`) and doubles, with different results:
+//! `round(2.5)` is 3 for a `numeric`, but 2 for a double. DataFusion's planner has only matched the name. This file
+//! chooses the variant from the final types of the arguments, and converts them.
 
 use std::mem::take;
 

@@ -1,4 +1,6 @@
-//! Gives a captured type that is stored as text its own operations, and refuses all others (decision 297).
+//! Gives ranges, `hstore`, network addresses and vectors their own operators, and refuses all others. Sources capture
+//! these types from PostgreSQL. Daybook stores their values as text, with an *annotation* in the metadata of the field
+//! that names the type. Without this pass, they would silently be treated as texts.
 //!
 //! DataFusion's planner sees only text, and often loses the annotation of the type. So it can plan
 //! `coalesce(attributes, '') -> 'plan'` as an operator of JSON. Here each operand has its final type, and the expression

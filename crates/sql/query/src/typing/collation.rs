@@ -1,4 +1,5 @@
-//! Sorts text by its collation (decision 296).
+//! Sorts text by its collation, which is the order of a language: in German, `ä` comes before `b`, although its bytes
+//! are greater.
 //!
 //! In `SELECT max(name) FROM people WHERE lower(name) < 'n'`, the column has a collation, and `lower(name)` inherits it.
 //! DataFusion compares only bytes. So wherever the order of such a text matters, this pass replaces the text by its key:

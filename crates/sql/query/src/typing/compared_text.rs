@@ -1,7 +1,11 @@
-//! Text that is `COMPARED AS` another type (decision 113).
+//! Types the expressions over text that is `COMPARED AS` another type, such as an enum, `citext` or `money`.
 //!
-//! The comparison is an annotation of the field. Each expression over such a value compares it by its key, passes the
-//! annotation on, takes it as plain text where PostgreSQL does, or is refused.
+//! Daybook stores these values as text, but they do not compare like text. An enum is sorted by the order of its
+//! labels, and `citext` ignores case. The *comparison* of a column is an annotation in the metadata of its field.
+//!
+//! Each expression over such a value does one of four things. It compares the value by a *key* whose bytes have the
+//! right order, passes the annotation on to its result, takes the value as plain text where PostgreSQL does, or is
+//! refused.
 
 use std::mem::take;
 

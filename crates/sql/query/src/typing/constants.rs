@@ -1,4 +1,6 @@
-//! Interprets constants by the type of the other operand, as PostgreSQL does.
+//! Gives a string constant the type of the other operand, as PostgreSQL does. In `active = 'yes'`, the constant is a
+//! `boolean`, and beside a `bytea` it is read as bytes. DataFusion would convert it by other rules. Other files of the
+//! typing pass do the same for numbers, times and UUIDs.
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result, ScalarValue};

@@ -1,4 +1,8 @@
-//! Casts, operators and comparisons.
+//! The part of the typing pass that handles one expression whose operands already have their final types.
+//!
+//! It rewrites casts, arithmetic and comparisons so that they give PostgreSQL's results, and passes function calls on
+//! to `calls.rs`. For example, both operands of `+` are converted to the type that PostgreSQL would choose, and the
+//! operator becomes a call that reports an overflow.
 
 use std::iter::once;
 use std::mem::take;

@@ -1,4 +1,8 @@
-//! Tells `json` and `jsonb` from text. They differ only in an annotation of the field, which DataFusion often loses.
+//! Gives `json` and `jsonb` their own operators and comparisons, as a part of the typing pass.
+//!
+//! Both are stored as text. They differ from it only in an *annotation* in the metadata of the field, which DataFusion
+//! often loses. But `a || b` merges two `jsonb` objects, and concatenates two texts. So this file chooses operators by
+//! the annotation, and restores it on results such as that of a `CASE` or a `UNION`.
 
 use std::mem::take;
 use std::sync::Arc;

@@ -1,4 +1,9 @@
-//! The keys by which values are compared, sorted and grouped where Arrow's order differs from PostgreSQL's.
+//! Replaces values by *keys* where they are compared, sorted or grouped, if Arrow would order them differently from
+//! PostgreSQL.
+//!
+//! For example, the `numeric` values 1.0 and 1.00 are equal but have different bytes, and so do the floats 0 and -0.
+//! The key is a function of the value whose result Arrow compares correctly. Types without such a difference are left
+//! as they are, so that scans can still use their conditions.
 
 use std::mem::take;
 

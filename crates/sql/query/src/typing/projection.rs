@@ -1,4 +1,6 @@
-//! Projections that keep the names of columns whose expressions have changed.
+//! Builds the projections of the typing pass. DataFusion names a column after its expression, so a rewritten expression
+//! would get another name, and the nodes above would no longer find it. These functions give each value its original
+//! name as an alias.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
-//! Limits the rewrites that copy an operand.
+//! Checks that an operand may be copied, for rewrites such as that of `x BETWEEN a AND b` into `x >= a AND x <= b`. If
+//! `x` calls `random()`, the copies would have different values. And nested copies could make the plan exponentially
+//! large. Both cases are refused.
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};

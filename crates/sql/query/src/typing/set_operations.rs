@@ -1,4 +1,8 @@
-//! The common types of the columns of set operations, `VALUES` and recursive queries.
+//! Gives each column of a `UNION`, `INTERSECT`, `EXCEPT`, `VALUES` list or recursive query one type for all its
+//! branches.
+//!
+//! DataFusion's planner has already converted the branches, but by its own rules, which can lose digits or a time zone.
+//! So its casts are removed, and the type is chosen again as PostgreSQL would choose it.
 
 use std::mem::take;
 use std::sync::Arc;

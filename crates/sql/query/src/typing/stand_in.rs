@@ -1,5 +1,8 @@
-//! DataFusion's planner accepts arithmetic only on Arrow's number types, so it sees `numeric` as a decimal. It also refuses
-//! `VALUES` whose rows have different annotations, so it sees `varchar` as `text`.
+//! Shows DataFusion's planner a table with substitute types, until the typing pass restores the real ones.
+//!
+//! Our `numeric` is encoded as bytes, but the planner accepts arithmetic only on Arrow's number types. So it sees such
+//! a column as a decimal. It also refuses `VALUES` whose rows differ in the metadata of their fields, so it sees
+//! `varchar` as `text`.
 
 use std::any::Any;
 use std::sync::Arc;

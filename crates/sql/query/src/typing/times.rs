@@ -1,4 +1,5 @@
-//! The common type of dates, times and intervals.
+//! Converts dates, times and intervals to one type where they are compared or combined, as in `coalesce(day, now())`.
+//! It chooses the type that PostgreSQL would choose.
 //!
 //! DataFusion would choose nanoseconds, which only cover the years 1677 to 2262, and could drop the time zone.
 

@@ -1,6 +1,9 @@
-//! Plans a user-defined aggregate. `total(x ORDER BY k)` becomes `result(total(input(x) ORDER BY k, input(x)))`, where the
-//! last sort key gives rows with equal `k` the same order in every query and view. With `OVER`, the keys are those of the
-//! window, and each row gets the state after it.
+//! Plans a call of an aggregate that a user has defined with `CREATE AGGREGATE`. Such an aggregate is a *fold*: a
+//! function computes the next state from the previous state and one row, so the order of the rows matters.
+//!
+//! `total(x ORDER BY k)` becomes `result(total(input(x) ORDER BY k, input(x)))`, where `input` and `result` convert to
+//! and from the form in which the fold gets its values. The last sort key gives rows with equal `k` the same order in
+//! every query and view. With `OVER`, the keys are those of the window, and each row gets the state after it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
-//! What must hold before a function is stored.
+//! Checks a function before `CREATE FUNCTION` or `CREATE AGGREGATE` stores it. Its body is planned once, so that a
+//! mistake is reported now and not at the first call. Its name must not be that of a built-in function, and a
+//! replacement must keep the types of the earlier definition.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Plans the calls of functions in JavaScript (decision 315).
+//! Plans the calls of user-defined functions that are written in JavaScript. The code runs in a sandbox that exchanges
+//! values as text, so each call is wrapped in casts.
 //!
 //! `twice(n)` becomes `CAST(javascript_…(CAST(CAST(n AS int) AS text)) AS int)`. A function that returns rows computes a JSON
 //! array of their texts, and its call in `FROM` becomes a lateral subquery over the elements of that array.

@@ -1,4 +1,6 @@
-//! Optimizer rules that rewrite the expressions of one node at a time.
+//! A short way to write a rule for DataFusion's optimizer. Most of our rules only rewrite the expressions of one plan
+//! node at a time. [`NodeRule`] makes a rule from a name and such a function, so that they need not implement the whole
+//! trait.
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode};

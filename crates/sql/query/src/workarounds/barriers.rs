@@ -1,10 +1,13 @@
 //! Barriers in a physical plan, which keep DataFusion from moving or omitting a sort.
 //!
 //! DataFusion infers the order of rows, and which columns are constant or equal, from the nodes below. Many of these
-//! inferences are wrong for NULL, NaN or duplicates. Daybook's scans have no order, so little is lost without them. A barrier
-//! is therefore placed below each node that would act on them: sorts, windows and aggregates. The inputs of an outer join have
-//! one too, because their constants do not hold in rows without a partner, and would decide how rows are partitioned.
-//! See `docs/decisions/0048-no-inferred-order.md`.
+//! inferences are wrong for NULL, NaN or duplicates. A *barrier* is an operator that passes its rows on, but hides
+//! these properties. One is placed below each node that would act on them: sorts, windows and aggregates. The inputs of
+//! an outer join have one too, because their constants do not hold in rows without a partner, and would decide how rows
+//! are partitioned.
+//!
+//! Barriers only at the known faults were not enough, because each further fault was found by a wrong answer. Daybook's
+//! scans have no order, so little is lost without the inferences.
 //!
 //! ```sql
 //! SELECT * FROM (SELECT k FROM (VALUES (3), (1), (2)) v(k) ORDER BY k OFFSET 1) s ORDER BY 1 DESC

@@ -1,4 +1,6 @@
-//! The plans that an optimizer rule of DataFusion must skip, because it would fail or change a result or its type.
+//! Keeps some of DataFusion's optimizer rules away from the plans on which they would fail, or change a result or its
+//! type. `optimize.rs` wraps such a rule with [`unless`] and one of the tests here. Each test shows a query that went
+//! wrong, with its correct rows.
 
 use std::collections::HashSet;
 use std::sync::Arc;

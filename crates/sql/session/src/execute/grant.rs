@@ -2,8 +2,10 @@
 //!
 //! A privilege on an existing object is stored on its definition, as a part of the transaction (`grant/objects.rs`).
 //! The forms for names and prefixes write *access rules* instead, the same ones as Kafka's ACL requests, and change
-//! only rules that allow. Rules and members cannot be rolled back, so they are changed after the commit, and are
-//! refused between `BEGIN` and `COMMIT`.
+//! only rules that allow.
+//!
+//! A change of rules or members cannot be rolled back. So it is refused between `BEGIN` and `COMMIT`, and in a request
+//! with several statements it waits until the others are committed.
 
 mod defaults;
 pub(super) mod objects;

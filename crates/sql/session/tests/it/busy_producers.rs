@@ -1,4 +1,4 @@
-//! SQL commits while a producer writes before each of their proposals (decision 183).
+//! SQL commits while a producer writes before each of their proposals.
 
 use std::sync::Arc;
 use std::time::Duration;

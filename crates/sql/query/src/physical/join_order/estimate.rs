@@ -1,4 +1,8 @@
-//! Estimates the rows of a plan. It assumes that the values of a column are spread evenly, and that columns are independent.
+//! Estimates how many rows each node of a plan returns, so that the joins with the smallest results can be done first.
+//!
+//! It begins with the statistics of the scans: their rows, and the range and the distinct values of each column. It
+//! assumes that the values of a column are spread evenly, and that columns are independent. For example, if `x` lies
+//! between 0 and 100, then `x < 25` keeps a quarter of the rows. A wrong estimate only costs time.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,11 @@
-//! Orders a group of adjacent inner, semi and anti joins. Each step performs one of the joins that are possible then.
+//! Chooses the order within a *group* of adjacent inner, semi and anti joins, which give the same rows in any order.
+//!
+//! The group is taken apart into its inputs and its conditions. Each input begins as a *part* of its own. Each step
+//! lists the joins of two parts that are possible, lets the caller's `JoinChooser` pick one, and replaces the two parts
+//! by their join. For a query, that is the join with the smallest estimated result. This repeats until one part
+//! remains.
+//!
+//! Semi and anti joins come from `EXISTS` and `NOT EXISTS`. They only remove rows, and are called *restrictions* here.
 //!
 //! A join whose condition can fail is not part of a group, so that this condition sees the same rows as in the written order.
 

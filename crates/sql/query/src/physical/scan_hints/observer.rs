@@ -1,4 +1,8 @@
-//! The operator that fills a hint with the keys of the rows that pass it.
+//! An operator that passes its rows on unchanged, and records their keys in a *hint* for a scan.
+//!
+//! Below `ORDER BY at DESC LIMIT 50`, it keeps the 50 newest times so far. Below a join, it collects the keys of the
+//! side that is read first. A scan of the same query reads the hint while it runs, and skips data that cannot affect
+//! the result (`scan_hints.rs`).
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! What a sort or a join has learned about the values that it needs.
+//! The contents of a *hint*: what a running sort or join has learned about the values that it needs.
+//!
+//! A sort with `LIMIT 50` needs no value after the 50th that it has seen. A join needs only the keys that its first
+//! side has. `observer.rs` adds to these values, and a scan on another thread reads them to skip data.
 
 use std::sync::{Arc, OnceLock};
 

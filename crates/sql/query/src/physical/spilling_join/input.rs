@@ -1,4 +1,8 @@
-//! The inputs of the copies of a join that are executed.
+//! Feeds rows to one of DataFusion's join operators.
+//!
+//! A join that may continue on disk first reads its input itself, and then runs a copy of DataFusion's operator over
+//! rows from memory or from a temporary file. That operator accepts only plans as inputs. `InputExec` is a plan that
+//! returns a given stream of rows.
 
 use std::fmt;
 use std::sync::Arc;

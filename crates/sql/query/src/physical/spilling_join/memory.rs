@@ -1,4 +1,5 @@
-//! Decides how many rows a join keeps in memory.
+//! Reads as many rows of a join's input as fit in memory. If the input ends before that, the join runs in memory.
+//! Otherwise it continues on disk, and processes one such *piece* at a time.
 //!
 //! The rows are reserved twice while they are read. The operator needs that for a moment, when it copies them into one batch.
 //! Afterwards, half of the memory that it has found remains for the other operators of the query.

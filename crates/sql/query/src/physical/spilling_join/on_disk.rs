@@ -1,4 +1,4 @@
-//! Joins inputs that are in temporary files.
+//! Joins inputs that do not fit in memory, through temporary files. This is a Grace hash join.
 //!
 //! Both inputs are split into buckets by the hash of their keys, and the buckets are joined in pairs. A left bucket that is still too
 //! large is split again. That does not help if most of its rows have one key, or if the join has no keys. Then one side is read

@@ -1,5 +1,8 @@
-//! The columns of a FROM clause. `USING` and `NATURAL` merge two columns into one, which comes first and has the value of
-//! the side that has a row.
+//! Computes which columns a `FROM` clause makes visible, and in which order `*` lists them.
+//!
+//! The hard case is `USING` and `NATURAL`. In PostgreSQL, `a FULL JOIN b USING (id)` merges both `id` columns into one,
+//! which comes first and has the value of the side that has a row. DataFusion keeps both. So this file records the
+//! expression for each merged column, and `references.rs` puts it in the place of the name.
 
 use std::collections::HashSet;
 

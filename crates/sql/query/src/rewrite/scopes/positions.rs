@@ -1,4 +1,6 @@
-//! Numbers that refer to result columns. The planner recognizes them only as plain keys of ORDER BY and GROUP BY.
+//! Handles numbers that refer to result columns, as in `ORDER BY 1`. DataFusion's planner recognizes them only as plain
+//! keys of `ORDER BY` and `GROUP BY`. PostgreSQL also accepts them in parentheses, in `DISTINCT ON` and in grouping
+//! sets, so there they are replaced by the expressions that they mean.
 
 use datafusion::sql::sqlparser::ast::{Distinct, Expr, GroupByExpr, Select, SelectItem, Value};
 use daybook_text::sqlstate;

@@ -1,4 +1,9 @@
-//! The columns and relations that an expression names.
+//! Resolves the column names in an expression by PostgreSQL's rules: the innermost `FROM` clause that has the name
+//! wins.
+//!
+//! A name is rewritten only if DataFusion's planner would find another column or none. That happens if `USING` has
+//! merged the column, or if its relation was given a *marked* name to distinguish it from one in an enclosing query
+//! (`scopes.rs`).
 
 use std::ops::ControlFlow;
 

@@ -1,4 +1,8 @@
-//! Wildcards and repeated names in a select list.
+//! Prepares a select list for DataFusion's planner.
+//!
+//! It replaces `*` by the columns where the planner would expand it differently, for example after `USING`. And
+//! PostgreSQL allows `SELECT a.id, b.id`, whereas the planner needs different names. So a repeated name gets a *mark*,
+//! an invisible suffix that is removed from the result.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,7 @@
-//! The visible WITH queries.
+//! Tracks which `WITH` queries are visible while the names of a query are resolved.
+//!
+//! PostgreSQL lets an inner `WITH` query hide an outer one with the same name, but DataFusion's planner refuses that.
+//! So the inner one gets a *marked* name, with an invisible suffix, and the references to it are rewritten.
 
 use datafusion::sql::sqlparser::ast::{SetExpr, With};
 

@@ -1,4 +1,9 @@
-//! Recognizes the comparisons of a value of the clock with a time of a row, and translates that value into [`ClockOperation`]s.
+//! Recognizes the comparisons of the clock with a time of a row, such as
+//! `at > date_trunc('day', now()) - INTERVAL '7 days'`.
+//!
+//! A materialized view must know in advance when such a condition will change for a row. So the side with `now()` is
+//! translated into a list of [`ClockOperation`]s, or *steps*, here "round down to the day" and "subtract 7 days". Each
+//! step can be inverted. A comparison in any other form is not recognized, and the view is refused.
 //!
 //! The steps must compute what the functions of `daybook_function` do. A test of the dataflow compares the two.
 

@@ -1,5 +1,8 @@
 //! The steps from the clock to a value such as `date_trunc('month', now()) - INTERVAL '1 month'`, and their inversion.
 //!
+//! A materialized view compares such a value with the time of a row, and must know at which times of the clock the
+//! result changes. It takes the time of the row as a *limit*, and inverts the steps from the last to the first.
+//!
 //! A *crossing* of a limit is an input at which the output of a step reaches the limit, or falls below it again. There can
 //! be several: local time goes back when daylight saving ends, and March 28 to 31 all have February 28 a month before them.
 //!

@@ -1,4 +1,6 @@
-//! The finality of joins, and of subqueries, which are joins with their outer rows.
+//! Derives which rows of a join are *final*, so that no later input can change them. The same rules apply to
+//! subqueries, which are joins with their outer rows. A *watermark* is the time before which an input gets no further
+//! rows.
 //!
 //! The output for a row changes when that row changes, or when a matching row of the other side does. If a match requires
 //! `payment.at <= order.at + 15 minutes`, a new payment affects only the orders from its watermark minus 15 minutes on.

@@ -1,4 +1,6 @@
-//! Derives the finality of each node of a plan from that of its inputs.
+//! Derives for each node of a plan which of its rows are *final*, so that no later input can change them. It begins
+//! with what the scanned tables promise, such as being append-only, and applies one rule for each kind of node. For
+//! example, a filter keeps all promises of its input, whereas an aggregate can change its earlier rows.
 //!
 //! The rules apply to a plan as it was written, in which `EMIT ON WINDOW CLOSE` is placed, and to the optimized plan of a view.
 

@@ -1,4 +1,7 @@
-//! The finality of computed columns.
+//! Passes watermarks through a projection. A *watermark* of a column is the time below which no row changes any more.
+//!
+//! If `at` is complete up to 10:00, then `at + INTERVAL '1 hour'` is complete up to 11:00, and the windows computed
+//! from `at` get a bound too. This file recognizes such expressions. Any other computed column has no watermark.
 
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::TreeNode;

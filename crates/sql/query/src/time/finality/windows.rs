@@ -1,4 +1,5 @@
-//! The finality of aggregates, window functions and `DISTINCT ON`.
+//! Derives which rows of an aggregate, a window function or `DISTINCT ON` are *final*, so that no later input can
+//! change them.
 //!
 //! A changed input row affects only its own group or partition. If the rows are ordered by time and none reads a later one,
 //! it also affects no earlier row. If each new row is the last one of its partition, no result ever changes.

@@ -1,4 +1,6 @@
-//! The aggregates that sort their own argument: `min`, `max`, and those with `DISTINCT`.
+//! Applies a collation (the order of a language) to the aggregates that sort their own argument: `min`, `max`, and
+//! those with `DISTINCT`. DataFusion compares only bytes, so each text is replaced by a *key* whose bytes have the
+//! right order, and from which the text can be restored.
 //!
 //! Such a call gets the keys instead of the texts. A projection above its node takes the texts out of the result.
 

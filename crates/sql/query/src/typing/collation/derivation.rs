@@ -1,4 +1,5 @@
-//! Finds the collation of a value by PostgreSQL's rules.
+//! Finds the collation of a value, which decides how its texts are sorted, by PostgreSQL's rules. Only scanned columns
+//! declare one, so `collation.rs` needs it derived for every expression that it sorts or compares.
 //!
 //! A text that is computed from other texts has their collation. A `COLLATE` clause takes precedence over the collations of
 //! columns, but only within its expression. A text without any collation, such as a constant, takes that of the others.

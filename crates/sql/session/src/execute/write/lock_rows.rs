@@ -1,9 +1,10 @@
 //! Runs a query with `FOR UPDATE` or `FOR SHARE`.
 //!
-//! Daybook has no row locks that make others wait. Instead, the keys of the returned rows are added to the transaction,
-//! and its commit fails if another writer has changed one of these rows meanwhile.
+//! Daybook has no row locks that make others wait. Instead, the keys of the returned rows are added to the transaction.
+//! If two concurrent transactions lock or write the same row, the second commit fails, unless both only share it.
 //!
-//! The query runs to its end before the client gets a row, so the locks do not depend on how many rows the client fetches.
+//! The query runs to its end before the client gets a row, so the locks do not depend on how many rows the client
+//! fetches.
 
 use std::sync::Arc;
 
