@@ -47,7 +47,7 @@ pub(crate) fn prepare(failed_view: &'static AtomicU64, failed_user: &'static Ato
     system::handle_fatal_signals()
 }
 
-/// That thread may allocate beyond the limits.
+/// Whether this is the thread that writes the last log line. It may allocate beyond the limits.
 pub(crate) fn is_reporting_thread() -> bool {
     IS_REPORTING.get()
 }

@@ -34,7 +34,7 @@ pub struct UserAccount {
     name_hash: u64,
     /// Has the memory that sessions keep between statements, and the sum of the user's other accounts.
     memory: Account,
-    /// By [`WorkKind`].
+    /// How many pieces of work are running, for each [`WorkKind`].
     running: [AtomicUsize; 2],
     limits: Mutex<WorkLimits>,
     starts: Mutex<Allowance>,

@@ -13,7 +13,7 @@ pub struct WaitTimer {
 }
 
 impl WaitTimer {
-    /// For the account that this thread works for.
+    /// Starts measuring a wait of the account that this thread works for.
     pub fn start() -> Self {
         Self { account: Account::current(), started_at: Instant::now() }
     }

@@ -41,7 +41,7 @@ pub struct Binding {
     /// The order of the joins of `select`, which was chosen when this state was created. Empty for the written order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub join_order: Vec<u32>,
-    /// By the stored name that each had when the view was bound.
+    /// The definitions that the query uses, by the stored name that each had when the view was bound.
     pub inputs: BTreeMap<String, BoundInput>,
     /// The topics that it reads directly. They are known here even if the query can no longer be planned.
     pub topics: InputTopics,

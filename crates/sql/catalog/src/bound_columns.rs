@@ -24,7 +24,7 @@ use crate::{Binding, CatalogItem, SqlCatalog};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReadColumn {
     pub table: DefinitionId,
-    /// As it was bound. The column can be gone, or have a successor.
+    /// The id that the column had when the definition was created. A migration can have dropped or replaced it since.
     pub column: ColumnId,
 }
 
@@ -121,7 +121,7 @@ impl SqlCatalog {
         StoredQuery::new(&self.spelled_text(query.text(), query.scope()))
     }
 
-    /// The same for a sink.
+    /// Returns `sink` with the present names of relations and columns.
     pub fn spelled_sink(&self, sink: &SinkDefinition) -> SinkDefinition {
         let input = match &sink.input {
             SinkInput::Query(select) => SinkInput::Query(self.spelled_text(select, &sink.scope)),

@@ -17,9 +17,9 @@ const INDEX_PREFIX: &str = "comment.index.";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Commented<'a> {
     Definition,
-    /// By its present name.
+    /// A column, by its present name.
     Column(&'a str),
-    /// By its name without the schema.
+    /// An index, by its name without the schema.
     Index(&'a str),
 }
 

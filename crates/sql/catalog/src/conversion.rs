@@ -11,7 +11,7 @@ use daybook_types::Lsn;
 
 use crate::UNCOMMITTED;
 
-/// It is part of the disk format.
+/// The key of the property that has the LSN. It is part of the disk format.
 const KEY: &str = "converted";
 
 /// The entry that has converted `table`. [`UNCOMMITTED`] if the open transaction does that.

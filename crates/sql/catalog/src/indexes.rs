@@ -34,7 +34,7 @@ pub struct IndexDefinition {
 struct StoredIndex {
     parts: Vec<IndexPart>,
     kind: IndexKind,
-    /// By the names that `parts` uses.
+    /// The id of each column, by the name that `parts` has for it.
     columns: BTreeMap<String, ColumnId>,
 }
 
@@ -42,7 +42,7 @@ struct StoredIndex {
 #[serde(untagged)]
 pub enum IndexPart {
     Column(String),
-    /// As it was written: a call, or anything in parentheses.
+    /// An expression as it was written: a call, or anything in parentheses.
     Expression {
         expression: String,
     },

@@ -92,7 +92,7 @@ impl CatalogItem {
         }
     }
 
-    /// For one of `definitions`.
+    /// Wraps `stored`, which is one of `definitions`. These tell which of its inputs were renamed since it was stored.
     pub(crate) fn among(definitions: &Definitions, stored: Definition) -> Self {
         let new_name = |(bound, current): (&str, &str)| {
             let (schema, name) = definitions.split_name(current);
@@ -216,7 +216,7 @@ impl CatalogItem {
         self.result_table().is_some()
     }
 
-    /// For such a view, the table that has its rows.
+    /// For a materialized view with the option `refresh`, the table that has its rows.
     pub fn result_table(&self) -> Option<&ResultTable> {
         (self.kind == DefinitionKind::Table).then(|| self.parts().attributes.result.as_ref())?
     }

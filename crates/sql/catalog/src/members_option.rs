@@ -14,7 +14,7 @@ use crate::CatalogItem;
 pub const MEMBERS_OPTION: &str = "members";
 /// Followed by the name of the index without its schema.
 const INDEX_PREFIX: &str = "members.index.";
-/// As for the setting `node.labels`.
+/// The longest label. The setting `node.labels` has the same limit.
 const LABEL_BYTES_MAX: usize = 63;
 
 /// Fails if no member could ever have `label`.

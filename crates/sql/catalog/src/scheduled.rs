@@ -34,7 +34,7 @@ pub struct ResultTable {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResultColumn {
     pub name: String,
-    /// As `CREATE TABLE` declares it.
+    /// The type of the column, as `CREATE TABLE` declares it.
     pub sql_type: String,
     /// How its texts are compared, in the form that the metadata of a field has.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -5,7 +5,7 @@
 use daybook_command::DefinitionChange;
 use daybook_handle::Definition;
 
-/// It is part of the disk format. The value is the text of the option.
+/// The key of the property, whose value is the text of the option. It is part of the disk format.
 const KEY: &str = "retain";
 
 /// Sets the option. `None` removes it.

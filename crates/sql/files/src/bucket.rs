@@ -29,7 +29,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub(super) struct Bucket {
     objects: Arc<dyn ObjectStore>,
-    /// Those of the connection, to hide their secrets.
+    /// The options of the connection. They are needed to remove their secrets from error messages.
     options: Arc<SinkOptions>,
     /// If the tier uses this bucket, the beginning of its keys.
     own_prefix: Option<String>,

@@ -26,7 +26,7 @@ use super::wildcards::NAMES_MAX;
 const SAMPLED_FILES: usize = 8;
 /// The value of a partition for NULL.
 const HIVE_NULL: &str = "__HIVE_DEFAULT_PARTITION__";
-/// For an estimate of the rows in CSV or JSON.
+/// The assumed size of a row in CSV or JSON, for an estimate of the number of rows.
 const TEXT_ROW_BYTES: u64 = 100;
 
 /// Names with SQL types, in the order of their first appearance.

@@ -37,7 +37,7 @@ struct Field {
     /// Its first `len` bytes are used.
     buffer: Vec<u8>,
     len: usize,
-    /// It is maintained only while the field is empty.
+    /// Whether the field has quotes. It is maintained only while the field is empty, to tell `""` from NULL.
     is_quoted: bool,
 }
 

@@ -31,7 +31,7 @@ pub(super) struct CsvOptions {
     pub quote: u8,
     /// A doubled quote is always understood.
     pub escape: Option<u8>,
-    /// It means NULL in addition to an empty field.
+    /// A text that means NULL, in addition to an empty field.
     pub null: Option<String>,
     pub is_all_text: bool,
 }

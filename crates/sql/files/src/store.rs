@@ -46,7 +46,7 @@ pub(super) trait NewFile: Send {
 pub(super) struct Found {
     pub path: String,
     pub bytes: u64,
-    /// It changes with the contents.
+    /// A text that changes whenever the contents of the file do.
     pub version: Option<String>,
 }
 

@@ -47,7 +47,7 @@ pub(super) struct Files {
     /// The SQL type of each column, if a sample has chosen it.
     pub sampled_types: Option<Vec<String>>,
     pub estimated_rows: usize,
-    /// For texts of times without an offset.
+    /// The time zone in which the text of a time without an offset is read.
     pub zone: Zone,
     pub memory_bytes_max: u64,
 }

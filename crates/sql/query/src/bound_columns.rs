@@ -36,7 +36,7 @@ use crate::{CreatePolicy, Names, QueryContext, SqlError, StoredQuery, build, out
 pub(crate) enum InputColumns {
     #[default]
     Present,
-    /// Those in the scope of this query.
+    /// The columns that were recorded in the scope of this stored query.
     Bound(StoredQuery),
     /// The present ones, which are being recorded.
     Recorded(Arc<Recorder>),
@@ -69,7 +69,8 @@ impl QueryContext {
         Ok(Scope { columns: Some(Box::new(columns)), ..select.scope().clone() })
     }
 
-    /// The same for a policy, whose text must not need a search path.
+    /// Returns the scope of a new policy, with the columns that its inputs have now. Its text must not need a search
+    /// path.
     pub fn bind_policy(&self, policy: &CreatePolicy) -> Result<Scope, SqlError> {
         let relation = policy.relation.stored();
         let alias = &policy.relation.name;

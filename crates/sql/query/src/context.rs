@@ -383,7 +383,7 @@ enum Naming {
     Plain,
     /// An output column may have the name of another output or input column.
     Repeated,
-    /// In addition, expressions may differ only in their casts or subqueries.
+    /// Like `Repeated`, and also gives different names to expressions that differ only in their casts or subqueries.
     Labeled,
 }
 

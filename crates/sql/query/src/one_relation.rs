@@ -18,7 +18,7 @@ use crate::{Named, Names, QueryContext, SqlError, build};
 
 /// The schema and the name of the only relation. It is not that of the table, which can be renamed.
 const ROWS: &str = "pg_rows";
-/// Each projection can double the size of an expression.
+/// The most subexpressions that [`over_scan`] builds. Each projection can double the size of an expression.
 const PARTS_MAX: usize = 512;
 
 #[derive(Debug)]

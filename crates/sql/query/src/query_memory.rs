@@ -24,7 +24,7 @@ type User = Option<Arc<str>>;
 pub struct QueryMemory {
     bytes_max: usize,
     user_share_percent: usize,
-    /// Only users with a reservation or with an operator that can spill.
+    /// What each user has reserved. It lists only users with a reservation, or with an operator that can spill.
     by_user: Mutex<BTreeMap<User, Usage>>,
 }
 

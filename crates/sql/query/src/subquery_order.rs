@@ -31,7 +31,7 @@ use crate::walk::plan::{columns, has_node, on_plan, transform_expr, transform_pl
 
 pub(crate) const POSITIONAL_FUNCTIONS: [&str; 7] =
     ["row_number", "ntile", "lag", "lead", "first_value", "last_value", "nth_value"];
-/// These would no longer treat all rows as peers if they had an order.
+/// Window functions that must not get the order of their subquery. Without `ORDER BY`, they treat all rows as peers.
 const RANKING_FUNCTIONS: [&str; 4] = ["rank", "dense_rank", "percent_rank", "cume_dist"];
 
 /// The receiver of a plan's rows.

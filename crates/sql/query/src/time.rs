@@ -29,7 +29,7 @@ pub(crate) const EMIT_MARK: &str = "daybook_emit_on_window_close";
 pub(crate) const WINDOW_MARK: &str = "daybook_added_";
 /// `late_rows(t)` is the relation `t` of this schema.
 pub(crate) const LATE_ROWS_SCHEMA: &str = "daybook_late_rows";
-/// The same for `row_versions(t)`.
+/// `row_versions(t)` is the relation `t` of this schema.
 pub(crate) const ROW_VERSIONS_SCHEMA: &str = "daybook_row_versions";
 /// Earlier changes of a time zone are ignored for event times, because they would delay the end of every window.
 const FIRST_EVENT_YEAR: i64 = 1970;

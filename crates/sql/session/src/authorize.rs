@@ -165,7 +165,8 @@ impl Privileges {
     }
 }
 
-/// Only a rule gives this right. CREATE on a schema does not.
+/// Fails unless the user may create functions in JavaScript. Only an access rule allows that, and CREATE on a schema
+/// does not.
 fn authorize_javascript(privileges: &Privileges) -> Result<(), SqlError> {
     let rule = Resource::view(CreateFunction::JAVASCRIPT_RULE);
     privileges.identity.authorize(Operation::Create, rule).map_err(|_| {

@@ -34,7 +34,7 @@ pub enum AlterAction {
     SetOptions(BTreeMap<String, Option<String>>),
     CreateIndex {
         if_not_exists: bool,
-        /// Without a schema.
+        /// The name of the new index, without a schema.
         index: Option<String>,
         definition: IndexDefinition,
     },

@@ -104,7 +104,7 @@ impl TableAction {
     }
 }
 
-/// These words are also valid names of columns.
+/// Whether a constraint follows, and not a column. The keywords that begin one are also valid names of columns.
 fn is_constraint_next(words: &TokenCursor<'_>) -> bool {
     let mut ahead = words.clone();
     ahead.sees(&["CONSTRAINT"])

@@ -8,7 +8,7 @@ use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, quote_identifie
 /// Every index of a text serves `LIKE`, so these change nothing.
 const OPERATOR_CLASSES: [&str; 3] = ["TEXT_OPS", "TEXT_PATTERN_OPS", "VARCHAR_PATTERN_OPS"];
 
-/// Each is evaluated for every changed row.
+/// The longest expression of an index. Each is evaluated for every changed row.
 const EXPRESSION_BYTES_MAX: usize = 4096;
 
 /// A list in parentheses. An index is read in both directions, so the order of a part is ignored.

@@ -14,7 +14,7 @@ use super::write::{
 
 const NEXT_CLAUSE: &[&[&str]] = &[&["WHEN", "MATCHED"], &["WHEN", "NOT", "MATCHED"], &["RETURNING"]];
 const ACTIONS: &[&[&str]] = &[&["THEN", "UPDATE"], &["THEN", "DELETE"], &["THEN", "INSERT"], &["THEN", "DO"]];
-/// Each has a query, which repeats the conditions of the earlier ones.
+/// The most `WHEN` clauses. Each has a query, which repeats the conditions of the earlier ones.
 const CLAUSES_MAX: usize = 32;
 
 /// The rows to which a clause can apply.

@@ -37,7 +37,7 @@ struct Tokens<'a> {
 }
 
 impl Normalized {
-    /// For a `text` that has no constants.
+    /// Wraps a `text` that already has no constants.
     pub fn new(mut text: String) -> Self {
         let id = xxh3_64(text.as_bytes()).cast_signed();
         if text.len() > TEXT_BYTES_MAX {

@@ -33,7 +33,7 @@ pub struct AlterOwner {
     /// As in PostgreSQL, `Table` also accepts views.
     pub kind: DefinitionKind,
     pub if_exists: bool,
-    /// That of a function ends with `()`.
+    /// The name of the object. The name of a function ends with `()`.
     pub name: QualifiedName,
     pub to: RoleName,
 }

@@ -20,7 +20,7 @@ pub struct Rename {
     pub tag: &'static str,
     pub kind: DefinitionKind,
     pub name: QualifiedName,
-    /// It has a schema only after `SET SCHEMA`.
+    /// The new name. It has a schema only after `SET SCHEMA`.
     pub to: QualifiedName,
 }
 

@@ -64,7 +64,7 @@ pub enum TableElement {
 #[derive(Clone, Debug)]
 pub struct Like {
     pub source: QualifiedName,
-    /// Each with whether it is included.
+    /// The options in their written order, each with whether it is included.
     options: Vec<(&'static str, bool)>,
 }
 
@@ -73,7 +73,7 @@ pub struct Like {
 pub struct TableOfQuery {
     /// The words up to and including the name of the table.
     pub head: String,
-    /// Those of the first columns.
+    /// The names for the first columns of the query.
     pub names: Vec<String>,
     pub clauses: String,
     pub query: QueryStatement,

@@ -62,7 +62,7 @@ pub enum InsertSource {
     Copy,
 }
 
-/// Without assignments, it deletes the rows.
+/// An `UPDATE`, or a `DELETE` if it has no assignments.
 #[derive(Debug, Default)]
 pub struct Modification {
     pub assignments: Vec<(String, Value)>,
@@ -333,7 +333,8 @@ fn clause<'a>(words: &mut TokenCursor<'a>, keyword: &str, ends: &[&[&str]]) -> O
     words.accept(&[keyword]).then(|| until(words, ends))
 }
 
-/// Also stops at a parenthesis that it has not opened.
+/// Takes the tokens until `is_end` is true outside of parentheses, or until a closing parenthesis that it has not
+/// opened.
 pub(super) fn take<'a>(words: &mut TokenCursor<'a>, is_end: impl Fn(&TokenCursor<'a>) -> bool) -> &'a [SpannedToken] {
     let all = words.remaining();
     let mut depth = 0_usize;

@@ -32,13 +32,13 @@ pub struct Scope {
     /// The schema in which the search path has found each relation that is written without one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub relations: BTreeMap<String, String>,
-    /// The same for functions.
+    /// The schema in which the search path has found each function that is written without one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub functions: BTreeMap<String, String>,
-    /// By [`Self::original_name`]. The name of a function ends with `()`.
+    /// The present name of each renamed input, by its [`Self::original_name`]. The name of a function ends with `()`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub renamed: NewNames,
-    /// Without it, the statement sees the columns that its inputs have at any time.
+    /// The columns that the inputs had when the statement was written. Without them, it sees the present columns.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub columns: Option<Box<BoundColumns>>,
 }

@@ -38,7 +38,7 @@ const PAGE_HEADER: &[Kind] = &[
 /// Upper bounds.
 #[derive(Default)]
 pub(super) struct Needs {
-    /// For the dictionary, and the pages that are open at one time.
+    /// The memory for the dictionary, and for the pages that are open at one time.
     pub page_bytes: u64,
     pub row_bytes: u64,
 }

@@ -21,7 +21,7 @@ use crate::parse::column_names::{NameToken, name_tokens, with_replaced_names};
 use crate::subquery_order::Destination;
 use crate::{PolicyCondition, QueryContext, build, parse_expression, relation_names, visit_plan_expressions};
 
-/// Each candidate costs one plan.
+/// The most words of a condition that are tested. Each of them costs one plan.
 const CANDIDATES_MAX: usize = 256;
 
 pub(super) struct RowProbe<'a> {

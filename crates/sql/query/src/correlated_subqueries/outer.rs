@@ -51,7 +51,8 @@ pub(super) struct Outer {
     name: String,
     /// The same columns, as the subquery refers to them.
     columns: Vec<Column>,
-    /// Their fields in the outer query. Unless `rows` has each outer row, it holds their [`exact_key`].
+    /// The fields of `columns` in the outer query. If equal outer rows are merged, `rows` has the [`exact_key`] of each
+    /// value.
     fields: Vec<FieldRef>,
     rows: LogicalPlan,
 }

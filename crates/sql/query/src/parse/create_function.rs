@@ -11,7 +11,7 @@ use daybook_text::{PUBLIC, QualifiedName, Scope, Token, TokenCursor, sqlstate, s
 
 use crate::{SchemaSearch, SqlError, StoredQuery};
 
-/// As in PostgreSQL.
+/// The most parameters of a function, as in PostgreSQL.
 const PARAMETERS_MAX: usize = 100;
 /// The code of a function in JavaScript. Each call runs it from its first line.
 const CODE_BYTES_MAX: usize = 512 << 10;
@@ -76,7 +76,7 @@ pub(crate) struct ScriptBody {
 pub(crate) enum Rows {
     One,
     Set,
-    /// With the names and types of the columns.
+    /// `RETURNS TABLE`, with the names and types of the columns.
     Table(Vec<(String, DataType)>),
 }
 
@@ -267,7 +267,7 @@ fn parameters(words: &mut TokenCursor<'_>) -> Result<Vec<Parameter>, SqlError> {
     Ok(parameters)
 }
 
-/// Also returns the bytes of [`Parts::body`].
+/// Reads the rest of `CREATE FUNCTION`. Returns the type of the result, the body, and the bytes of [`Parts::body`].
 fn scalar(mut words: TokenCursor<'_>) -> Result<(DataType, Body, Range<usize>), SqlError> {
     words.expect("RETURNS")?;
     let (returns, rows) = result(&mut words)?;
@@ -352,7 +352,7 @@ fn accept_option_without_effect(words: &mut TokenCursor<'_>) -> bool {
         || words.accept(&["CALLED", "ON", "NULL", "INPUT"])
 }
 
-/// Also returns the bytes of [`Parts::body`].
+/// Reads the rest of `CREATE AGGREGATE`. Returns the type of the result, the body, and the bytes of [`Parts::body`].
 fn aggregate(mut words: TokenCursor<'_>) -> Result<(DataType, Body, Range<usize>), SqlError> {
     let mut step = None;
     let mut state = None;

@@ -33,7 +33,7 @@ pub struct CreateView {
     parts: Box<Parts>,
 }
 
-/// Each as it was written.
+/// The parts of the statement, each as it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Parts {
     /// The keywords before the name.
@@ -41,7 +41,7 @@ struct Parts {
     name: String,
     /// The text between the parentheses.
     columns: Option<String>,
-    /// Including `security_barrier` and `security_invoker`.
+    /// All options after `WITH`, including `security_barrier` and `security_invoker`.
     options: BTreeMap<String, String>,
     query: String,
 }

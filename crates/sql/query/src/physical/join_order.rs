@@ -72,7 +72,7 @@ pub(super) fn largest_scan(plan: &LogicalPlan) -> Option<usize> {
     (matches!(search, Ok(TreeNodeRecursion::Continue)) && largest >= ROWS_MIN).then_some(largest)
 }
 
-/// In the result, the left input of each join is the smaller one.
+/// Orders the joins of a query by their estimated sizes. In the result, the left input of each join is the smaller one.
 pub(super) fn order(plan: LogicalPlan) -> Result<LogicalPlan> {
     order_joins(plan, &mut ForQuery)
 }

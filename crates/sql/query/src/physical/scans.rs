@@ -33,11 +33,12 @@ type Plan = Arc<dyn ExecutionPlan>;
 struct PlannedScan {
     provider: Arc<dyn TableProvider>,
     plan: OnceLock<Plan>,
-    /// Only in a query with joins.
+    /// The statistics of the scan. They are computed only in a query with joins.
     statistics: OnceLock<Arc<Statistics>>,
 }
 
-/// Each provider is asked once, as DataFusion would ask it.
+/// Replaces the provider of each scan by the physical plan that it returns. Each is asked once, as DataFusion would ask
+/// it.
 pub(super) async fn plan(state: &SessionState, plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut scans = Vec::new();
     let mut has_joins = false;

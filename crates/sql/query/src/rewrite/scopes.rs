@@ -63,7 +63,7 @@ struct Resolver<'a> {
 /// The columns of a FROM clause, or of a part of it.
 #[derive(Clone, Default)]
 struct Scope {
-    /// In the order of `*`.
+    /// The visible columns, in the order in which `*` lists them.
     columns: Vec<InputColumn>,
     relations: Vec<Relation>,
     /// Some columns are missing from `columns`.
@@ -109,7 +109,7 @@ impl Relation {
 
 #[derive(Clone)]
 struct InputColumn {
-    /// Without a mark.
+    /// The name as the query writes it, without the mark that makes it unique.
     name: String,
     value: Expr,
     origin: Origin,

@@ -18,7 +18,8 @@ use crate::walk::plan::columns;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Elements {
     None,
-    /// Those of a function in FROM and of `VALUES`. A query keeps the order of the others by [`is_in_order`].
+    /// Only the rows of a function in FROM and of `VALUES`. A query keeps the order of the others without a sort
+    /// ([`is_in_order`]).
     OfOneRow,
     /// All that a query can have, for rows that then pass through a join or a sort. Rows without a position are numbered.
     Numbered,

@@ -34,7 +34,7 @@ pub struct ClockComparison {
     name: String,
     /// The time zone of the view.
     zone: String,
-    /// They compute the left operand from the clock, in this order.
+    /// The operations that compute the left operand from the clock, in this order.
     steps: Vec<ClockOperation>,
     operator: Operator,
     signature: Signature,

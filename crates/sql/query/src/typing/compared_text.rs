@@ -155,7 +155,7 @@ pub(super) fn key(value: &mut Expr, schema: &DFSchema) {
     }
 }
 
-/// The same for the text with which it is sorted.
+/// Replaces a value that has a comparison by the text with which it is sorted.
 pub(super) fn order_key(value: &mut Expr, schema: &DFSchema) {
     if let Some(comparison) = of(value, schema) {
         *value = Key.call(&comparison.for_sorting(), take(value));

@@ -183,7 +183,7 @@ pub(super) fn is_open(value: &Expr) -> bool {
     matches!(value, Expr::Literal(ScalarValue::Utf8(_) | ScalarValue::Null, _) | Expr::Placeholder(_))
 }
 
-/// For functions that do not depend on the time zone.
+/// Builds a call of the function `name`, which must not depend on the time zone.
 fn call(name: &'static str, arguments: Vec<Expr>) -> Expr {
     overloaded(name, "UTC").call(arguments)
 }

@@ -54,7 +54,8 @@ pub(super) fn key(value: &mut Expr, schema: &DFSchema) {
     }
 }
 
-/// Also removes repeated keys, on which some of DataFusion's operators fail.
+/// Replaces each value of an `ORDER BY` by its key. Also removes repeated keys, on which some of DataFusion's operators
+/// fail.
 pub(super) fn order_keys(order: &mut Vec<SortExpr>, schema: &DFSchema) {
     for mut next in take(order) {
         compared_text::order_key(&mut next.expr, schema);

@@ -13,7 +13,7 @@ use daybook_value::NUMERIC;
 /// Up to this scale, a decimal leaves so many digits before the point that it is used even if it could overflow.
 const SMALL_SCALE_MAX: i32 = 10;
 
-/// In the order in which PostgreSQL converts implicitly.
+/// The classes of number types. PostgreSQL converts each implicitly to the later ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Class {
     Integer,

@@ -13,7 +13,7 @@ use super::numbers::{is_untyped, type_of};
 use crate::typing::constants::is_comparison;
 use crate::walk::plan::on_expr;
 
-/// These see the padding.
+/// The functions that get a `char(n)` with its trailing spaces.
 const UNTRIMMED: [&str; 9] = [
     "concat",
     "concat_ws",
@@ -25,7 +25,7 @@ const UNTRIMMED: [&str; 9] = [
     "pg_typeof",
     "struct",
 ];
-/// These would return a padded value without its type.
+/// The functions that return one of their arguments, and so would return a padded value without its type.
 const CHOOSING: [&str; 5] = ["coalesce", "greatest", "least", "make_array", "nullif"];
 
 /// Whether a column of a result is a `char(n)`.

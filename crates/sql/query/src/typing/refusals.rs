@@ -378,7 +378,8 @@ fn unnest(unnest: &Unnest) -> Result<()> {
     Ok(())
 }
 
-/// With fewer subscripts than dimensions, PostgreSQL returns NULL.
+/// Refuses an array with fewer subscripts than dimensions. PostgreSQL returns NULL for it, and DataFusion an inner
+/// array.
 fn whole_subscript(value: &Expr, schema: &DFSchema) -> Result<TreeNodeRecursion> {
     if is_call(value, "array_element") && matches!(kind(value, schema), Type::Array(_)) {
         return Err(failure(

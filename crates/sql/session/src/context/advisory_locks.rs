@@ -59,9 +59,9 @@ pub(crate) struct LockCall {
 pub(crate) struct AdvisoryLocks {
     shard: ShardClient,
     backend: Arc<Backend>,
-    /// How often each was taken and not yet released.
+    /// The locks that last until they are released, each with how often it was taken and not yet released.
     of_session: BTreeMap<AdvisoryLock, u64>,
-    /// In the order in which they were taken.
+    /// The locks that end with the transaction, in the order in which they were taken.
     of_transaction: Vec<AdvisoryLock>,
     /// Set while the session holds a lock, or asks for one.
     claim: Option<Claim>,

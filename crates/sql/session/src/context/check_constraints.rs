@@ -32,14 +32,14 @@ const CACHED_MAX: usize = 1024;
 pub(crate) struct Checks {
     table: String,
     schema: SchemaRef,
-    /// By name, as PostgreSQL checks them.
+    /// The constraints in the order of their names, in which PostgreSQL checks them.
     checks: Vec<Check>,
     context: QueryContext,
     /// For each constraint, it has a column that is true if the row violates it.
     plan: LogicalPlan,
 }
 
-/// Planning takes much longer than the check of a few rows.
+/// Keeps the planned constraints of tables, because planning takes much longer than the check of a few rows.
 #[derive(Debug, Default)]
 pub(crate) struct CheckCache {
     by_table: Mutex<HashMap<String, Arc<Checks>>>,

@@ -28,7 +28,8 @@ use crate::context::notices::Notices;
 use crate::context::temporary::Temporary;
 use crate::context::written_rows::WrittenRows;
 
-/// Set before a statement's scans are planned; a session runs one statement at a time.
+/// The position of the running statement, and other state that its scans share. A session runs one statement at a time,
+/// and sets the position before it builds the physical plan.
 #[derive(Debug, Default)]
 pub(crate) struct ReadAt {
     cut: Mutex<Option<Cut>>,
@@ -44,7 +45,7 @@ pub(crate) struct ReadAt {
     pub writes: Mutex<Option<Writes>>,
     pub temporary: Arc<Temporary>,
     pub sequences: Mutex<crate::context::sequences::SessionSequences>,
-    /// Set during a statement that writes.
+    /// The rows that the running write makes readable for its own queries. `None` outside a write.
     pub written: Mutex<Option<WrittenRows>>,
     /// Whether the query has AS OF, and so does not see `writes`.
     pub is_as_of: AtomicBool,
@@ -123,7 +124,7 @@ impl ReadAt {
         self.stored_report(relation)
     }
 
-    /// The same for a scan of stored rows, which does not need the records of the log.
+    /// Like [`Self::report`], for a scan of stored rows, which does not need the records of the log.
     pub fn stored_report(&self, relation: &Relation) -> Arc<ScanReport> {
         Arc::clone(self.reports.lock().entry(relation.to_string()).or_default())
     }

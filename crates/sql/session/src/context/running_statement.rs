@@ -30,7 +30,7 @@ use crate::context::statement_statistics::Outcome;
 #[derive(Debug)]
 pub(crate) struct RunningStatement {
     pub account: Account,
-    /// For `pg_stat_activity` and the audit topic.
+    /// The text of the statement, for `pg_stat_activity` and the audit topic.
     pub text: Arc<str>,
     measurement: Mutex<Option<Measurement>>,
 }

@@ -20,7 +20,7 @@ const TOPICS_MAX: usize = 1024;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SeenChanges {
     topics: BTreeMap<String, Seen>,
-    /// It applies to every topic.
+    /// What the session has seen of every topic, in addition to `topics`.
     all: Seen,
 }
 
@@ -55,12 +55,12 @@ impl SeenChanges {
         }
     }
 
-    /// For a session that can know of every change up to `lsn`.
+    /// Records that the session can know of every change up to `lsn`, in any topic.
     pub fn note_all(&mut self, lsn: Lsn) {
         self.all = self.all.and(Seen::up_to(lsn));
     }
 
-    /// For a session that receives changes as they happen.
+    /// Records that the session receives changes as they happen, so that its queries may never omit any.
     pub fn note_subscription(&mut self) {
         self.all = Seen::up_to(Lsn(u64::MAX));
     }

@@ -33,13 +33,15 @@ pub(crate) struct Sequence {
 /// What one session knows about counters.
 #[derive(Debug, Default)]
 pub(crate) struct SessionSequences {
-    /// Each with the number of earlier changes in the transaction. Of several for one column, the last one counts.
+    /// The counters that the open transaction has begun or restarted, each with the number of its earlier changes. Of
+    /// several for one column, the last one counts.
     uncommitted: Vec<(usize, Counter)>,
     /// The counters of the committed temporary tables.
     temporary: Vec<Counter>,
-    /// For `currval`. The key is the topic and the column, because the id of a new table changes at its commit.
+    /// The last value that the session has taken from each counter, for `currval`. The key is the topic and the column,
+    /// because the id of a new table changes at its commit.
     current: BTreeMap<(String, ColumnId), i64>,
-    /// For `lastval`.
+    /// The last value that the session has taken from any counter, for `lastval`.
     pub last: Option<i64>,
 }
 

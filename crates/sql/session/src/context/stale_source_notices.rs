@@ -32,7 +32,7 @@ pub(crate) struct CapturedInputs {
     complete_at: Arc<Mutex<Option<Lsn>>>,
 }
 
-/// By the name of a source and the entry that last changed it.
+/// The cached status of each source, by its name and the entry that last changed it.
 #[derive(Default)]
 pub(crate) struct RecentStatuses(Mutex<HashMap<(String, Lsn), RecentStatus>>);
 

@@ -27,7 +27,7 @@ const ROLES_BYTES_MAX: usize = 256;
 pub(crate) struct StatementStatistics {
     of_users: Mutex<Entries>,
     of_end_users: Mutex<Entries>,
-    /// In the order of [`Category`].
+    /// One histogram of durations for each [`Category`].
     durations: [Histogram; 5],
     log_min_duration: Option<Duration>,
 }

@@ -39,7 +39,7 @@ pub(crate) struct Temporary {
 
 #[derive(Debug, Default)]
 pub(crate) struct Committed {
-    /// Including the schema.
+    /// The temporary definitions, including the schema `pg_temp`.
     pub own: Vec<Arc<CatalogItem>>,
     /// A catalog of the log, and the same with `own`.
     pub merged: Option<(Arc<SqlCatalog>, Arc<SqlCatalog>)>,

@@ -64,7 +64,7 @@ pub(crate) async fn dump(session: &mut SessionState, with_secrets: bool) -> Resu
     dump.lines.into_iter().collect()
 }
 
-/// The same for the files of a project.
+/// Returns the definitions as the files of a project, for `SHOW DUMP AS PROJECT`.
 pub(crate) async fn dump_project(session: &mut SessionState) -> Result<Vec<String>, SqlError> {
     begin_dump(session, "dump").await?;
     let (definitions, access) = definitions_and_access(&session.shared)?;
@@ -99,7 +99,7 @@ async fn begin_dump(session: &mut SessionState, action: &str) -> Result<(), SqlE
     Ok(())
 }
 
-/// Both at the same moment.
+/// Returns the definitions and the users and rules, as they were at the same moment.
 fn definitions_and_access(shared: &EngineContext) -> Result<(Arc<SqlCatalog>, Arc<AccessState>), SqlError> {
     for _ in 0..READS_MAX {
         let definitions = shared.definitions();
@@ -167,7 +167,7 @@ enum Rank {
     Table,
     Query,
     Policy,
-    /// These need other systems, and nothing needs them.
+    /// Sinks come last, because they need other systems, and nothing needs them.
     Sink,
 }
 

@@ -183,7 +183,8 @@ async fn run_change(session: &mut SessionState, change: AccessChange) -> Result<
     }
 }
 
-/// The same with stored names. REVOKE also finds a rule that was stored with the name as it is written.
+/// Returns `rules` with the stored forms of their names. For REVOKE, it also keeps the written forms, with which a rule
+/// can have been stored.
 fn resolved_rules(shared: &EngineContext, rules: &Rules, revokes: bool) -> Result<Rules, SqlError> {
     let mut names = Vec::new();
     for name in &rules.names {

@@ -19,7 +19,7 @@ use crate::execute::pending::draft::current_draft;
 use crate::execute::session_state::SessionState;
 
 const TAG: &str = "CREATE INDEX";
-/// As in PostgreSQL.
+/// The most columns and expressions of one index, as in PostgreSQL.
 const PARTS_MAX: usize = 32;
 
 /// `name` has no schema.

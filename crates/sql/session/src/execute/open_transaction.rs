@@ -42,7 +42,7 @@ pub(crate) struct Transaction {
     pub allows_snapshot_per_query: bool,
     /// Whether a write or a request with several statements began it, instead of BEGIN.
     pub is_implicit: bool,
-    /// If so, it can no longer leave the mode READ ONLY.
+    /// Whether it has run a query. After that, it can no longer leave the mode READ ONLY.
     pub has_run_query: bool,
     /// Whether an implicit transaction has had a statement with the effect `Adds`, or `Changes`.
     pub has_added: bool,
@@ -53,7 +53,7 @@ pub(crate) struct Transaction {
     pub now_ms: Option<i64>,
     /// The rights on topics that its writes need, which COMMIT checks again.
     pub rights: Vec<(Operation, String)>,
-    /// The same for the privileges on tables.
+    /// The privileges on tables that its writes need, which COMMIT checks again.
     pub table_rights: Vec<(Privilege, String)>,
     /// The tables of the log that it has written, as they were when their constraints were checked.
     pub written_tables: Vec<self::written_table::WrittenTable>,

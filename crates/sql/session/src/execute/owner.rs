@@ -101,7 +101,8 @@ pub(super) fn check_new_definition(
     check_owner_rights(privileges, &Arc::new(CatalogItem::new(new)), definitions)
 }
 
-/// The same for a new text of `old`. Returns the changes of the owner that must accompany it.
+/// Checks that the user may give `old` a new text, and that its owner may run it. Returns the changes of the owner that
+/// must accompany it.
 pub(super) fn check_new_text(
     privileges: &Privileges,
     definitions: &Arc<SqlCatalog>,

@@ -68,7 +68,7 @@ async fn alter_owner(session: &mut SessionState, alter: &AlterOwner) -> Result<A
     give(session, vec![found], to).await.map(|()| done(alter.tag))
 }
 
-/// Only a user who could see the definition learns that it does not exist.
+/// Finds the definition that `alter` names. Only a user who could see it learns that it does not exist.
 fn definition_to_give(session: &SessionState, alter: &AlterOwner) -> Result<Arc<CatalogItem>, SqlError> {
     let definitions = session.definitions();
     let schema = alter.name.schema.as_deref();

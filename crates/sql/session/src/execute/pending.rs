@@ -57,7 +57,7 @@ use crate::execute::transaction::lifecycle::refuse_serializable;
 use crate::execute::write::commit_rows::{RowChanges, add_topic_changes, commit_rows, may_drop_topics};
 use crate::scan::as_of_removed_records::refuse_compacted_versions;
 
-/// Each change keeps a copy of the map of definitions.
+/// The most changes of one transaction. Each of them keeps a copy of the map of definitions.
 const CHANGES_MAX: usize = 2048;
 
 /// Proposes the change, or keeps it for COMMIT if a transaction is open.

@@ -204,7 +204,7 @@ fn bind_policy(
     Ok((stored_text(&statement, &scope), [relation.name.clone()].into_iter().chain(others).collect()))
 }
 
-/// Without `roles`, the policy applies to everyone.
+/// The grants that make `policy` apply to `roles`. Without `roles`, it applies to everyone.
 fn grants_of_policy(session: &SessionState, policy: &str, roles: Option<&[RoleName]>) -> Vec<DefinitionChange> {
     let identity = &session.privileges.identity;
     let named = |role: &RoleName| {

@@ -11,7 +11,7 @@ use daybook_text::{TEMPORARY_PREFIX, sqlstate};
 
 use crate::context::internal_relations::refuse_view_of_sink;
 
-/// For a table or a view, which can be temporary.
+/// Fails if `name` is reserved. It is that of a table or a view, and so can be in the schema `pg_temp`.
 pub(super) fn refuse_relation_name(name: &str) -> Result<(), SqlError> {
     refuse_system_name(name.strip_prefix(TEMPORARY_PREFIX).unwrap_or(name))
 }

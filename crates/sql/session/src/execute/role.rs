@@ -59,7 +59,7 @@ async fn create_missing_role(
     Ok(Answer::Done { tag: "CREATE ROLE".to_owned(), notice })
 }
 
-/// It takes effect at once, so that the later statements of its request can name the role.
+/// Creates a user or a role. That takes effect at once, so that the later statements of the request can name it.
 async fn create_role(session: &mut SessionState, name: String, options: &RoleOptions) -> Result<Answer, SqlError> {
     refuse_access_change_in_block(&session.transaction, "CREATE ROLE")?;
     session.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;

@@ -23,7 +23,7 @@ use crate::execute::session_state::SessionState;
 use crate::plan::catalog::pg::OWNER_NAME;
 
 pub(super) const RETAIN_OPTION: &str = "retain";
-/// Each refresh makes all members drop their cached plans.
+/// The shortest interval between refreshes. Each refresh makes all members drop their cached plans.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 const SCHEDULE_HINT: &str = "to run the query on a schedule instead, create the view WITH (refresh = '5 minutes'); it then \

@@ -35,13 +35,13 @@ pub(crate) struct SessionState {
     pub client: ClientConnection,
     pub privileges: Privileges,
     pub settings: Settings,
-    /// Set if the open transaction has changed a setting.
+    /// The settings that apply after the open transaction. `None` unless it has changed one.
     pub settings_at_end: Option<Box<SettingsAtEnd>>,
     pub transaction: Transaction,
     pub request: RequestState,
     pub at: Arc<ReadAt>,
     pub plans: Plans,
-    /// Those of the engine, if the session is a client's.
+    /// The cache of shared plans. The session of a client uses that of the engine.
     pub shared_plans: Arc<SharedPlans>,
     pub cursors: Cursors,
     pub locks: AdvisoryLocks,

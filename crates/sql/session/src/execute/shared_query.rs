@@ -235,7 +235,7 @@ async fn rows(
     }
 }
 
-/// As in [`SessionState::statement_context`].
+/// The value of `now()`. It must be the same as in [`SessionState::statement_context`].
 fn now_us(session: &SessionState) -> i64 {
     session.transaction.now_ms.map_or_else(daybook_world::RealClock::now_us, |now_ms| now_ms.saturating_mul(1000))
 }

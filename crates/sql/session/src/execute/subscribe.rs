@@ -88,7 +88,7 @@ impl EventRows {
         RecordBatch::try_new(Arc::clone(&self.schema), columns.concat()).map(Some).map_err(to_sql_error)
     }
 
-    /// Only a reset has no LSN, and only progress has a position.
+    /// Builds the first columns, which describe an event. Only a reset has no LSN, and only progress has a position.
     fn own_columns(&self, lsn: Option<Lsn>, diffs: Int64Array, position: Option<&str>) -> Vec<ArrayRef> {
         let count = diffs.len();
         let lsn = lsn.map(|lsn| i64::try_from(lsn.0).unwrap_or(i64::MAX));

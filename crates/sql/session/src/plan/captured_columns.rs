@@ -22,7 +22,7 @@ pub(crate) struct CapturedColumns {
 enum Values {
     Gone,
     Awaited,
-    /// They are in the column with this id, from this LSN on.
+    /// The values are in the column with this id, from this LSN on.
     Present(ColumnId, Lsn),
 }
 

@@ -47,7 +47,7 @@ enum Kind {
     Sequence(Arc<SessionNames>),
     AdvisoryLock(Arc<SessionNames>, LockAction),
     FormatType,
-    /// Its first argument, because the catalog has expressions as text.
+    /// Returns its first argument, because the catalog already has expressions as text.
     Expression,
     /// Converts between a relation's name and OID.
     Relation(Arc<SessionNames>),

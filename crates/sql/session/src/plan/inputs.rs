@@ -47,7 +47,7 @@ pub(crate) struct Uses {
 #[derive(Debug, Default)]
 pub(crate) struct PlanTopics {
     pub all: BTreeSet<String>,
-    /// Those of captured tables. Only their source writes to them.
+    /// The topics of captured tables. Only their source writes to them.
     pub captured: BTreeMap<String, CapturedTopic>,
     /// The last entry that has changed one of the sources, of the other tables, or of the materialized views.
     pub defined_at: Lsn,

@@ -214,7 +214,7 @@ impl SessionNames {
         Ok(())
     }
 
-    /// Only a user who could see the relation learns that it does not exist.
+    /// The answer for a name that does not exist: `None` if the user could see such a relation, and otherwise a denial.
     fn missing(&self, name: &str) -> Result<Option<Named>, SqlError> {
         self.check(Operation::Describe, &Readable::View(name.to_owned())).map(|()| None)
     }

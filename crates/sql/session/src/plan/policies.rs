@@ -172,7 +172,8 @@ impl SessionNames {
         Ok(value.map(|value| build::cast(Expr::value(value), DataType::Text)))
     }
 
-    /// With AS OF, a policy that reads a relation or the clock would allow what it allowed then.
+    /// If a policy is being planned, records that it reads a relation or the clock. With AS OF, such a policy would
+    /// allow what it allowed then, so the user may not read the past.
     pub(crate) fn note_past_input(&self) {
         if let Some((relation, ..)) = self.policy_context.enclosing.first() {
             self.note_all_rows(relation, false);

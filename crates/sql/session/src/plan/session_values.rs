@@ -11,10 +11,12 @@ use crate::context::settings::{Settings, refuse_show_only};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SessionValue {
-    /// In a policy: the user whose rights apply, and the one who has signed in.
+    /// The values of `current_user` and `session_user` in a policy: the user whose rights apply, and the one who has
+    /// signed in.
     AuthorizedUser,
     SignedInUser,
-    /// In a query. On a server without users, these are the name that the client has given.
+    /// The values of the same two functions in a query. On a server without users, both are the name that the client
+    /// has given.
     CurrentUser,
     SessionUser,
     Setting {

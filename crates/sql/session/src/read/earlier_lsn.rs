@@ -43,7 +43,7 @@ pub(crate) struct SessionReads {
 
 struct RecentView {
     view: ViewHandle,
-    /// Those of the query that has read it.
+    /// The topics behind the query that has read the view.
     topics: Arc<PlanTopics>,
     read_at: Instant,
 }

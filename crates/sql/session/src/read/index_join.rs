@@ -32,7 +32,7 @@ const INNER_ROWS_MIN: usize = 1000;
 /// A lookup takes about as long as a scan of this many rows.
 const ROWS_PER_LOOKUP: usize = 4;
 const OUTER_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Each attempt plans the joins below it again.
+/// The most joins of a query that are tried. Each attempt plans the joins below it again.
 pub(super) const JOINS_MAX: usize = 32;
 
 /// The index of the input to follow at each node.

@@ -41,7 +41,7 @@ pub(crate) struct OpenExpression {
     compiled: Arc<dyn PhysicalExpr>,
     /// The index of the column that stands for the first slot.
     first_slot: usize,
-    /// Each with the annotations of its type.
+    /// The expression that fills each slot, with the annotations of its type.
     slots: Vec<(Computed, Option<FieldMetadata>)>,
 }
 

@@ -40,7 +40,7 @@ pub(crate) struct TopicScan {
     /// Whether the user may learn the number of records.
     pub reports_size: bool,
     pub lookup: Option<TableLookup>,
-    /// For a table with keys.
+    /// The stored rows, if it is a table with keys.
     pub stored: Option<TableHandle>,
     /// Set if the query needs only the first rows in an order.
     pub limit: Option<Arc<RowSteps>>,

@@ -44,17 +44,17 @@ use crate::context::read_at::ReadAt;
 use crate::scan::computed::{ONE_ROW, batch};
 use crate::scan::row_steps::{RowSteps, is_step};
 
-/// Of one read or one join. For more rows, a physical plan takes a small part of the time.
+/// The most rows of one read or one join. For more rows, building a physical plan takes only a small part of the time.
 const ROWS_MAX: usize = 1024;
 /// Both orders of each join are tried, so the attempts grow exponentially with the joins.
 const ATTEMPTS_MAX: usize = 400;
 
-/// It does not check privileges.
+/// A compiled query that reads only by keys and indexes. It does not check privileges.
 #[derive(Debug)]
 pub(crate) struct ShortPlan {
     /// The types of `$1`, `$2`, …
     parameters: Vec<DataType>,
-    /// Those that have one value for the whole statement. Their values follow the parameters.
+    /// The scalar subqueries that have one value for the whole statement. Their values follow the parameters.
     subqueries: Vec<Node>,
     /// The number of parameters, subqueries and keys of joins.
     value_count: usize,

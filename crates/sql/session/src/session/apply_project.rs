@@ -55,7 +55,7 @@ struct Deployment<'a> {
     replaced: BTreeSet<String>,
     /// Whether a role, a source, a topic or a view on a schedule is still missing. Statements that need it cannot run yet.
     lacks_inputs: bool,
-    /// Those statements.
+    /// The statements that cannot run yet, because one of their inputs is missing.
     postponed: Vec<Declaration>,
     /// The columns to drop, each after the name of its table.
     surplus_columns: Vec<(String, String)>,
@@ -208,7 +208,7 @@ impl<'a> Deployment<'a> {
         Ok(())
     }
 
-    /// The same with other contents, such as `OR REPLACE`.
+    /// Like [`Self::execute`], but runs `kind` in place of what the statement says, for example to add `OR REPLACE`.
     async fn execute_as(&mut self, statement: &Statement, kind: Kind) -> Result<(), SqlError> {
         self.execute(&Statement { kind: Arc::new(kind), ..statement.clone() }).await
     }

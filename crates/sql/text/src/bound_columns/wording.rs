@@ -26,9 +26,9 @@ pub struct Wording {
     words: BTreeSet<String>,
     /// The words that follow neither a period nor `AS`.
     unqualified: BTreeSet<String>,
-    /// With `*`, `NATURAL`, `TABLE t` or `to_json(t)`.
+    /// Whether it can use all columns without naming them: with `*`, `NATURAL`, `TABLE t` or `to_json(t)`.
     takes_all: bool,
-    /// With an alias such as `t (a, b)`.
+    /// Whether it refers to columns by their positions, with an alias such as `t (a, b)`.
     uses_positions: bool,
 }
 

@@ -15,7 +15,7 @@ use super::JoinChooser;
 
 /// The share of rows that pass an equality or a pattern, if the statistics do not help.
 const EQUAL_SHARE: f64 = 0.05;
-/// The same for other conditions.
+/// The share of rows that pass any other condition, if the statistics do not help.
 const OTHER_SHARE: f64 = 0.33;
 /// A range can have newer rows than its statistics know, so it is never estimated as empty.
 const RANGE_SHARE_MIN: f64 = 0.001;
@@ -162,7 +162,7 @@ impl Estimate {
         }
     }
 
-    /// For a condition that is not a conjunction.
+    /// The share of rows that pass `term`, which is not a conjunction.
     fn share(&self, term: &Expr) -> f64 {
         let of_all = |condition: &Expr| self.shares(condition).into_iter().map(|(_, share)| share).product::<f64>();
         let equal = |left: &Expr, right: &Expr| {

@@ -82,7 +82,8 @@ impl Task {
         Ok(limited.boxed())
     }
 
-    /// Each stream that it emits is read to its end before it continues, so only one piece is in memory.
+    /// Splits `right` like `left`, and emits one stream of joined rows for each pair of buckets, or for each piece of
+    /// one. Each stream is read to its end before this continues, so only one piece is in memory.
     async fn join_buckets(
         self,
         left: Vec<Bucket>,
@@ -168,7 +169,8 @@ impl Task {
 }
 
 impl Join {
-    /// With NOT IN, a NULL concerns the rows with all other keys, so its rows cannot be split.
+    /// The keys by which the rows of `side` are split. There are none for NOT IN, where a NULL affects the rows with
+    /// all other keys.
     fn keys(&self, side: JoinSide) -> Vec<PhysicalExprRef> {
         let join = self.plan.downcast_ref::<HashJoinExec>().filter(|join| !join.null_aware);
         let keys = join.map(HashJoinExec::on).unwrap_or_default().iter();

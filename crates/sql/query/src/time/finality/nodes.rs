@@ -21,15 +21,15 @@ use crate::time::{TimeCondition, clock, has_zone};
 use crate::typing::{element, needs_key};
 use crate::walk::plan::{columns, subquery};
 
-/// Besides [`NOW_FUNCTIONS`].
+/// The functions that read the clock, besides [`NOW_FUNCTIONS`].
 const CLOCK_FUNCTIONS: [&str; 4] = ["today", "current_date", "current_time", "localtime"];
 
 /// The finality of a plan and of the nodes in it.
 pub struct PlanFinality<'a> {
-    /// By the address of the node, which is unique while the plan is borrowed.
+    /// The finality of each node, by its address, which is unique while the plan is borrowed.
     nodes: HashMap<*const LogicalPlan, Finality>,
     plan: PhantomData<&'a LogicalPlan>,
-    /// That of the whole plan.
+    /// The finality of the plan's result.
     pub result: Finality,
 }
 

@@ -51,7 +51,7 @@ impl Finality {
             .project(&distinct.select_expr, schema)
     }
 
-    /// For an aggregate that has calls or grouping sets.
+    /// The finality of `aggregate`, whose input has these rows. It must have calls or grouping sets.
     pub(super) fn after_aggregate(&self, aggregate: &Aggregate) -> Self {
         let keys = match &aggregate.group_expr[..] {
             [Expr::GroupingSet(all @ GroupingSet::GroupingSets(sets))] => {

@@ -96,7 +96,7 @@ pub(super) fn for_input(owner: &Privileges, input: &CatalogItem) -> Option<Strin
     (!owner.allows(Operation::Read, &owner.readable(input))).then(|| format!("{right} on {}", described(input)))
 }
 
-/// Without a name, for all event topics.
+/// The missing right to read `topic`. `None` as the topic means all event topics.
 pub(super) fn for_topic(owner: &Privileges, topic: Option<&str>) -> Option<String> {
     match topic {
         Some(topic) => (!owner.allows_topic(Operation::Read, topic)).then(|| format!("READ on topic \"{topic}\"")),

@@ -17,7 +17,8 @@ pub(crate) enum Readable {
         topic: String,
         subjects: Vec<String>,
     },
-    /// Also a name that does not exist, so that a denial does not reveal whether it does.
+    /// A view or a function. It can also be a name that does not exist, so that a denial does not reveal whether it
+    /// does.
     View(String),
     Topic(String),
     AllEvents,

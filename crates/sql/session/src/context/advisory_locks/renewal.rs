@@ -65,7 +65,7 @@ impl Renewal {
 }
 
 impl Confirmation {
-    /// Also returns if the task has ended.
+    /// Waits until the log has confirmed the command, or until the task has ended.
     pub async fn wait(mut self) {
         let version = self.version;
         let _ = self.confirmed_version.wait_for(|confirmed| *confirmed >= version).await;

@@ -30,7 +30,7 @@ pub(crate) const VERSION: u8 = 1;
 /// An internal SQLSTATE: the member does not answer this query now, but another one may.
 pub(crate) const DECLINED: &str = "DB040";
 
-/// For the head and for the body of a message. Only a single row can make it this large.
+/// The largest head or body of a message. Only a single large row can make a body this large.
 const PART_BYTES_MAX: usize = 1 << 30;
 /// How far the answering side may be ahead of the client. There can be many more subscriptions than queries.
 const QUERY_WINDOW_BYTES: usize = 2 << 20;
@@ -79,7 +79,7 @@ pub(crate) enum Reply {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Forwarded {
     pub client: Client,
-    /// Without AS OF, whose value is `wanted`.
+    /// The text of the statement, without AS OF. That position is in `wanted`.
     pub text: String,
     pub purpose: Purpose,
     /// The token of an entry that the member must have applied before it plans the statement.
@@ -87,7 +87,7 @@ pub(crate) struct Forwarded {
     pub wanted: RequestedPosition,
     /// Set if the query may omit recent changes of sources: the LSN and the changes that it must still include.
     pub earlier: Option<(Lsn, SeenChanges)>,
-    /// These three are those of the client's transaction.
+    /// The LSN at which the client's transaction reads. The next two fields also describe that transaction.
     pub snapshot: Option<Lsn>,
     pub reads_history: bool,
     pub now_ms: Option<i64>,

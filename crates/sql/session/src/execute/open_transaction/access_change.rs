@@ -22,7 +22,7 @@ pub(crate) enum AccessChange {
     },
     User(PutUser),
     Limits(SetLimits),
-    /// Of a user or a role.
+    /// Deletes the user or the role with this name.
     Delete(String),
 }
 

@@ -60,7 +60,7 @@ pub(crate) struct Pending {
     pub change: Change,
     /// The owners, grants, properties and sequences that the draft got after the change.
     pub annotations: Vec<DefinitionChange>,
-    /// With this change and all earlier ones.
+    /// The transaction's copy of the catalog, with this change and all earlier ones.
     pub draft: Draft,
     /// The setting at the time of the statement, because `SET LOCAL` ends before the changes are written.
     pub allows_data_loss: bool,

@@ -30,12 +30,12 @@ pub(crate) struct Declaration {
 pub(crate) enum Subject {
     Role(String),
     Topic(String),
-    /// With its stored name, and the kind that users see.
+    /// The statement creates a definition, which has this stored name and this kind as users see it.
     Definition {
         kind: DefinitionKind,
         name: String,
     },
-    /// Its name has no schema.
+    /// The statement creates an index. Its name has no schema.
     Index {
         relation: String,
         name: Option<String>,
@@ -54,11 +54,11 @@ pub(crate) enum Rank {
     Connection,
     Source,
     CapturedTable,
-    /// Also the functions that tables call.
+    /// Tables, and the functions that tables call.
     Table,
     /// Functions and views. This and the later ranks take effect at one LSN.
     Query,
-    /// Also the options of tables, and the switch of row security.
+    /// Indexes, the options of tables, and the switch of row security.
     Index,
     Policy,
     Sink,

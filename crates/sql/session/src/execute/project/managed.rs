@@ -18,7 +18,7 @@ use crate::authorize::policy_bypass::refuse_restricted_change;
 use crate::authorize::privileges::Privileges;
 use crate::execute::owner::must_be_owner;
 
-/// It is followed by the name of the project.
+/// The beginning of the property's key. It is followed by the name of the project.
 pub(crate) const KEY_PREFIX: &str = "project ";
 
 /// The parts of one definition that a project manages.
@@ -27,7 +27,7 @@ pub(crate) const KEY_PREFIX: &str = "project ";
 pub(crate) struct Managed {
     /// Whether the project has the statement that creates it.
     pub is_defined: bool,
-    /// By their stored names.
+    /// The stored names of the indexes that the project has declared.
     pub indexes: BTreeSet<String>,
     pub grants: BTreeSet<(Grantee, Privilege)>,
     /// The keys of its comments, options and switches.

@@ -12,7 +12,7 @@ use daybook_types::Lsn;
 use crate::context::define_error::refusal;
 use crate::context::engine_context::EngineContext;
 
-/// Also returns the LSN of its last change.
+/// Returns the definition of the source `name`, and the LSN of its last change.
 pub(crate) fn defined_source(shared: &EngineContext, name: &str) -> Result<(SourceDefinition, Lsn), SqlError> {
     match shared.definitions().get(name) {
         Some(found) if found.kind == DefinitionKind::Source => Ok((

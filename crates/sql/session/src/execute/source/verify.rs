@@ -42,7 +42,7 @@ use crate::scan::relations::TopicScan;
 /// How often the rows of a table are read, if compaction or an erasure changes its topic meanwhile.
 const ATTEMPTS_MAX: usize = 3;
 
-/// Without `tables`, it verifies all.
+/// Executes `VERIFY SOURCE`. If `tables` is empty, it verifies all tables of the source.
 pub(super) async fn verify_source(
     session: &mut SessionState,
     name: &str,

@@ -33,7 +33,7 @@ pub(crate) type Events = BoxStream<'static, Result<LiveEvent, SqlError>>;
 #[derive(Clone)]
 pub(crate) struct Reporting {
     pub notices: Notices,
-    /// Each change asks for progress up to the LSN that is applied then.
+    /// Each notification asks for a progress event, up to the LSN that is applied then.
     pub progress_requests: watch::Receiver<()>,
     /// Whether it also reports progress once a second.
     pub has_periodic_progress: bool,

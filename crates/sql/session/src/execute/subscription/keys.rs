@@ -45,7 +45,7 @@ pub(super) struct Keys {
 /// The values that a row has in some columns.
 #[derive(Clone, Default)]
 struct Term {
-    /// By the number of the column. Each array has one element.
+    /// The value that each column must have, by the number of the column. Each array has one element.
     constants: BTreeMap<usize, ArrayRef>,
     /// A further column, which equals a column of a selected row of another scan.
     joined: Option<(usize, ScanColumn)>,

@@ -49,7 +49,8 @@ use crate::scan::index_scan::stored_rows;
 
 /// A query with more scans becomes a temporary view.
 const SCANS_MAX: usize = 16;
-/// So does one that combines more rows without selecting them by a key, because a view can keep its state on disk.
+/// A query that combines more rows than this, without selecting them by a key, becomes a temporary view. A view can
+/// keep its state on disk.
 const UNSELECTED_ROWS_MAX: u64 = 100_000;
 /// Searching more changes than this for some keys costs more than reading the current rows of those keys.
 const SEARCHED_STEPS_MAX: usize = 4096;
@@ -289,7 +290,7 @@ fn with_separate_scans(plan: LogicalPlan) -> Option<(LogicalPlan, Scans)> {
     Some((plan.ok()?.data, Scans(scans)))
 }
 
-/// Only a view follows the clock and the watermarks.
+/// Whether `plan` depends on the clock or on a watermark. Only a temporary view can follow those.
 fn follows_time(plan: &LogicalPlan) -> bool {
     let visited = visit_plan_expressions(plan, &mut |_, part| {
         let is_timed =

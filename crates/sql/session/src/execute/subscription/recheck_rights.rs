@@ -27,14 +27,15 @@ pub(super) struct Guard {
     policies: AppliedPolicies,
     /// The committed definitions at the start, to which all names refer.
     committed: Arc<SqlCatalog>,
-    /// Those of the session, whose transaction can have changed some.
+    /// The definitions as the session had them. Its transaction can have changed some.
     of_session: Arc<SqlCatalog>,
     names: Vec<String>,
     /// The columns of stored rows that it reads itself, and not through a view: the name of the relation, and the index.
     columns: Vec<(String, usize)>,
     reads: Vec<Readable>,
     view_inputs: Vec<Readable>,
-    /// If so, any changed definition fails the check, because the subscription can start again with the new one.
+    /// Whether the subscription can start again. If so, any changed definition fails the check, and the new one is then
+    /// used.
     is_resumable: bool,
     /// The state that has passed the last check.
     checked: (Weak<SqlCatalog>, Weak<AccessState>, Weak<Catalog>),

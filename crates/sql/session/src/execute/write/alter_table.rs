@@ -83,7 +83,7 @@ pub(super) async fn alter_table(
     Ok(done("ALTER TABLE"))
 }
 
-/// For `TRUNCATE … RESTART IDENTITY`.
+/// Restarts the identity columns of `tables`, for `TRUNCATE … RESTART IDENTITY`.
 pub(super) async fn restart_all(session: &mut SessionState, tables: &[TableName]) -> Result<(), SqlError> {
     let mut changes = Vec::new();
     for (schema, name) in tables {

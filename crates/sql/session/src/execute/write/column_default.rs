@@ -135,7 +135,8 @@ fn refuse_volatile(session: &mut SessionState, default: ast::Query) -> Result<()
         .with_hint("add the column without it, use ALTER COLUMN … SET DEFAULT, and fill the existing rows with UPDATE"))
 }
 
-/// Only `CREATE TABLE` resolves the functions of users, and records that the table depends on them.
+/// Fails if a default in `new` calls a user's function that `old` does not. Only `CREATE TABLE` resolves such
+/// functions, and records that the table depends on them.
 fn refuse_new_functions(session: &SessionState, old: &CatalogItem, new: &TableDefinition) -> Result<(), SqlError> {
     if session.definitions().functions_of(new).iter().all(|function| old.uses.contains(function)) {
         return Ok(());

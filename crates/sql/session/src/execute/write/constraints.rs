@@ -87,7 +87,8 @@ pub(super) async fn check_rows(
     Err(RowError::new(row, SqlError { detail, ..checks.violated(constraint) }))
 }
 
-/// In a topic that validates constraints, a second table must not be a way around those of the first.
+/// If the topic validates constraints, checks the new records against its other tables. A second table must not be a
+/// way around the constraints of the first.
 pub(super) async fn check_for_other_tables(
     session: &mut SessionState,
     table: &WritableTable,

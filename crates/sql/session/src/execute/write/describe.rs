@@ -74,7 +74,7 @@ fn describe_write(
     Ok(schema)
 }
 
-/// Also checks the rights of the user.
+/// Returns the plan of `write`, and checks the rights of the user.
 pub(super) fn write_plan(session: &SessionState, write: &Write) -> Result<Arc<WritePlan>, SqlError> {
     let mut kept = write.plan.lock();
     let earlier = kept.clone().and_then(|plan| plan.downcast::<WritePlan>().ok());
@@ -109,7 +109,8 @@ pub(super) fn write_plan(session: &SessionState, write: &Write) -> Result<Arc<Wr
     Ok(plan)
 }
 
-/// As in PostgreSQL, `DELETE FROM t` and `UPDATE t SET a = 1` do not need SELECT.
+/// Whether the statement changes rows that its user may not read. As in PostgreSQL, `DELETE FROM t` and
+/// `UPDATE t SET a = 1` do not need SELECT.
 pub(super) fn writes_blindly(privileges: &Privileges, plan: &WritePlan) -> bool {
     let table = &plan.table.definition;
     plan.reads_no_values

@@ -117,7 +117,8 @@ pub(super) async fn columns_of_table(
     Ok(query_part(session, &Query::new(QueryStatement::of(select)), &[]).await?.1)
 }
 
-/// Only for a topic that SQL can write to. In any other one, no later record is checked either.
+/// Makes the commit fail if the topic of `table` gets records after the snapshot. It does nothing for a topic that SQL
+/// cannot write to, because no later record of that is checked either.
 pub(super) fn require_no_later_rows(shared: &EngineContext, at: &ReadAt, table: &TableDefinition) {
     let catalog = shared.shard.catalog();
     let Some(topic) = catalog.topic(&table.topic) else { return };

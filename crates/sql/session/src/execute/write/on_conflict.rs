@@ -23,7 +23,7 @@ use super::unique_claims::{Claims, UniqueIndex};
 pub(crate) enum Arbiter {
     Any,
     PrimaryKey,
-    /// With its number among the unique indexes of the table.
+    /// The violations of one unique index, by its number among those of the table.
     Index(usize),
 }
 

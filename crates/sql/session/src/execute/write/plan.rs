@@ -24,7 +24,8 @@ use super::policy_plan::{PolicyChecks, changeable_rows};
 use super::unique_claims::UniqueIndex;
 use crate::execute::answer::RowsTag;
 
-/// Of `VALUES`. The time to plan a query grows faster than its number of columns.
+/// The most expressions of `VALUES` that one query computes. The time to plan a query grows faster than its number of
+/// columns.
 const EXPRESSIONS_PER_QUERY: usize = 100;
 /// The column that distinguishes equal rows in a join.
 const ROW_NUMBER: &str = "pg_row";
@@ -41,7 +42,7 @@ pub(crate) struct WritePlan {
     pub(super) arbiter: Arbiter,
     pub(super) unique: Vec<UniqueIndex>,
     pub(super) returning: Option<Query>,
-    /// For each column.
+    /// The default of each column of the table.
     pub(super) defaults: Vec<ColumnDefault>,
     /// Whether it updates or deletes every row, and has no expression that could read one.
     pub reads_no_values: bool,
@@ -53,7 +54,8 @@ pub(crate) struct WritePlan {
 
 #[derive(Debug)]
 pub(crate) enum Source {
-    /// Each query has one row. Their columns together are the computed operands.
+    /// The rows of `VALUES`, and the queries for their expressions. Each query returns one row, and the columns of all
+    /// queries together are the computed operands.
     Values(Vec<Vec<Operand>>, Vec<Query>),
     Query(Query),
     Copy,
@@ -191,7 +193,7 @@ impl WritePlan {
         [own].into_iter().chain(replaces.then_some(Privilege::Update))
     }
 
-    /// That of RETURNING is the last one.
+    /// All queries of the write. The one for RETURNING comes last.
     pub fn queries(&self) -> impl Iterator<Item = &Query> {
         let of_source = match &self.source {
             Source::Values(_, queries) => &queries[..],

@@ -20,7 +20,8 @@ pub(super) fn is_restricted_in(privileges: &Privileges, definitions: &SqlCatalog
     definitions.get(&table.definition.name).is_some_and(|found| is_restricted(&privileges.identity, found))
 }
 
-/// In PostgreSQL, TRUNCATE ignores policies, and so removes the rows of all users.
+/// Refuses TRUNCATE for a user whom policies restrict. In PostgreSQL, it ignores them, and so removes the rows of all
+/// users.
 pub(super) fn refuse_restricted_truncate(
     privileges: &Privileges,
     definitions: &SqlCatalog,

@@ -18,7 +18,7 @@ use crate::authorize::row_security::{AccessedRows, RowAccess};
 pub(super) enum CheckedRows {
     Inserted,
     Updated,
-    /// Those that ON CONFLICT is about to update.
+    /// The stored rows that ON CONFLICT is about to update.
     Conflicting,
     /// The stored rows that UPDATE or DELETE has chosen.
     Replaced,

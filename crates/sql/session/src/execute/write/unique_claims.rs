@@ -16,7 +16,7 @@ use daybook_view::IndexKey;
 
 #[derive(Debug)]
 pub(crate) struct UniqueIndex {
-    /// Without a schema.
+    /// The name of the index, without a schema.
     pub name: String,
     pub definition: IndexDefinition,
     pub key: Arc<IndexKey>,
@@ -25,7 +25,7 @@ pub(crate) struct UniqueIndex {
 /// What some new rows need of one unique index.
 pub(super) struct Claims<'a> {
     pub index: &'a UniqueIndex,
-    /// For each new row. `None` if it needs no value.
+    /// The hash of the value that each new row needs. `None` for a row that needs none.
     pub values: Vec<Option<KeyHash>>,
     /// The rows that have one of these values now.
     pub holders: RecordBatch,

@@ -29,7 +29,7 @@ pub(super) fn index_of_constraint(UniqueConstraint { name, columns }: UniqueCons
     (name, IndexDefinition::of_columns(&columns, IndexKind::Constraint))
 }
 
-/// It does not check the rows of the table. Returns the stored name of the index.
+/// Adds an index to the definition of `table`, without checking its rows. Returns the stored name of the index.
 pub(super) async fn add_index(
     session: &mut SessionState,
     table: &str,

@@ -23,15 +23,15 @@ const DEPTH_MAX: usize = 16;
 /// One pass over the data directory.
 struct Measurement<'a> {
     shared: &'a EngineContext,
-    /// By the form of their ids in the names of directories.
+    /// The name of each topic, by the form that its id has in the names of directories.
     topics: HashMap<String, String>,
     /// The device and the inode of each counted file that has several names.
     linked_files: HashSet<(u64, u64)>,
-    /// By kind and name.
+    /// The bytes counted so far, by the kind and the name of what they belong to.
     bytes: BTreeMap<(&'static str, Option<String>), u64>,
 }
 
-/// It names every topic and relation, so only administrators get rows.
+/// Builds `daybook.disk_usage`. It names every topic and relation, so only administrators get rows.
 pub(super) fn disk_usage(privileges: &Privileges) -> SystemTable {
     let privileges = privileges.clone();
     SystemTable::new(vec![text("kind"), text("name"), bigint("bytes")], move || {

@@ -49,7 +49,7 @@ pub(crate) struct RelationInfo {
 
 #[derive(Clone, Debug)]
 pub(crate) struct IndexInfo {
-    /// Without a schema.
+    /// The name of the index, without a schema.
     pub name: String,
     pub definition: IndexDefinition,
     pub is_primary: bool,

@@ -105,7 +105,7 @@ pub(super) fn standard_sequences(names: &SessionNames, database: &'static str) -
     })
 }
 
-/// Those of the tables that the user can see.
+/// The sequences of the tables that the user can see.
 pub(super) fn sequences(names: &SessionNames) -> Vec<SequenceInfo> {
     let roles = Roles::of(names);
     let visible = names.definitions.all().flat_map(Sequence::all_of).filter(|own| names.privileges.sees(&own.table));

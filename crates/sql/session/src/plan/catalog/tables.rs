@@ -27,9 +27,9 @@ use super::views::{error_row, shown_state};
 use crate::authorize::privileges::readable::is_restricted;
 use crate::plan::names::SessionNames;
 
-/// The columns before these follow from the definition.
+/// The columns of `daybook.tables` that show the state of a table. The earlier ones follow from its definition.
 const STATUS_COLUMNS: Range<usize> = 7..25;
-/// The last of those.
+/// The columns among [`STATUS_COLUMNS`] that describe the column cache.
 const CACHE_COLUMNS: Range<usize> = 20..23;
 const PROCESSOR_COLUMNS: Range<usize> = 23..25;
 

@@ -26,7 +26,7 @@ use crate::plan::names::SessionNames;
 use crate::scan::scan_error::snapshot_error;
 
 const LAG_COLUMNS: Range<usize> = 5..7;
-/// From `rows` to `failing_rows`.
+/// The columns of `daybook.views` from `rows` to `failing_rows`.
 const RESULT_COLUMNS: Range<usize> = 7..13;
 const INDEX_BYTES_COLUMN: usize = 6;
 

@@ -123,7 +123,7 @@ pub(super) fn call(names: &SessionNames, function: &str, args: &ScalarFunctionAr
     Ok(Arc::new(Int64Array::from(results)))
 }
 
-/// It needs the same right as an insert.
+/// Takes `count` values for `nextval`. That needs the same right as an insert.
 fn next(names: &SessionNames, sequence: &Sequence, count: usize) -> Result<Vec<i64>, SqlError> {
     if !is_temporary(&sequence.table.name) {
         refuse_read_only(names, "nextval")?;
@@ -132,7 +132,7 @@ fn next(names: &SessionNames, sequence: &Sequence, count: usize) -> Result<Vec<i
     wait_for(names, sequence.next(&names.shared.shard, &names.at.sequences, count))
 }
 
-/// It needs the same right as `ALTER TABLE`.
+/// Sets the counter for `setval`. That needs the same right as `ALTER TABLE`.
 fn set(names: &SessionNames, sequence: &Sequence, value: SequenceValue) -> Result<i64, SqlError> {
     let table = &sequence.table;
     if !is_temporary(&table.name) {

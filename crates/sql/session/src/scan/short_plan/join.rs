@@ -46,7 +46,7 @@ pub(super) struct Side {
 enum Kind {
     /// One row for each partner.
     Inner,
-    /// The same, or one row with NULL if there is no partner.
+    /// One row for each partner, or one row with NULL if there is no partner.
     Outer,
     /// The row, if it has a partner.
     Semi,

@@ -31,7 +31,7 @@ const ROWS_OF_LIST: u64 = 4;
 const ROWS_OF_PAGE: u64 = 20;
 const ROWS_OF_RANGE: u64 = 100;
 
-/// It has `key`, `range` or both.
+/// How the rows of one relation are found: by `key`, by `range`, or by either.
 #[derive(Debug)]
 pub(super) struct Read {
     pub view: ViewHandle,

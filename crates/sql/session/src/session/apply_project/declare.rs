@@ -318,7 +318,8 @@ impl Deployment<'_> {
     }
 }
 
-/// Its columns follow the database, so only what it captures can differ.
+/// Fails if the `existing` table differs from the `declared` one. Its columns follow the database, so only what it
+/// captures is compared.
 fn check_captured_table(declared: &TableOfSource, existing: &CatalogItem) -> Result<(), SqlError> {
     let types_of = |types: Vec<(String, String)>| BTreeSet::from_iter(types.into_iter().map(|(column, _)| column));
     let is_same = existing.captured().is_some_and(|captured| {

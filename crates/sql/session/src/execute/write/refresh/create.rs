@@ -124,7 +124,7 @@ fn topic_name(session: &SessionState, view: &str) -> Result<String, SqlError> {
     unclaimed_topic(&session.privileges, &format!("view.{name}"), &topic_options())
 }
 
-/// Also fails if a table cannot have the columns of `result`.
+/// Describes the topic for the rows of a new view. Fails if a table cannot have the columns of `result`.
 fn new_topic(session: &SessionState, view: &str, result: &ResultTable) -> Result<Topic, SqlError> {
     let table = result.create_table(session.definitions().split_name(view))?.definition;
     let options = topic_options();

@@ -10,7 +10,8 @@ use super::oids::{Oids, hashed, int};
 use crate::plan::catalog::RelationInfo;
 use crate::plan::catalog::system_table::{Row, texts};
 
-/// As PostgreSQL prints it. Only its pretty form omits the second pair of parentheses.
+/// The text of the constraint with this `oid`, as PostgreSQL prints it. Only the pretty form omits the second pair of
+/// parentheses.
 pub(crate) fn check_definition(relations: &[RelationInfo], oids: &Oids, oid: i32, is_pretty: bool) -> Option<String> {
     let Check { expression, is_validated, .. } = relations
         .iter()

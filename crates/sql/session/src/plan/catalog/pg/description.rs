@@ -57,7 +57,7 @@ pub(crate) fn col_description(names: &SessionNames, call: &ScalarFunctionArgs) -
     Ok(pairs.map(|(object, column)| comments.get(&(object?, PG_CLASS, column?))).collect())
 }
 
-/// Only for what the user may see.
+/// The comments on all objects that the user may see.
 fn comments(names: &SessionNames) -> BTreeMap<Described, String> {
     let mut comments = BTreeMap::new();
     // Listing the relations plans all views.

@@ -208,7 +208,7 @@ pub(super) fn pg_auth_members(names: &SessionNames) -> SystemTable {
     })
 }
 
-/// It has the same default privileges as `daybook.grants`.
+/// Builds `pg_default_acl`, which has the same default privileges as `daybook.grants`.
 pub(super) fn pg_default_acl(names: &SessionNames) -> SystemTable {
     let fields = vec![oid("oid"), oid("defaclrole"), oid("defaclnamespace"), text("defaclobjtype"), list("defaclacl")];
     let names = names.clone();
@@ -261,7 +261,7 @@ pub(crate) fn default_acl(kind: &str, owner: &str) -> Vec<String> {
     items.map(|(grantee, letters)| format!("{grantee}={letters}/{owner}")).collect()
 }
 
-/// Without a `grantee`, it is for PUBLIC.
+/// One item of an access control list, in PostgreSQL's text form. Without a `grantee`, it is for PUBLIC.
 fn acl_item(class: ObjectClass, grantee: Option<&str>, granted: &BTreeSet<Privilege>, grantor: &str) -> ScalarValue {
     let letters: String = class.privileges().iter().filter(|each| granted.contains(*each)).map(letter).collect();
     texts(format!("{}={letters}/{}", grantee.map(in_acl).unwrap_or_default(), in_acl(grantor)))
