@@ -1,5 +1,9 @@
-//! A thread that notices what a computing task cannot: timeouts, disconnects, and a shortage of memory in the process.
-//! It also samples the processor time of statements and users.
+//! The monitor thread of the SQL process, which interrupts statements that cannot watch themselves.
+//!
+//! While a task computes, its timers do not fire, and it does not read its socket. So every 20 ms, this thread checks
+//! each working thread for a timeout or a disconnected client, and charges its processor time to the statement and the
+//! user. If the process is short of memory, it interrupts the largest statements. If interrupted work does not stop, it
+//! ends the process.
 
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;

@@ -2,8 +2,8 @@
 //! that its inputs have now. This tells whether a migration has made the definition invalid, and how it must be printed
 //! to keep its meaning.
 //!
-//! A migration stores none of these definitions again. So what they read, whether they are still valid, and how they are
-//! shown depends on the whole catalog.
+//! A migration of a table does not change the stored texts of these definitions. So what they read, whether they are
+//! still valid, and how they are shown depends on the whole catalog.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

@@ -2,8 +2,8 @@
 //! first `UPDATE` or `DELETE` of a table without a key does that. The stored rows are built from the records that exist
 //! then, so readers must know that earlier removed records are not among them.
 //!
-//! A change cannot contain the LSN of its own entry. The property is therefore empty at first, and then means the last change
-//! of the table. Each later change, and a rename, stores that LSN first.
+//! A change cannot contain the LSN of its own entry. The property of the table that has this LSN is therefore empty at
+//! first, and then means the last change of the table. Each later change, and a rename, stores that LSN first.
 
 use daybook_command::DefinitionChange;
 use daybook_handle::Definition;

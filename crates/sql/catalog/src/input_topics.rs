@@ -1,8 +1,7 @@
 //! The topics that a materialized view reads directly, as they are stored with its definition.
 //!
 //! A view can be built again only while the log has all records that it needs. With this list, the server can tell
-//! whether retention or compaction has removed some, without planning the query and on a member that does not run the
-//! view.
+//! whether retention or compaction has removed some, even if the query can no longer be planned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

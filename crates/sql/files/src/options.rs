@@ -1,4 +1,6 @@
-//! The options of `read_parquet`, `read_csv` and `read_json`. They have the names that DuckDB and PostgreSQL's COPY use.
+//! Parses and checks the options of `read_parquet`, `read_csv` and `read_json`, as in
+//! `read_csv('a.csv', header => false)`. They have the names that DuckDB and PostgreSQL's COPY use, so that existing
+//! queries work.
 
 use daybook_connector_statements::sink::SinkOptions;
 use daybook_query::{FileCall, FileFormat, SqlError};

@@ -1,7 +1,8 @@
 //! Reads a CSV or JSON file in batches, with each value as text. The scan later converts these texts to the types of
 //! the columns. The file can be compressed.
 //!
-//! The decoders collect a number of rows of any size. So this module passes them the bytes, and ends a large batch early.
+//! A decoder would collect a fixed number of rows for each batch, however large they are. So this module passes them
+//! the bytes, and ends a large batch early.
 
 use std::io::BufRead;
 

@@ -1,9 +1,10 @@
 //! Gives a plan the order of an enum's labels, where it sorts a column that has only the name of that type. An enum is
 //! stored as text, but is sorted in the order in which its database has declared the labels.
 //!
-//! A materialized view sees no labels in its inputs, and has none in its result, so that a new label changes no column. A plan
-//! needs them only where it sorts such a column, as in `SELECT * FROM totals ORDER BY state`. The typing pass has already
-//! inserted the key there. This pass gives that key the present labels.
+//! A materialized view sees no labels in its inputs, and has none in its result, so that a new label changes no column.
+//! A plan needs them only where it sorts such a column, as in `SELECT * FROM totals ORDER BY state`. The typing pass
+//! has already replaced the column there by a call that computes its sort key. This pass gives that call the present
+//! labels.
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};

@@ -1,4 +1,6 @@
-//! `LIMIT` and `OFFSET` as bounds for the number of a row. A correlated subquery and `WITH TIES` need them in this form.
+//! Expresses `LIMIT` and `OFFSET` as bounds for the number of a row: `LIMIT 10 OFFSET 20` keeps the rows 21 to 30. The
+//! planner needs this form where it replaces a limit by a condition on a window function, in a correlated subquery and
+//! for `WITH TIES`.
 
 use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{Result, not_impl_err};

@@ -1,4 +1,6 @@
-//! Session settings that affect query semantics.
+//! The few settings on which the planning of a query depends, such as the time zone. A session derives them from its
+//! own settings. A materialized view uses the defaults with its own time zone, so that its result does not depend on
+//! any session.
 
 /// Settings of a session that planning depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]

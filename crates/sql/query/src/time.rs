@@ -1,10 +1,9 @@
-//! Conditions in a plan that depend on the log's clock (`now()`) or on a *watermark*, the time before which a table
-//! accepts no further records. An example is "the window of this row has closed". This file also has the time
-//! arithmetic that the modules in `time/` share.
+//! Conditions in a plan that depend on the log's clock (`now()`) or on a *watermark*, the time up to which a table
+//! assumes that all records have arrived. An example is "the window of this row has closed".
 //!
-//! Their values change while their arguments stay the same, so the optimizer must not evaluate them. They are calls of a
-//! [`TimeCondition`] or a [`clock::ClockComparison`]. A view computes these with an operator, and a query replaces them once
-//! its position is known.
+//! The values of these conditions change while their arguments stay the same, so the optimizer must not evaluate them.
+//! They are calls of a [`TimeCondition`] or a [`clock::ClockComparison`]. A view computes these with an operator, and a
+//! query replaces them once its position is known.
 
 pub(crate) mod clock;
 pub(crate) mod emit;

@@ -1,5 +1,8 @@
-//! Resolves the names in a statement that defines or changes something. This happens once, before the statement is
-//! authorized, so that the rights are checked for the objects that it then changes.
+//! The first stage after parsing: replaces each name in a statement that defines or changes something by its *stored
+//! name*. With the search path `sales`, `DROP VIEW totals` then names `sales.totals`.
+//!
+//! This happens once, before the statement is authorized, so that the rights are checked for the objects that it then
+//! changes. The names in queries and writes are resolved later, when they are planned.
 
 pub(crate) mod search_path;
 

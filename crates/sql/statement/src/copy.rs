@@ -1,4 +1,6 @@
-//! `COPY (query) TO STDOUT | 'path'`, and `COPY name [(columns)] TO STDOUT | TO 'path' | FROM STDIN`.
+//! Parses `COPY` with its options. There are three forms: a query or a table `TO STDOUT`, the same `TO 'path'` for a
+//! file, and a table `FROM STDIN`. The first two become a query whose rows are written out, and the last one becomes an
+//! insert.
 
 use std::collections::BTreeMap;
 

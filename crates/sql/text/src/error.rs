@@ -1,4 +1,6 @@
-//! The error of a SQL statement, with the fields that a PostgreSQL client receives.
+//! [`SqlError`]: the error of a SQL statement, which all SQL crates use. It has the fields that a PostgreSQL client
+//! receives: the SQLSTATE code, a message, and optionally a detail, a hint and a position in the statement's text.
+//! Notices use the same type.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What a temporary file leaves on the disk.
+//! Tests what a temporary file leaves on the disk, where its contents must not be readable.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The first line of a stored text.
+//! Tests the line with the attributes that can precede the statement in a stored definition.
 
 use super::Attributes;
 

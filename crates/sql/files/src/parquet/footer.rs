@@ -1,4 +1,8 @@
-//! Reads the footer of a Parquet file. The decoder follows the schema by recursion, so its depth is checked first.
+//! Reads the footer of a Parquet file, which has its schema and the positions of its row groups.
+//!
+//! The file is untrusted. Parquet's decoder follows the schema by recursion, and reserves memory for whatever the
+//! footer declares, so a small file could end the process. The size of the footer and the depth of the schema are
+//! therefore checked first.
 
 use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 

@@ -1,4 +1,6 @@
-//! Limits the size of a query with views. A view is planned once for each reference, so the size can multiply at each level.
+//! Limits the size of a query with nested views. A view is planned once for each reference to it. If each of 20 views
+//! reads the previous one twice, the plan would have a million scans, and planning alone would exhaust the process.
+//! Such a query is refused.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

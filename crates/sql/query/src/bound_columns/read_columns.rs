@@ -1,9 +1,10 @@
 //! Finds the columns of its tables on which the result of a stored query depends. A migration may drop any other column
 //! without making that view or policy invalid.
 //!
-//! The optimizer knows this only for one session. It reduces `current_user = 'admin' OR tenant = 'acme'` to `true` if the
-//! administrator creates that policy. So here every column in an expression counts. A column is unread only if projections
-//! pass it on until one discards it, as in `SELECT a FROM (SELECT * FROM t)` and `EXISTS (SELECT * FROM t)`.
+//! The optimizer also finds unused columns, but its answer holds only for one session. It reduces
+//! `current_user = 'admin' OR tenant = 'acme'` to `true` if the administrator creates that policy. So here every column
+//! in an expression counts. A column is unread only if projections pass it on until one discards it, as in
+//! `SELECT a FROM (SELECT * FROM t)` and `EXISTS (SELECT * FROM t)`.
 
 use std::collections::{BTreeSet, HashSet};
 

@@ -1,4 +1,5 @@
-//! Refuses random values that all outer rows of a correlated subquery would share.
+//! Refuses a correlated subquery in which all outer rows would wrongly get the same `random()` value. We turn such a
+//! subquery into a join, which computes each part only once unless it depends on the outer row.
 //!
 //! PostgreSQL usually computes them again for each outer row. It computes an uncorrelated WITH query or subquery only once.
 

@@ -1,4 +1,6 @@
-//! Overrides the parser's PostgreSQL dialect where it differs from PostgreSQL or is too slow.
+//! Our SQL dialect for the library sqlparser. It wraps the library's PostgreSQL dialect, and overrides it where that
+//! differs from PostgreSQL or is too slow. For example, it corrects the precedence of signs and of `IS DISTINCT FROM`,
+//! and reads a few forms that the library does not know.
 
 use std::any::TypeId;
 

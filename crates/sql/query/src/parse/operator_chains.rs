@@ -1,5 +1,8 @@
-//! Limits on operator chains. Each operator adds a level to the expression tree, which is traversed recursively. The
-//! stack is limited, and planning time grows faster than the tree.
+//! Limits the length of chains such as `a + b + c + …` in a query.
+//!
+//! Each operator adds a level to the expression tree, which the planner traverses recursively. A long chain would
+//! overflow the stack, and so end the process. Chains are therefore counted on the tokens, before a tree exists. Long
+//! chains of `AND` and `OR` are common in generated queries, so these are allowed, and are rebuilt as balanced trees.
 
 use std::ops::ControlFlow;
 

@@ -1,4 +1,4 @@
-//! Reservations of several users in a pool of 1,600 bytes.
+//! Tests how the memory for queries is divided among users. They reserve from a pool of 1,600 bytes.
 
 use super::*;
 

@@ -1,4 +1,6 @@
-//! Refuses the forms of a query that the planner would accept although PostgreSQL rejects them or gives them another meaning.
+//! Refuses the forms of a query that DataFusion's planner would accept, although PostgreSQL rejects them or gives them
+//! another meaning. An example is a `WITH` query with `random()` that is read twice, whose references would get
+//! different values. An error is better than a result that differs from PostgreSQL's without notice.
 
 use std::ops::ControlFlow;
 

@@ -1,4 +1,6 @@
-//! Replaces references to the `WINDOW` clause by their definitions. The planner ignores the name in `OVER (w ROWS …)`.
+//! Replaces each reference to a named window by its definition. With `WINDOW w AS (PARTITION BY k)`,
+//! `OVER (w ROWS 1 PRECEDING)` becomes `OVER (PARTITION BY k ROWS 1 PRECEDING)`. DataFusion's planner would ignore the
+//! name there, and compute over all rows.
 
 use std::collections::HashMap;
 

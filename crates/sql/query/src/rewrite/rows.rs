@@ -1,4 +1,5 @@
-//! Compares row constructors column by column. The planner compares them as structs, in which NULL is an ordinary value.
+//! Rewrites comparisons of rows column by column: `(a, b) = (1, 2)` becomes `a = 1 AND b = 2`. DataFusion would compare
+//! them as structs, in which NULL is an ordinary value. In PostgreSQL, a NULL in a column can make the result NULL.
 
 use datafusion::sql::sqlparser::ast::BinaryOperator::{self, And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
 use datafusion::sql::sqlparser::ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments, UnaryOperator, Value};

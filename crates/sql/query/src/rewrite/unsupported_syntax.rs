@@ -1,4 +1,6 @@
-//! Refuses syntax that the planner would ignore or misread. Stored views are not checked, so that they continue to run.
+//! Refuses syntax that the parser accepts, but that DataFusion's planner would ignore or misread, so that the query
+//! would silently give another result. Only a client's query is checked. A stored view is not, so that a new refusal
+//! cannot stop a view that already runs.
 
 use std::ops::ControlFlow;
 

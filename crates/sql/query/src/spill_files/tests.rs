@@ -1,4 +1,4 @@
-//! The files of queries, as DataFusion uses them.
+//! Tests the temporary files of queries, through the interface with which DataFusion writes and reads them.
 
 use futures::FutureExt;
 

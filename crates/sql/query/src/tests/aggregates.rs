@@ -1,4 +1,4 @@
-//! Aggregates and window frames.
+//! Tests aggregates and window frames. Each query must return the rows that PostgreSQL returns.
 
 use super::scopes::check;
 

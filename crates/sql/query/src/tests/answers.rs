@@ -1,4 +1,5 @@
-//! Expressions with the values that PostgreSQL gives them.
+//! Tests of single expressions. Each is listed with the value that PostgreSQL gives it, and is planned and run as a
+//! query.
 
 use super::{context, rows, rows_in, value};
 

@@ -1,4 +1,4 @@
-//! Comparisons of different types.
+//! Tests that values of different types are converted and compared as in PostgreSQL.
 
 use super::scopes::check;
 

@@ -1,4 +1,5 @@
-//! Parts of a query that occur more than once in its plan.
+//! Tests the parts of a query that occur more than once in its plan, such as a `WITH` query with two references. All
+//! copies must return the same rows, even with `LIMIT` over ties or with random values.
 
 use super::{context, rows, rows_in};
 

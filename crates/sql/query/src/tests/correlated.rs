@@ -1,4 +1,5 @@
-//! Correlated subqueries, scalar and in FROM.
+//! Tests subqueries that refer to the outer row, as values and in FROM. The planner turns them into joins, which must
+//! give PostgreSQL's result.
 
 use super::{context, rows, rows_in};
 

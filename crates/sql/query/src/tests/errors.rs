@@ -1,4 +1,4 @@
-//! Errors with their SQLSTATE and position.
+//! Tests that invalid queries fail with PostgreSQL's SQLSTATE, and with the position of the mistake.
 
 use super::{context, rows, rows_in};
 use crate::SqlError;

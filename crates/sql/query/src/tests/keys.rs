@@ -1,4 +1,5 @@
-//! The keys of ORDER BY, GROUP BY, DISTINCT ON and correlated subqueries.
+//! Tests what the keys of ORDER BY, GROUP BY and DISTINCT ON mean, and the keys by which correlated subqueries are
+//! joined.
 
 use super::scopes::check;
 

@@ -1,4 +1,4 @@
-//! Queries whose rows do not fit in memory.
+//! Tests that joins and sorts continue on disk if their rows do not fit in the memory that they are given.
 
 use std::sync::Arc;
 

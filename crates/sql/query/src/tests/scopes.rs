@@ -1,4 +1,5 @@
-//! Names that more than one level of a query has.
+//! Tests queries in which a subquery and an enclosing query use the same name. Each reference must find the column that
+//! PostgreSQL finds.
 
 use super::{context, rows, rows_in};
 

@@ -1,4 +1,5 @@
-//! The assumptions about DataFusion that an upgrade can break.
+//! Tests the assumptions about DataFusion that an upgrade can break: it runs the example query of each workaround, and
+//! checks that the rules which we replace still exist.
 
 use std::fs;
 

@@ -1,10 +1,11 @@
 //! `EMIT ON WINDOW CLOSE`: omits each row of a result until its time window has closed, and no later input can change
-//! it. A window closes when the *watermark* reaches its end, which is the time before which a table accepts no further
-//! records.
+//! it. A window closes when the *watermark* reaches its end. That is the time up to which a table assumes that all
+//! records have arrived.
 //!
-//! The clause becomes filters that compare a column with its watermark. They are filtered before the plan is optimized, so a
-//! query and a view have the same ones. The search begins at the result, and ends at the first nodes that have such a column.
-//! A subquery is treated like a table, so a materialized view gives the same rows whether it is read or computed again.
+//! The clause becomes filters that compare a column with its watermark. These are inserted before the plan is
+//! optimized, so a query and a view have the same ones. The search begins at the result, and ends at the first nodes
+//! that have such a column. A subquery is treated like a table, so a materialized view gives the same rows whether it
+//! is read or computed again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

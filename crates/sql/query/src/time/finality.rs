@@ -1,8 +1,8 @@
 //! Derives which rows of a relation are *final*, which means that no later input can change them.
 //!
 //! The result of a materialized view can usually change anywhere, at any time. But if a table is append-only and has a
-//! *watermark* (a time before which no further record is accepted), old results are settled. For example, in `count(*)`
-//! for each hour, the row for 9:00 to 10:00 is final once the watermark has reached 10:00.
+//! *watermark* (a time up to which it assumes that all records have arrived), old results are settled. For example, in
+//! `count(*)` for each hour, the row for 9:00 to 10:00 is final once the watermark has reached 10:00.
 //!
 //! A [`Finality`] makes two statements about all later changes of a relation: whether they only add rows, and for each
 //! time column the value below which no row changes. It is derived for each node of a plan from the inputs of that node

@@ -1,8 +1,9 @@
 //! Identifies the watermarks of tables, and describes the bounds that a plan derives from them.
 //!
-//! The *watermark* of a table is the time before which it accepts no further records. A computed column inherits a
-//! bound from it, such as "the watermark of `orders` minus 15 minutes". A plan has only this formula, because the value
-//! advances while a view runs. All times are microseconds since 1970.
+//! The *watermark* of a table is the time up to which it assumes that all records have arrived. It omits records that
+//! arrive with an earlier time. A computed column inherits a bound from it, such as "the watermark of `orders` minus 15
+//! minutes". A plan has only this formula, because the value advances while a view runs. All times are microseconds
+//! since 1970.
 
 use std::collections::BTreeMap;
 use std::fmt;

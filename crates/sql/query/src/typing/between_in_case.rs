@@ -1,4 +1,6 @@
-//! `BETWEEN`, `IN`, `ANY`, `ALL` and `CASE x`, which compare one value with several others.
+//! Types `BETWEEN`, `IN`, `ANY`, `ALL` and `CASE x`, which compare one value with several others. DataFusion would
+//! convert all of them to one type. Where that could change the result, the expression is split into separate
+//! comparisons.
 //!
 //! PostgreSQL chooses a type for each pair. In `day BETWEEN '2024-01-01 10:00' AND now()`, the string is a date.
 

@@ -3,9 +3,6 @@
 //! DataFusion groups by bytes, but equal values can have different bytes, as the `numeric` values 1.0 and 1.00 do. So
 //! such a value is replaced by a *key* that is the same for both, and an added aggregate recovers a value for the
 //! result. It chooses the smallest encoding in the group, so that the result does not depend on the order of the rows.
-//!
-//! Rows are grouped by comparison keys. A group of values such as 1.0 and 1.00 is represented by the smallest encoding,
-//! so that the result does not depend on the order of the rows.
 
 use std::collections::HashSet;
 use std::mem::take;

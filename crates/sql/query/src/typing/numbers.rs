@@ -1,4 +1,8 @@
-//! PostgreSQL's rules for combining number types.
+//! PostgreSQL's rules for combining number types, which the typing pass applies to the operands of arithmetic,
+//! comparisons and `CASE`. Integers are converted to exact numbers, and those to floats.
+//!
+//! An exact number is an Arrow decimal if all its values have the same *scale* (number of decimal places). Otherwise it
+//! is a [`NUMERIC`], our own encoding in which each value has its own scale.
 //!
 //! An exact number is an Arrow decimal if all its values have the same scale, and a [`NUMERIC`] otherwise.
 

@@ -1,4 +1,8 @@
-//! `char(n)`: text that is padded with spaces, which comparisons and most functions ignore.
+//! Gives `char(n)` PostgreSQL's behaviour, as a part of the typing pass.
+//!
+//! Such a value is stored as text that is padded with spaces to its length. PostgreSQL ignores the padding in
+//! comparisons and in most functions, so `'a'::char(3) = 'a'` is true. This file removes it from those operands, and
+//! refuses the expressions whose result would wrongly keep it.
 
 use datafusion::arrow::datatypes::Field;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};

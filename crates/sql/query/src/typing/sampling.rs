@@ -1,6 +1,6 @@
-//! Conditions such as `random() < 0.1`, which must be computed for each row of a join.
+//! Makes a condition such as `random() < 0.1` choose each row of a join separately, as a sample needs.
 //!
-//! They read no column, so the optimizer would move them to one side of the join.
+//! Such a condition reads no column, so the optimizer would move it to one side of the join.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
-//! Tells `uuid` and `uuid[]` from text. They differ only in an annotation of the field, which DataFusion often loses.
+//! Gives `uuid` and `uuid[]` their own behaviour, as a part of the typing pass. They are stored as text, and differ
+//! from it only in an *annotation* in the metadata of the field. DataFusion often loses that, so it is restored on
+//! results here.
 //!
 //! A UUID is stored in lower case with hyphens, so a constant must get that form before it is compared with one.
 

@@ -1,4 +1,5 @@
-//! The physical optimizer rules of DataFusion that are not run, because they can change a result.
+//! The names of the physical optimizer rules of DataFusion that `physical.rs` does not run, because they can change a
+//! result. Each has a query that it got wrong, followed by the correct rows. A test runs these queries.
 
 /// Answers an aggregate from the statistics of constant rows, in which NULL counts as a distinct value.
 ///

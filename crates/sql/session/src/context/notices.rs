@@ -1,4 +1,6 @@
-//! Notices: messages that a client receives while a statement runs, in addition to its result.
+//! The queue of *notices*: warnings and remarks that a client receives while a statement runs, in addition to its
+//! result. Any part of a statement can add one, also from another thread, and the protocol sends them. The queue is
+//! bounded, and `client_min_messages` filters it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

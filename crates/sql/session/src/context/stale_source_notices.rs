@@ -3,7 +3,8 @@
 //! A *captured table* is a copy of a table in PostgreSQL or MySQL, which a source keeps current. While the source still
 //! copies it, is paused or has failed, queries succeed with the rows that exist. The client then gets a notice.
 //!
-//! They name only the relation in the query, because its reader may have no rights on the tables and sources behind it.
+//! The notices name only the relation in the query, because its reader may have no rights on the tables and sources
+//! behind it.
 
 use std::collections::HashMap;
 use std::sync::Arc;

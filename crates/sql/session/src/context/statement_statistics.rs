@@ -2,10 +2,9 @@
 //! statements, and the histogram of durations. Statements are grouped by their text without constants, so no value of a
 //! row is kept.
 //!
-//! Any user can send endless different statements. So the number of entries is limited, and a full table removes entries of
-//! the user who has the most. End users have a table of their own, in which they are grouped by their roles.
-//!
-//! An *end user* is a customer of an application, who signs in with a JWT and is not a stored user.
+//! Any user can send endless different statements. So the number of entries is limited, and a full table removes
+//! entries of the user who has the most. *End users* are the customers of an application, who sign in with a JWT. They
+//! have a table of their own, in which they are grouped by their roles.
 
 use std::borrow::Cow;
 use std::time::{Duration, SystemTime};

@@ -1,5 +1,6 @@
-//! `SHOW DUMP`: writes the SQL script that recreates all definitions and rights on an empty server. It has no rows. An
-//! administrator restores it with psql, so it contains only statements that users can write themselves.
+//! `SHOW DUMP`: writes the SQL script that recreates all definitions and rights on an empty server. It does not include
+//! the rows of tables. An administrator restores it with psql, so it contains only statements that users can write
+//! themselves.
 //!
 //! Invariants:
 //! - Each statement follows those that it needs. So a script can stop at an error, and continue there.

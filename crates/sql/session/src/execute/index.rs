@@ -1,4 +1,6 @@
-//! CREATE, ALTER and DROP INDEX. The rows for a unique index are checked in `write/unique_index.rs`.
+//! Executes `CREATE`, `ALTER` and `DROP INDEX`. An index is stored with the definition of its table or view, so each
+//! statement becomes a change of that definition, and the index is built in the background. For a unique index,
+//! `write/unique_index.rs` first checks the existing rows.
 
 pub(crate) mod check;
 

@@ -1,4 +1,6 @@
-//! PREPARE and DEALLOCATE. The statements and portals of the extended protocol belong to the protocol crate.
+//! The statements that a session has stored with SQL's `PREPARE`, by name, until `DEALLOCATE` removes them. `EXECUTE`
+//! looks them up here. The prepared statements that drivers create with protocol messages are separate, and belong to
+//! the protocol crate.
 
 use std::collections::BTreeMap;
 

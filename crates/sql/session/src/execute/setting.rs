@@ -1,4 +1,6 @@
-//! SET, SHOW, RESET, DISCARD and DEALLOCATE. As in PostgreSQL, a rollback undoes the changes of settings.
+//! Executes `SET`, `SHOW`, `RESET`, `DISCARD` and `DEALLOCATE`. As in PostgreSQL, a rollback undoes the changes of
+//! settings, and `SET LOCAL` ends with its transaction. So a transaction that changes a setting also keeps the values
+//! that apply after its end.
 
 use daybook_query::SqlError;
 use daybook_statement::{Modes, ROLE, SettingStatement};

@@ -1,4 +1,5 @@
-//! SHOW TABLES, SHOW VIEWS, SHOW CREATE and DESCRIBE. What the user may not describe does not exist for them.
+//! Executes `SHOW TABLES`, `SHOW VIEWS`, `SHOW CREATE` and `DESCRIBE`, which list and print definitions from the
+//! catalog. An object that the user may not describe is treated as if it did not exist.
 
 use daybook_handle::{DefinitionKind, connection_name};
 use daybook_query::SqlError;

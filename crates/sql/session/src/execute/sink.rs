@@ -4,7 +4,7 @@
 //! and the target, and stores the sink as a definition in the log. The sink runtime then notices the change, and does
 //! the work. A sink with a query has a hidden materialized view that computes it.
 //!
-//! A sink and the materialized view that belongs to it are created in one entry, and dropped in one entry.
+//! A sink and that view are created in one entry, and dropped in one entry.
 
 pub(crate) mod create;
 pub(crate) mod results;

@@ -1,7 +1,8 @@
 //! Makes a running query stop soon after it is cancelled, times out or exceeds its memory. For that, a check for such
 //! an interruption is inserted above each operator of DataFusion's physical plan, and runs for each batch.
 //!
-//! A task of DataFusion can process many batches before it returns to the runtime, and can be dropped only then.
+//! Dropping the query would not be enough. A task of DataFusion can process many batches before it returns to the
+//! runtime, and can be dropped only then.
 //!
 //! An operator can copy its constants for each row. If they are large, it gets smaller batches, so that it reaches a check
 //! before it has used too much memory.

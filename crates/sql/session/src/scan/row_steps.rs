@@ -4,7 +4,7 @@
 //! is compiled once into [`RowSteps`]. Short plans run them directly, and index scans use them to see how many rows an
 //! `ORDER BY … LIMIT` needs.
 //!
-//! It contains neither the read position nor the values of parameters, so it is kept with a cached plan.
+//! The compiled form contains neither the read position nor the values of parameters, so it is kept with a cached plan.
 //! The steps run in the order of the plan, so an expression gets only the rows that a row policy below it allows. Any
 //! failure gives `None`, and the physical plan then reports it.
 

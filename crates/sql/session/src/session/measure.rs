@@ -1,4 +1,5 @@
-//! Decides under which text `pg_stat_statements` counts a statement, and takes its number of rows from its answer.
+//! Starts the measurement of a statement for `pg_stat_statements`. It chooses the text under which the statement is
+//! counted, which must have neither constants nor secrets. It also takes the number of affected rows from the answer.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! SQL commits while a producer writes before each of their proposals.
+//! Tests that SQL transactions can commit although a Kafka producer writes to their topic before each of their
+//! proposals.
 
 use std::sync::Arc;
 use std::time::Duration;

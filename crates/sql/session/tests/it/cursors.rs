@@ -1,4 +1,4 @@
-//! DECLARE, FETCH, MOVE, CLOSE; PREPARE and EXECUTE.
+//! Tests cursors (DECLARE, FETCH, MOVE and CLOSE) and prepared statements (PREPARE and EXECUTE).
 
 use crate::harness::Node;
 

@@ -1,4 +1,4 @@
-//! CREATE, DROP and EXPLAIN.
+//! Tests CREATE and DROP for tables and views, and EXPLAIN.
 
 use daybook_command::{ChangeDefinitions, DefinitionChange, DefinitionKind, DropDefinition, Outcome};
 use daybook_types::Lsn;

@@ -1,4 +1,5 @@
-//! Internal relations, and the schemas of other users, give no way around the rules.
+//! Tests that a user cannot get around the access rules through the server's internal relations, or through the schemas
+//! of other users.
 
 use daybook_auth::{Acl, Operation, Permission, Resource};
 use daybook_command::{AppendBatch, Command, CreateDefinition, DefinitionKind};

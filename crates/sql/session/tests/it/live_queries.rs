@@ -1,4 +1,5 @@
-//! Subscriptions to some keys: their results, whom a write wakes, and when they continue or reset.
+//! Tests subscriptions that select some keys: their results, which of them a write wakes, and when they continue from a
+//! position or send all rows again (a *reset*).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

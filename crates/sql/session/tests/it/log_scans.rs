@@ -1,4 +1,5 @@
-//! Scans of tables that only grow: what their conditions omit, and what their chunks replace.
+//! Tests scans of append-only tables: which records their conditions let them skip, and what they read from the column
+//! cache instead of the topic. A *chunk* is a file of that cache.
 
 use datafusion::scalar::ScalarValue;
 use daybook_command::{AppendBatch, DeleteTopic, TrimPartition};

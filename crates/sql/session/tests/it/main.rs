@@ -1,4 +1,5 @@
-//! Statements against an engine over a shard.
+//! The integration tests of SQL sessions, with one module for each subject. Each test sends SQL text to an engine over
+//! a real shard, without a network protocol. `harness.rs` starts both.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,5 @@
-//! At which LSN statements read: tokens, AS OF, transactions.
+//! Tests at which LSN of the log a statement reads: with the token of an earlier write, with AS OF, and in a
+//! transaction.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! SELECT over tables, views and events; parameters; COPY.
+//! Tests SELECT over tables, views and events, with parameters, and COPY of a result.
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;

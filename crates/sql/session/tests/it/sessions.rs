@@ -1,4 +1,4 @@
-//! Settings.
+//! Tests the settings of a session.
 
 use crate::harness::Node;
 

@@ -1,4 +1,5 @@
-//! Short plans, and sharing them between the queries of one shape and between sessions.
+//! Tests *short plans*, which read a few rows by keys without a physical plan. Queries that differ only in their
+//! constants share such a plan, also between sessions.
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;

@@ -1,4 +1,5 @@
-//! Tables with keys and materialized views give the same rows from chunks, whatever a statement does to them.
+//! Tests that tables with keys and materialized views give the same rows from the column cache, whatever a statement
+//! does to them. A *chunk* is a file of that cache.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! SUBSCRIBE: a snapshot, then what changes.
+//! Tests SUBSCRIBE, which returns the rows of a query (the *snapshot*) and then their changes.
 
 use std::time::Duration;
 

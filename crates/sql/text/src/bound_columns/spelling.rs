@@ -1,6 +1,6 @@
 //! Prints the query of a view or a policy so that it keeps its meaning after the columns of its inputs have changed.
 //! `SHOW CREATE` and dumps need that. The stored text refers to the *bound* columns, which the inputs had when it was
-//! created. Its layout and its comments remain.
+//! created. The printed text keeps its layout and its comments.
 //!
 //! A relation whose changes affect the text is replaced by a subquery that has the bound columns. After `status` was renamed:
 //!

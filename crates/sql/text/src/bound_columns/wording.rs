@@ -1,8 +1,9 @@
 //! Decides whether a change of a table's columns can affect a stored query. That query refers to the *bound* columns,
 //! which the table had when the query was created.
 //!
-//! Most migrations concern columns that a query neither names nor reaches with `*`. Such a query keeps its plan, and is shown
-//! as it was written. The test needs only tokens, because it may take a harmless change for one that matters.
+//! Most migrations concern columns that a query neither names nor reaches with `*`. Such a query keeps its plan, and is
+//! shown as it was written. The test looks only at tokens. So it can take a harmless change for one that matters, but
+//! never the reverse.
 
 use std::collections::BTreeSet;
 

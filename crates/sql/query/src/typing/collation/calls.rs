@@ -2,7 +2,7 @@
 //! those with `DISTINCT`. DataFusion compares only bytes, so each text is replaced by a *key* whose bytes have the
 //! right order, and from which the text can be restored.
 //!
-//! Such a call gets the keys instead of the texts. A projection above its node takes the texts out of the result.
+//! Such an aggregate gets the keys instead of the texts. A projection above its node takes the texts out of the result.
 
 use std::mem::take;
 use std::sync::Arc;

@@ -4,8 +4,8 @@
 //! Owners and `GRANT` work as in PostgreSQL, and are stored with the definition. This file combines both. A table's
 //! *own topic* is the one that `CREATE TABLE` has created for it.
 //!
-//! Invariants: a rule that denies overrides both. Neither gives a right on a topic. Through a table over a topic that is
-//! not its own, they give at most the rights that the owner of the table has on that topic.
+//! Invariants: a rule that denies overrides ownership and grants. Neither of these gives a right on a topic. Through a
+//! table over a topic that is not its own, they give at most the rights that the owner of the table has on that topic.
 
 use std::sync::Arc;
 

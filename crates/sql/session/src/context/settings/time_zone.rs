@@ -1,4 +1,6 @@
-//! The names of time zones that a setting or an option accepts.
+//! Checks the value of `SET TimeZone`, and of the option `time_zone` of a materialized view, and converts it to the
+//! name that Arrow uses. The two differ in the case of letters, and in the sign of an offset: PostgreSQL reads `+02:00`
+//! as west of Greenwich.
 
 use datafusion::arrow::array::timezone::Tz;
 use daybook_query::SqlError;

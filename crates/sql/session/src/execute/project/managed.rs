@@ -2,8 +2,8 @@
 //! `daybook apply` deploys. If a statement disappears from the folder, its object is removed. This record ensures that
 //! objects which were created by hand or by another project remain.
 //!
-//! Each definition has this in a property, so it follows renames, backups and restores. A project can manage parts of a
-//! definition that it has not declared, such as an index of a table that a source has created.
+//! Each definition has this record in a property, so it follows renames, backups and restores. A project can manage
+//! parts of a definition that it has not declared, such as an index of a table that a source has created.
 
 use std::collections::{BTreeMap, BTreeSet};
 

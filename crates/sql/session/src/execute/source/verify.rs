@@ -1,4 +1,5 @@
-//! `VERIFY SOURCE`: checks that the copies of captured tables have the same rows as their database. It has two parts.
+//! `VERIFY SOURCE`: checks that the copies of captured tables have the same rows as their database. The comparison has
+//! two parts.
 //!
 //! The source compares the database with the topic of each table. This member then compares that topic with the rows
 //! that a scan of each SQL table returns. Each part reads both of its sides at one position, so load causes no differences.

@@ -1,4 +1,7 @@
-//! What a subscription reports to its client.
+//! The events that a subscription sends to its client, and the options that choose among them.
+//!
+//! A subscription sends the rows of a query, and then *changes*, which add or remove rows. *Progress* says that the
+//! result is complete as of an LSN. A *reset* tells the client to discard its rows, because the current ones follow.
 
 use datafusion::arrow::array::RecordBatch;
 use daybook_query::SqlError;

@@ -4,8 +4,8 @@
 //! one. So a row is removed by a record that repeats its values and is marked as a removal. The table must then read
 //! its topic with the rule `ENVELOPE CHANGES`.
 //!
-//! The first such statement gives the table the envelope `CHANGES`, in its own transaction. That is refused while something
-//! relies on the table being append-only.
+//! The first `UPDATE` or `DELETE` gives the table that envelope, as a part of the same transaction. That is refused
+//! while something relies on the table being append-only.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

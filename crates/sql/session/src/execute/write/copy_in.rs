@@ -1,4 +1,6 @@
-//! `COPY … FROM STDIN`. Other threads convert and encode batches, while the protocol splits the next one into columns.
+//! Executes `COPY … FROM STDIN`, the fast way to insert many rows. The protocol splits the client's data into batches
+//! of columns. Other threads convert and encode each batch while the next one arrives. The rows then get the same
+//! checks as those of an `INSERT`, and are committed together.
 
 use std::collections::VecDeque;
 use std::pin::pin;

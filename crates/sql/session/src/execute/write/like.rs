@@ -1,4 +1,6 @@
-//! `CREATE TABLE name (LIKE other)`: the columns of another relation become part of the new statement.
+//! `CREATE TABLE name (LIKE other)`. A table is stored as the text of its statement, and must not depend on `other`
+//! afterwards. So this file writes a statement in which `LIKE` is replaced by the columns of `other`. `INCLUDING`
+//! decides which defaults, constraints, indexes and comments are copied too.
 
 use daybook_query::SqlError;
 use daybook_sql_catalog::{Commented, IndexDefinition};

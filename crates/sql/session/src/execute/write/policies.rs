@@ -1,4 +1,6 @@
-//! The row policies of a write. As in PostgreSQL, stored rows that fail them are skipped, and new rows are an error.
+//! Applies row policies to a running write. As in PostgreSQL, stored rows that fail them are skipped, and a new row
+//! that fails them is an error. Each batch is checked with the queries from `policy_plan.rs`. Statements that affect
+//! all rows, such as `TRUNCATE`, are refused for a user whom policies restrict.
 
 use datafusion::arrow::array::RecordBatch;
 use daybook_query::{SqlError, to_sql_error};

@@ -1,4 +1,5 @@
-//! `daybook.connections`: the connections that the user may use, without their secrets.
+//! The system table `daybook.connections`. A connection is a named object with the address and the credentials of
+//! another system, for sources and sinks. The table lists those that the user may use, without their secrets.
 
 use std::sync::Arc;
 

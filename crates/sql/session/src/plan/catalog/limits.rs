@@ -1,4 +1,5 @@
-//! `daybook.limits`: the limits that apply to the user of the session.
+//! The system table `daybook.limits`, in which a user can see the limits that apply to it, such as its memory or its
+//! number of statements. They come from its roles (`ALTER ROLE … SET`) and from the settings of the server.
 
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Limit;

@@ -1,4 +1,6 @@
-//! `daybook.streams`: the streams of event topics, read page by page, so that a LIMIT reads no more than it needs.
+//! The system table `daybook.streams`, which lists event streams. A stream is the events of one entity, such as
+//! `order-17`. There can be millions, so they are read page by page, and a query with LIMIT reads no more than it
+//! needs.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! `daybook.watermarks`: the current watermark of each table that declares one. It reveals an event time, so it needs `Read`.
+//! The system table `daybook.watermarks`. A table's *watermark* is the time up to which it assumes that all records
+//! have arrived, so it shows why a time window has not closed yet. It reveals the time of a record, and so needs the
+//! right to read the table.
 
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;

@@ -1,4 +1,6 @@
-//! `pg_opclass`. Every index of Daybook has the default order of its columns, so this lists only the default classes of B-trees.
+//! `pg_catalog.pg_opclass`, which tools join when they describe an index. In PostgreSQL, an operator class says how an
+//! index compares the values of a type. Every index of Daybook has the default order of its columns, so this lists only
+//! the default classes of B-trees.
 
 use datafusion::arrow::datatypes::Field;
 
