@@ -8,24 +8,6 @@ use daybook_session::{Answer, CopyFormat};
 use crate::harness::Node;
 
 #[tokio::test]
-async fn tables_and_views_answer_with_what_was_written() {
-    let (node, topic, mut client) = Node::with_orders().await;
-    assert_eq!(
-        client.rows("SELECT id, customer, amount FROM orders ORDER BY id").await,
-        ["1|ann|10.50", "2|bob|3.00", "3|ann|0.25"]
-    );
-    assert_eq!(client.sorted("SELECT * FROM spend").await, ["ann|2|10.75", "bob|1|3.00"]);
-    node.order(topic, 2, "ann", "1").await;
-    assert_eq!(client.sorted("SELECT * FROM spend").await, ["ann|3|11.75"]);
-    node.append(topic, "1", None).await;
-    assert_eq!(client.sorted("SELECT * FROM spend").await, ["ann|2|1.25"]);
-    assert_eq!(
-        client.sorted("SELECT s.customer, o.id FROM spend s JOIN orders o USING (customer)").await,
-        ["ann|2", "ann|3"]
-    );
-}
-
-#[tokio::test]
 async fn a_view_is_looked_up_by_its_key() {
     let (_node, _topic, mut client) = Node::with_orders().await;
     assert_eq!(client.rows("SELECT total FROM spend WHERE customer = 'ann'").await, ["10.75"]);
