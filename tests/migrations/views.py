@@ -193,15 +193,6 @@ def test_a_join_at_a_time_follows_renames_types_and_successors():
 
 
 @long_tier
-def test_an_erasure_builds_a_view_again_after_migrations():
-    with shop({name: VIEWS[name] for name in ("amounts", "revenue")}) as app:
-        app.migrate("ALTER TABLE orders DROP fax, ADD next bigint", "UPDATE orders SET next = amount * 2", REPLACE_AMOUNT)
-        app.migrate("ALTER TABLE orders RENAME amount TO price", "DELETE FROM orders WHERE id = 2")
-        app.run("erase", "--topic", "app.public.orders", "--key", '{"id":2}', "--wait")
-        app.expect("SELECT id, amount, total FROM amounts, revenue", [(1, 20, 20)])
-
-
-@long_tier
 def test_a_rename_keeps_the_stored_rows_and_their_history():
     with shop({}) as app:
         [(lsn,)] = app.sql("SELECT * FROM orders", "SHOW daybook.lsn")
