@@ -145,6 +145,19 @@ fn other_writers_are_refused_until_the_source_is_promoted_or_dropped() {
 }
 
 #[test]
+fn a_topic_keeps_its_streams_while_a_source_copies_events_into_it() {
+    let mut fixture = Fixture::new();
+    let id = TopicId::from_bytes([1; 16]);
+    let configs = vec![(MIRROR_CONFIG.into(), "s".into()), ("daybook.streams".into(), "true".into())];
+    fixture.apply(CreateTopic { id, name: TopicName::new("imported").unwrap(), partitions: 1, configs }).unwrap();
+
+    for value in [Some("false".to_owned()), None] {
+        let outcome = fixture.apply(AlterTopicConfigs { id, changes: vec![("daybook.streams".into(), value)] });
+        assert!(format!("{outcome:?}").contains("ReadOnly(Mirrored"), "{outcome:?}");
+    }
+}
+
+#[test]
 fn a_topic_cannot_be_deleted_while_its_source_would_not_copy_it_again() {
     let mut fixture = Fixture::new();
     fixture.apply(DeleteTopic { id: TopicId::default() }).unwrap();
