@@ -4,6 +4,7 @@
 //!
 //! Invariants: no error contains a secret, and the objects of the server's own tier are neither read nor written.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::pin::pin;
@@ -20,7 +21,7 @@ use futures::TryStreamExt;
 use tokio::runtime::Handle;
 
 use super::failure::running;
-use super::store::{Found, NewFile, OpenFile, Store, add_found, changed};
+use super::store::{Found, NewFile, OpenFile, Store, add_found, changed, refuse_files_of_table, table_of_metadata};
 use super::wildcards::Pattern;
 
 /// How often a waiting request checks for an interruption.
@@ -99,13 +100,18 @@ impl Store for Bucket {
     fn list(&self, pattern: &Pattern) -> io::Result<Vec<Found>> {
         let mut objects = self.objects.list(Some(&self.key(&pattern.base)?));
         let mut files = Vec::new();
+        let mut tables = BTreeSet::new();
         while let Some(object) = self.wait(objects.try_next())? {
+            let table = table_of_metadata(object.location.as_ref());
+            tables.extend(table.filter(|table| table.starts_with(&pattern.base)).map(str::to_owned));
+
             // Some tools create an empty object for each directory.
             if object.size > 0 && pattern.matches(object.location.as_ref()) {
                 self.key(object.location.as_ref())?;
                 add_found(&mut files, found(object))?;
             }
         }
+        tables.iter().try_for_each(|table| refuse_files_of_table(table, &files))?;
         Ok(files)
     }
 

@@ -17,7 +17,10 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 use super::failure::running;
-use super::store::{Found, NewFile, OpenFile, Store, add_found, changed};
+use super::store::{
+    DELTA_DIRECTORY, Found, ICEBERG_DIRECTORY, ICEBERG_SUFFIX, NewFile, OpenFile, Store, add_found, changed,
+    refuse_files_of_table,
+};
 use super::wildcards::{MatchState, NAMES_MAX, Pattern};
 
 /// Without `NONBLOCK`, opening a named pipe would wait for a writer.
@@ -141,6 +144,7 @@ fn search(
         return Err(io::Error::other(format!("{prefix} is nested in more than {NAMES_MAX} directories")));
     }
 
+    let earlier_count = files.len();
     for entry in Dir::read_from(directory)? {
         running()?;
         let entry = entry?;
@@ -168,7 +172,30 @@ fn search(
             _ => {}
         }
     }
+
+    if files.len() > earlier_count && has_table_metadata(directory)? {
+        refuse_files_of_table(prefix, &files[earlier_count..])?;
+    }
     Ok(())
+}
+
+/// Whether `directory` is that of an Iceberg or Delta Lake table.
+fn has_table_metadata(directory: &OwnedFd) -> io::Result<bool> {
+    if status(directory, DELTA_DIRECTORY)?.is_some() {
+        return Ok(true);
+    }
+    if status(directory, ICEBERG_DIRECTORY)?.is_none_or(|found| type_of(&found) != FileType::Directory) {
+        return Ok(false);
+    }
+
+    let metadata = rustix::fs::openat(directory, ICEBERG_DIRECTORY, READ | OFlags::DIRECTORY, Mode::empty())?;
+    for entry in Dir::read_from(&metadata)? {
+        running()?;
+        if entry?.file_name().to_string_lossy().ends_with(ICEBERG_SUFFIX) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The status of a link is its own.

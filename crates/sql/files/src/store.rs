@@ -16,11 +16,19 @@ use super::wildcards::Pattern;
 /// The files of one call.
 const FILES_MAX: usize = 100_000;
 
+/// The subdirectory in which a Delta Lake table has its metadata.
+pub(super) const DELTA_DIRECTORY: &str = "_delta_log";
+/// The subdirectory in which an Iceberg table has its metadata. Other directories can have this name too, so it counts only
+/// if it has a file whose name ends with [`ICEBERG_SUFFIX`].
+pub(super) const ICEBERG_DIRECTORY: &str = "metadata";
+pub(super) const ICEBERG_SUFFIX: &str = ".metadata.json";
+const PARQUET_SUFFIX: &str = ".parquet";
+
 pub(super) trait Store: Send + Sync {
     /// Looks up one file. Returns `None` if `path` does not exist, or is a directory.
     fn find(&self, path: &str) -> io::Result<Option<Found>>;
 
-    /// The matching files, in any order.
+    /// The matching files, in any order. Fails if the search finds that they belong to an Iceberg or Delta Lake table.
     fn list(&self, pattern: &Pattern) -> io::Result<Vec<Found>>;
 
     /// Opens a file for reading. If the file was changed after it was found, either this or a later read fails.
@@ -96,6 +104,25 @@ pub(super) fn add_found(files: &mut Vec<Found>, file: Found) -> io::Result<()> {
     }
     files.push(file);
     Ok(())
+}
+
+/// If `path` is a metadata file of an Iceberg or Delta Lake table, returns the directory of that table. The directory is
+/// empty, or ends with `/`.
+pub(super) fn table_of_metadata(path: &str) -> Option<&str> {
+    let (directory, name) = path.rsplit_once('/')?;
+    let (table, last) = directory.split_at(directory.rfind('/').map_or(0, |slash| slash + 1));
+    (last == DELTA_DIRECTORY || (last == ICEBERG_DIRECTORY && name.ends_with(ICEBERG_SUFFIX))).then_some(table)
+}
+
+/// Fails if one of `files` is a Parquet file below the directory `table` of an Iceberg or Delta Lake table.
+///
+/// Such a table keeps deleted and replaced rows in its files, and only its metadata says which rows are current.
+pub(super) fn refuse_files_of_table(table: &str, files: &[Found]) -> io::Result<()> {
+    if !files.iter().any(|file| file.path.starts_with(table) && file.path.ends_with(PARQUET_SUFFIX)) {
+        return Ok(());
+    }
+    let error = SqlError::unsupported("it has files of an Iceberg or Delta Lake table, which can contain deleted rows");
+    Err(io::Error::other(error.with_hint("export the table as plain Parquet files, or name a single file")))
 }
 
 pub(super) fn changed() -> io::Error {

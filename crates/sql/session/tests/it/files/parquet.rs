@@ -55,6 +55,25 @@ async fn a_copied_table_has_the_same_values_and_types() {
 }
 
 #[tokio::test]
+async fn the_directory_of_an_iceberg_or_delta_lake_table_is_refused() {
+    let mut lake = Lake::start().await;
+    for table in ["iceberg", "delta", "plain"] {
+        lake.client.done(&format!("COPY (SELECT 1 AS n) TO '{table}/data/a.parquet'")).await;
+    }
+    lake.put("iceberg/metadata/00001.metadata.json", "{}");
+    lake.put("delta/_delta_log/00000.json", "{}");
+    lake.put("plain/metadata/notes.json", "{}");
+
+    for path in ["iceberg", "delta", "*/data/*.parquet"] {
+        let error = lake.client.error(&format!("SELECT n FROM read_parquet('{path}')")).await;
+        assert_eq!(error.sqlstate, "0A000", "{path}");
+    }
+    for path in ["plain", "iceberg/data/a.parquet"] {
+        assert_eq!(lake.client.rows(&format!("SELECT n FROM read_parquet('{path}')")).await, ["1"], "{path}");
+    }
+}
+
+#[tokio::test]
 async fn a_failed_copy_leaves_the_earlier_file() {
     let mut lake = Lake::start().await;
     assert_eq!(lake.client.done("COPY (SELECT 1 AS n WHERE false) TO 'a.parquet'").await, "COPY 0");
