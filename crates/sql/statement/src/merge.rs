@@ -4,7 +4,7 @@
 
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, TableWithJoins, Value as SqlValue, With};
 use daybook_query::{SqlError, build, cut_as_of, parse_expression, parse_from_list, parse_with};
-use daybook_text::TokenCursor;
+use daybook_text::{SpannedToken, Token, TokenCursor};
 
 use super::query::QueryStatement;
 use super::write::{
@@ -16,6 +16,8 @@ const NEXT_CLAUSE: &[&[&str]] = &[&["WHEN", "MATCHED"], &["WHEN", "NOT", "MATCHE
 const ACTIONS: &[&[&str]] = &[&["THEN", "UPDATE"], &["THEN", "DELETE"], &["THEN", "INSERT"], &["THEN", "DO"]];
 /// The most `WHEN` clauses. Each has a query, which repeats the conditions of the earlier ones.
 const CLAUSES_MAX: usize = 32;
+/// The functions that return another value at each call.
+const VOLATILE_FUNCTIONS: [&str; 5] = ["random", "rand", "gen_random_uuid", "uuid", "nextval"];
 
 /// The rows to which a clause can apply.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,7 +42,8 @@ pub(super) fn follows_with(mut words: TokenCursor<'_>) -> bool {
 
 /// The writes that insert come last.
 pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Vec<Write>, SqlError> {
-    let parameters = parameters_in(words.remaining());
+    let tokens = words.remaining();
+    let parameters = parameters_in(tokens);
     let with = until(&mut words, &[&["MERGE", "INTO"]]);
     let with: Option<With> = (!with.is_empty()).then(|| parsed(&words, with, parse_with)).transpose()?;
     words.expect_all(&["MERGE", "INTO"])?;
@@ -51,9 +54,11 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Vec<Write>, SqlError> 
     let alias = if target.accept(&["AS"]) || !target.sees(&["USING"]) { target.identifier()? } else { table.1.clone() };
     target.expect("USING")?;
     let join = Join::parse(&mut words)?;
+    let has_volatile_join = calls_volatile_function(&tokens[..tokens.len() - words.remaining().len()]);
 
     let mut writes = Vec::new();
     let mut earlier = Vec::<(Candidates, Option<Expr>)>::new();
+    let mut with_volatile_condition = Vec::new();
     while earlier.is_empty() || !words.is_end() {
         if words.sees(&["RETURNING"]) {
             return Err(SqlError::unsupported("MERGE cannot have RETURNING").with_hint("use INSERT, UPDATE or DELETE"));
@@ -63,7 +68,15 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Vec<Write>, SqlError> 
         }
 
         let at = words.position();
+        let head = words.remaining();
         let (candidates, own) = clause_head(&mut words)?;
+        if with_volatile_condition.contains(&candidates) {
+            return Err(repeated_volatile_call().at(at));
+        }
+        if calls_volatile_function(&head[..head.len() - words.remaining().len()]) {
+            with_volatile_condition.push(candidates);
+        }
+
         let mut conditions = Vec::new();
         for (_, condition) in earlier.iter().filter(|(other, _)| *other == candidates) {
             let unreachable =
@@ -96,8 +109,26 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Vec<Write>, SqlError> 
             SqlError::unsupported("a MERGE must have a clause that is not DO NOTHING").with_hint("omit the statement")
         );
     }
+    if has_volatile_join && writes.len() > 1 {
+        return Err(repeated_volatile_call());
+    }
     writes.sort_by_key(|write| matches!(write.action, WriteAction::Insert { .. }));
     Ok(writes)
+}
+
+fn calls_volatile_function(tokens: &[SpannedToken]) -> bool {
+    tokens.iter().zip(tokens.iter().skip(1)).any(|(name, next)| match (&name.token, &next.token) {
+        (Token::Word(word), Token::LParen) => VOLATILE_FUNCTIONS.contains(&word.value.to_ascii_lowercase().as_str()),
+        _ => false,
+    })
+}
+
+/// The write of each clause computes the source, the join and the conditions of the earlier clauses again. With a call such
+/// as `random()` in them, one row could be changed by two clauses, or by none.
+fn repeated_volatile_call() -> SqlError {
+    SqlError::unsupported("a MERGE with several clauses cannot choose its rows with a function such as random()")
+        .with_detail("each clause would call the function again, and get another value")
+        .with_hint("store the input with these values in a temporary table, and name that table in USING")
 }
 
 /// Reads `WHEN [NOT] MATCHED [BY SOURCE | BY TARGET] [AND condition] THEN`.

@@ -34,6 +34,12 @@ async fn merge_applies_the_first_clause_that_fits_each_row() {
             WHEN NOT MATCHED BY SOURCE AND t.n > 20 THEN DELETE WHEN MATCHED THEN UPDATE SET id = 6 => MERGE 2
         MERGE INTO t USING (SELECT 7 AS id) v ON false WHEN NOT MATCHED THEN INSERT VALUES (v.id, 0, 'z') => MERGE 1
         MERGE INTO t USING s ON true WHEN MATCHED THEN DELETE WHEN MATCHED THEN DELETE => 42601
+        MERGE INTO t USING (SELECT id, random() AS r FROM s) v ON t.id = v.id WHEN MATCHED AND r < 0.5 THEN DELETE \
+            WHEN MATCHED THEN UPDATE SET n = 0 => 0A000
+        MERGE INTO t USING s ON t.id = s.id WHEN MATCHED AND random() < 0.5 THEN DELETE \
+            WHEN MATCHED THEN UPDATE SET n = 0 => 0A000
+        MERGE INTO t USING s ON t.id = s.id WHEN MATCHED AND s.n < 0 THEN DELETE \
+            WHEN MATCHED AND s.n > 9 THEN UPDATE SET n = (random() * 9)::int => MERGE 0
         SELECT * FROM t => 1|11|a; 6|4|new; 7|0|z";
     for key in ["", "PRIMARY KEY"] {
         run(&Node::start().await, &script.replace("KEY", key)).await;
