@@ -99,6 +99,7 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Vec<Write>, SqlError> 
             with: with.clone(),
             alias: alias.clone(),
             overriding,
+            is_merge: true,
             parameters: parameters.clone(),
             ..Write::new(table.clone(), action)
         }));

@@ -30,6 +30,8 @@ pub struct Write {
     pub returning: Option<Vec<SelectItem>>,
     /// Whether it deletes the rows of a table with a key for TRUNCATE.
     pub is_truncate: bool,
+    /// Whether it is a clause of a MERGE.
+    pub is_merge: bool,
     /// The index of the parameter at each of their occurrences, ascending.
     pub parameters: Vec<usize>,
     /// The plan, kept for the next execution. It contains statements itself, and only the planner knows its type.
@@ -119,6 +121,7 @@ impl Write {
             overriding: None,
             returning: None,
             is_truncate: false,
+            is_merge: false,
             parameters: Vec::new(),
             plan: Mutex::default(),
         }

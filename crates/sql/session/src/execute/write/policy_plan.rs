@@ -56,9 +56,12 @@ impl PolicyChecks {
 }
 
 /// The stored rows that the policies let an UPDATE or a DELETE change.
+///
+/// As in PostgreSQL, a MERGE instead chooses among all rows that the user may read. If it chooses one that the user may not
+/// change, the check of [`CheckedRows::Replaced`] makes it fail.
 pub(super) fn changeable_rows(write: &Write) -> TableWithJoins {
-    let access =
-        RowAccess { command: replacing_command(write), rows: AccessedRows::Stored, is_read: reads_rows(write) };
+    let command = if write.is_merge { PolicyCommand::Select } else { replacing_command(write) };
+    let access = RowAccess { command, rows: AccessedRows::Stored, is_read: reads_rows(write) };
     build::table(WRITTEN_SCHEMA, &access.relation_name(), &write.alias)
 }
 
