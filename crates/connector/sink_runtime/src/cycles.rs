@@ -1,19 +1,20 @@
 //! Finds out whether the events of a sink can reach its own input.
 //!
 //! Suppose that one sink reads the category `a` and appends to `b`, and another reads `b` and appends to `a`. Unless a query
-//! filters them, each event then causes another one, and the disk fills up. So each sink of such a cycle that appends events
-//! needs the option `allow_cycle`. The other members of a cycle can be sinks into topics, and changelogs of views.
+//! filters them, each event then causes another one, and the disk fills up. The same is true for sinks into topics.
+//! So each sink of a cycle needs the option `allow_cycle`. The changelog of a view can be a part of a cycle without it.
 
 use std::collections::BTreeSet;
 
 use daybook_connector_statements::sink::SinkDefinition;
+use daybook_handle::DefinitionKind;
 use daybook_text::{SqlError, sqlstate};
 use daybook_view::changelog_of;
 
 use crate::runner::Environment;
 
 impl Environment {
-    /// Fails if `sink` is in a cycle with a sink that appends events and does not allow that. This can be `sink` itself.
+    /// Fails if `sink` is in a cycle with a sink that does not allow that. This can be `sink` itself.
     /// It takes the place of a stored sink with its name.
     pub fn refuse_cycle(&self, sink: &SinkDefinition) -> Result<(), SqlError> {
         let definitions = self.views.definitions();
@@ -21,7 +22,8 @@ impl Environment {
         let others = definitions.sinks().cloned().chain(changelogs).filter(|other| other.name != sink.name);
         let writers = Vec::from_iter(others.filter(|other| other.written_topic().is_some()).chain([sink.clone()]));
 
-        let forbids_cycle = |writer: &SinkDefinition| writer.appends_events() && !writer.allows_cycle();
+        let is_view = |name: &str| definitions.get(name).is_some_and(|item| item.kind != DefinitionKind::Sink);
+        let forbids_cycle = |writer: &SinkDefinition| !is_view(&writer.name) && !writer.allows_cycle();
         if !writers.iter().any(forbids_cycle) {
             return Ok(());
         }
@@ -36,10 +38,10 @@ impl Environment {
         // The user may not be allowed to see the other members of the cycle, so they are not named.
         let topic = sink.written_topic().unwrap_or_default();
         let message = format!(
-            "what the sink writes to \"{topic}\" reaches its own input, so this cycle could append events without end"
+            "what the sink writes to \"{topic}\" reaches its own input, so this cycle could write records without end"
         );
-        let hint = "write to another category; or make sure that a query omits the events that the cycle has appended, and \
-                    set allow_cycle = 'true' for each of its sinks INTO EVENTS";
+        let hint = "write to another topic or category; or make sure that a query omits what the cycle has written, and \
+                    set allow_cycle = 'true' for each of its sinks";
         Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint))
     }
 

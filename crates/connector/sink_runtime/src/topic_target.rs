@@ -17,6 +17,7 @@ use daybook_connector_api::sink::{
     BatchRefusals, Contents, Delivery, Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target,
     TargetError, TargetSpec, WriteVersion, check_owner,
 };
+use daybook_connector_statements::sink::events::CYCLE_OPTION;
 use daybook_handle::ShardClient;
 use daybook_record::{BatchBuilder, Compression, RecordHeader, partition_of_key};
 use daybook_table::{RecordEncoder, refuse_validating_topic};
@@ -30,7 +31,7 @@ use crate::progress::{DeliveryProgress, SinkLog, from_json, to_json};
 use crate::records::{self, NewRecord, stable_end};
 use crate::view_changelog::end_offsets;
 
-pub(crate) const OPTIONS: &[&str] = &["topic", "partitions", "format", "overwrite"];
+pub(crate) const OPTIONS: &[&str] = &["topic", "partitions", "format", "overwrite", CYCLE_OPTION];
 
 const PARTITIONS_MAX: i32 = 1000;
 /// Below the default of `max.partition.fetch.bytes`. A larger record gets a batch of its own.

@@ -88,6 +88,22 @@ async fn sinks_that_cannot_work_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cycle_of_topics_needs_the_permission_of_each_sink() {
+    let mut node = Node::start().await;
+    node.sql("CREATE TOPIC a").await;
+    node.sql("CREATE SINK forth FROM TOPIC a INTO TOPIC (topic = 'b')").await;
+
+    let allowed = "CREATE SINK back FROM TOPIC b INTO TOPIC (topic = 'a', allow_cycle = 'true')";
+    for statement in ["CREATE SINK back FROM TOPIC b INTO TOPIC (topic = 'a')", allowed] {
+        let error = node.try_sql(statement).await.unwrap_err();
+        assert!(error.message.contains("cycle"), "{statement}: {error}");
+    }
+
+    node.sql("ALTER SINK forth SET (allow_cycle = 'true')").await;
+    node.sql(allowed).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn upserts_delete_the_keys_of_another_writer_only_on_request() {
     let mut node = Node::start().await;
     node.sql("CREATE TABLE other (id int PRIMARY KEY)").await;

@@ -12,7 +12,7 @@ use crate::sink::{SinkDefinition, SinkInput, SinkMode, SinkOptions};
 const KIND: &str = "events";
 /// The category of all streams to which the sink appends. It is also the name of their topic.
 pub const CATEGORY_OPTION: &str = "category";
-/// With the value `true`, the events of the sink may reach its own input.
+/// With the value `true`, what the sink writes may reach its own input. A sink `INTO TOPIC` has this option too.
 pub const CYCLE_OPTION: &str = "allow_cycle";
 /// The name of the stream. It is the key of the sink, so a parked row holds back the later events of its stream.
 pub const STREAM_COLUMN: &str = "stream";
