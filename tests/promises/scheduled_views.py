@@ -135,6 +135,11 @@ def test_the_schedule_survives_failures_and_a_restart():
         wait_until("the view is stale", lambda: status(app, "v") == ("stale",))
         reason, age, refreshed_at = status(app, "v", "reason, lag_seconds, refreshed_at")
         assert "22012" in reason and age >= 1, (reason, age)
+        with app.connect() as session:
+            notices = []
+            session.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+            session.execute("SELECT * FROM v, daily")
+            assert notices == ['"v" can be out of date: a scheduled refresh has failed'], notices
         wait_until("the view is listed as stuck", lambda: "REFRESH" in str(app.sql("SELECT command FROM daybook.stuck WHERE name = 'v'")))
         expect_refusals(app, {"REFRESH MATERIALIZED VIEW v": "22012", f"CREATE MATERIALIZED VIEW w {OFTEN} AS SELECT 1 / n FROM t": "22012", "SELECT * FROM w": "42P01"})
         app.sql(f"CREATE MATERIALIZED VIEW w {RARELY} AS SELECT 10 / n AS part FROM t WITH NO DATA")

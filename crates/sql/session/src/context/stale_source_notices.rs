@@ -2,17 +2,18 @@
 //!
 //! A *captured table* is a copy of a table in PostgreSQL or MySQL, which a source keeps current. While the source still
 //! copies it, is paused or has failed, queries succeed with the rows that exist. The client then gets a notice.
+//! A view on a schedule is out of date too if its last refresh has failed, so its readers also get a notice.
 //!
 //! The notices name only the relation in the query, because its reader may have no rights on the tables and sources
 //! behind it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use daybook_connector_statements::source::{CapturedTable, SourceState, SourceStatus};
 use daybook_query::SqlError;
-use daybook_sql_catalog::SqlCatalog;
+use daybook_sql_catalog::{CatalogItem, RefreshStatus, SqlCatalog};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use parking_lot::Mutex;
@@ -25,12 +26,15 @@ const STATUS_AGE_MAX: Duration = Duration::from_millis(100);
 /// A source that is less behind than this finds within a moment whether a changed column needs a comparison.
 const CURRENT_BEHIND_MS_MAX: u64 = 1000;
 
-/// The captured tables behind each relation of a query.
+/// The captured tables and the scheduled views behind each relation of a query.
 #[derive(Clone, Debug)]
 pub(crate) struct CapturedInputs {
     tables: Arc<[(String, CapturedTable)]>,
     /// The last LSN at which all of them were found complete. Asking the log costs more than a lookup by key.
     complete_at: Arc<Mutex<Option<Lsn>>>,
+    scheduled_views: Arc<[(String, Arc<CatalogItem>)]>,
+    /// The last applied LSN at which no refresh of these views had failed.
+    refreshed_at: Arc<Mutex<Option<Lsn>>>,
 }
 
 /// The cached status of each source, by its name and the entry that last changed it.
@@ -45,15 +49,50 @@ impl CapturedInputs {
             let tables = definitions.captured_inputs(name);
             tables.into_iter().map(|table| (name.clone(), table))
         });
-        Self { tables: inputs.collect(), complete_at: Arc::default() }
+        let scheduled_views = names.iter().flat_map(|name| {
+            let views = scheduled_inputs(name, definitions);
+            views.into_iter().map(|view| (name.clone(), view))
+        });
+        Self {
+            tables: inputs.collect(),
+            complete_at: Arc::default(),
+            scheduled_views: scheduled_views.collect(),
+            refreshed_at: Arc::default(),
+        }
     }
 
+    /// Whether the query reads no captured table.
     pub fn is_empty(&self) -> bool {
         self.tables.is_empty()
     }
 
     /// The notices for a result as of `lsn`.
     pub fn notices(&self, shared: &EngineContext, lsn: Lsn) -> Vec<SqlError> {
+        let mut notices = self.notices_of_tables(shared, lsn);
+        notices.extend(self.notices_of_failed_refreshes(shared));
+        notices
+    }
+
+    fn notices_of_failed_refreshes(&self, shared: &EngineContext) -> Vec<SqlError> {
+        if self.scheduled_views.is_empty() {
+            return Vec::new();
+        }
+        let applied = shared.shard.applied();
+        if *self.refreshed_at.lock() == Some(applied) {
+            return Vec::new();
+        }
+
+        let stale =
+            self.scheduled_views.iter().filter(|(_, view)| RefreshStatus::of(view, &shared.shard).failure.is_some());
+        let notices = Vec::from_iter(stale.map(|(name, _)| {
+            let message = format!("\"{name}\" can be out of date: a scheduled refresh has failed");
+            SqlError::new(sqlstate::WARNING, message).with_hint("daybook.views has the details")
+        }));
+        *self.refreshed_at.lock() = notices.is_empty().then_some(applied);
+        notices
+    }
+
+    fn notices_of_tables(&self, shared: &EngineContext, lsn: Lsn) -> Vec<SqlError> {
         if self.is_empty() {
             return Vec::new();
         }
@@ -101,6 +140,21 @@ impl RecentStatuses {
     pub fn clear(&self) {
         self.0.lock().clear();
     }
+}
+
+/// The scheduled views among the relation `name` and all that it reads, directly or through other views.
+fn scheduled_inputs(name: &str, definitions: &SqlCatalog) -> Vec<Arc<CatalogItem>> {
+    let mut ahead = vec![name];
+    let mut visited = BTreeSet::new();
+    let mut found = Vec::new();
+    while let Some(name) = ahead.pop() {
+        let Some(item) = definitions.get(name).filter(|_| visited.insert(name)) else { continue };
+        ahead.extend(item.uses.iter().map(String::as_str));
+        if item.is_scheduled() {
+            found.push(Arc::clone(item));
+        }
+    }
+    found
 }
 
 fn problem(shared: &EngineContext, table: &CapturedTable, is_complete: bool) -> Option<String> {
