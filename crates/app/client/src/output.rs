@@ -20,7 +20,7 @@ pub fn print_line(line: &str) -> anyhow::Result<()> {
 
 /// Prints each field of a JSON object on its own line.
 pub fn print_fields(object: &serde_json::Value) -> anyhow::Result<()> {
-    let mut table = Table::new(&["FIELD", "VALUE"].map(Column::Text));
+    let mut table = TextTable::new(&["FIELD", "VALUE"].map(Column::Text));
     for (name, value) in object.as_object().into_iter().flatten() {
         table.row([name.clone(), cell(value)]);
     }
@@ -59,7 +59,7 @@ pub fn cell(value: &serde_json::Value) -> String {
 
 /// Text columns sized to fit their contents.
 #[derive(Debug)]
-pub struct Table {
+pub struct TextTable {
     columns: Vec<Column>,
     rows: Vec<Vec<String>>,
 }
@@ -79,7 +79,7 @@ impl Column {
     }
 }
 
-impl Table {
+impl TextTable {
     pub fn new(columns: &[Column]) -> Self {
         Self { columns: columns.to_vec(), rows: Vec::new() }
     }

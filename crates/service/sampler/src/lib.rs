@@ -25,6 +25,6 @@ mod unread;
 
 pub use history::{HistoryOf, Plot};
 pub use model::{Activity, Hold};
-pub use observe::{Counted, Delay, Fault, Observation, Progress, ReaderPosition, SqlReaders};
+pub use observe::{Counted, Delay, Fault, Observation, ReaderPosition, ReaderProgress, SqlReaders};
 pub use sample_metrics::record_series;
 pub use sampler::{NodeFigures, Sampler, SamplerOptions, SamplerParts};

@@ -11,7 +11,7 @@ use crate::model::{
     Activity, Capacity, Cursor, HoldTrack, Lag, Loss, Rate, Reading, Timeline, Timing, catch_up, seconds,
     until_loss_by_age, until_loss_by_size,
 };
-use crate::observe::{Counted, Fault, Observation, Progress, ReaderPosition};
+use crate::observe::{Counted, Fault, Observation, ReaderPosition, ReaderProgress};
 use crate::partition::{Bounds, Partition, Schedule};
 use crate::stuck::{self, Blocked};
 use crate::unread::{Budget, Unread};
@@ -79,7 +79,7 @@ impl Measurement<'_> {
         let mut topics = Vec::new();
         let mut blocked = Vec::new();
         let distance = match &seen.progress {
-            Progress::Offsets(positions) => {
+            ReaderProgress::Offsets(positions) => {
                 let mut known = std::mem::take(&mut track.topics);
                 for positions in positions.chunk_by(|left, right| left.partition.topic == right.partition.topic) {
                     let Some(topic) = self.catalog.topic_by_id(positions[0].partition.topic) else { continue };
@@ -90,7 +90,7 @@ impl Measurement<'_> {
                 topics.sort_by(|left, right| left.distance.worst_first(&right.distance));
                 Distance::of_all(topics.iter().map(|topic| topic.distance))
             }
-            Progress::Counted(counted) => {
+            ReaderProgress::Counted(counted) => {
                 let track = track.counted.get_or_insert_default();
                 let distance = self.counted(&seen, counted, track);
                 if track.cursor.is_stalled(self.timing) {

@@ -36,7 +36,7 @@ pub struct Observation {
     pub name: String,
     pub subject: Subject,
     pub activity: Activity,
-    pub progress: Progress,
+    pub progress: ReaderProgress,
     pub protocol: Option<String>,
     pub parked: u64,
     /// What another system keeps for this reader.
@@ -75,7 +75,7 @@ pub enum Fault {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Progress {
+pub enum ReaderProgress {
     /// The partitions of a topic are adjacent and ascending.
     Offsets(Vec<ReaderPosition>),
     Counted(Counted),
@@ -114,7 +114,7 @@ pub struct Counted {
 }
 
 impl Observation {
-    pub fn new(kind: ReaderKind, name: String, subject: Subject, activity: Activity, progress: Progress) -> Self {
+    pub fn new(kind: ReaderKind, name: String, subject: Subject, activity: Activity, progress: ReaderProgress) -> Self {
         Self {
             kind,
             name,
@@ -173,7 +173,7 @@ pub(crate) fn followers(shard: &ShardHandle) -> Vec<Observation> {
         let answers = member.in_sync || member.silent_for.is_some_and(|time| time < SILENCE_MAX);
         let activity = if answers { Activity::Running } else { Activity::Retrying };
         let name = member.id.node.to_string();
-        Observation::new(kind, name, Subject::Cluster, activity, Progress::Counted(counted))
+        Observation::new(kind, name, Subject::Cluster, activity, ReaderProgress::Counted(counted))
     });
     followers.collect()
 }

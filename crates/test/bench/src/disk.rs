@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use daybook_client::output::{Column, Table, print_json};
+use daybook_client::output::{Column, TextTable, print_json};
 use daybook_client::session::Session;
 use daybook_world::platform;
 use serde::Serialize;
@@ -47,7 +47,7 @@ pub fn run(session: &Session, bench: &DiskBench) -> anyhow::Result<()> {
     }
     let mut columns = vec![Column::Text("FILE")];
     columns.extend(["BYTES", "SYNCS/S", "P50 MS", "P99 MS", "P99.9 MS", "MAX MS"].map(Column::Number));
-    let mut table = Table::new(&columns);
+    let mut table = TextTable::new(&columns);
     for (name, rate) in [("preallocated", &report.preallocated), ("recycled", &report.recycled)] {
         let ms = |ms: f64| format!("{ms:.3}");
         let Quantiles { p50, p99, p999, max, .. } = rate.sync_ms;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use daybook_client::addresses::Protocol;
-use daybook_client::output::{Column, Table, print_json};
+use daybook_client::output::{Column, TextTable, print_json};
 use daybook_client::session::Session;
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -153,7 +153,7 @@ fn print_table(reports: &[Report]) -> anyhow::Result<()> {
     ];
     let mut columns = vec![Column::Text("BENCH")];
     columns.extend(titles.map(Column::Number));
-    let mut table = Table::new(&columns);
+    let mut table = TextTable::new(&columns);
     for report in reports {
         let latency = report.received_ms.or(report.answered_ms);
         let ms = |of: fn(&Quantiles) -> f64| {

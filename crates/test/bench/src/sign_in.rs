@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use daybook_client::addresses::Protocol;
-use daybook_client::output::{Column, Table, print_json};
+use daybook_client::output::{Column, TextTable, print_json};
 use daybook_client::session::Session;
 use daybook_kafka_client::Wire;
 use serde::Serialize;
@@ -52,7 +52,7 @@ pub async fn run(session: &Session, bench: &SignInBench) -> anyhow::Result<()> {
     if session.is_json {
         return print_json(&SignInReport { bench: "sign-in", sign_ins_per_second, signed_in_ms });
     }
-    let mut table = Table::new(&["SIGN-INS/S", "P50 MS", "P99 MS", "MAX MS"].map(Column::Number));
+    let mut table = TextTable::new(&["SIGN-INS/S", "P50 MS", "P99 MS", "MAX MS"].map(Column::Number));
     table.row(
         [sign_ins_per_second, signed_in_ms.p50, signed_in_ms.p99, signed_in_ms.max].map(|value| format!("{value:.2}")),
     );

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use daybook_auth::{Acl, Operation, PatternType, Permission, Resource, ResourceType};
 use daybook_client::http::Client;
 use daybook_client::output::Column::Text;
-use daybook_client::output::{Table, print_fields, print_json, print_line};
+use daybook_client::output::{TextTable, print_fields, print_json, print_line};
 use daybook_client::session::Session;
 use daybook_http_api::access::{AclDocument, GrantDocument, RoleDocument};
 use serde_json::{Value, json};
@@ -124,7 +124,8 @@ pub(super) fn describe_principal(session: &Session, client: &Client, kind: &str,
 }
 
 fn print_rules(acls: Vec<AclDocument>) -> anyhow::Result<()> {
-    let mut table = Table::new(&["PRINCIPAL", "PERMISSION", "OPERATION", "TYPE", "PATTERN", "NAME", "HOST"].map(Text));
+    let mut table =
+        TextTable::new(&["PRINCIPAL", "PERMISSION", "OPERATION", "TYPE", "PATTERN", "NAME", "HOST"].map(Text));
     for acl in acls {
         table.row([acl.principal, acl.permission, acl.operation, acl.resource_type, acl.pattern, acl.name, acl.host]);
     }

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use daybook_client::http::Client;
-use daybook_client::output::{Column, Table, print_json};
+use daybook_client::output::{Column, TextTable, print_json};
 use daybook_client::session::Session;
 use serde::{Deserialize, Serialize};
 
@@ -41,7 +41,7 @@ fn list(session: &Session, client: &Client) -> anyhow::Result<()> {
     if session.is_json {
         return print_json(&rows);
     }
-    let mut table = Table::new(&[Column::Text("CATEGORY")]);
+    let mut table = TextTable::new(&[Column::Text("CATEGORY")]);
     for row in rows {
         table.row([row.category]);
     }

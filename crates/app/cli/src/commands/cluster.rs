@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use daybook_client::http::Client;
 use daybook_client::output::Column::{Number, Text};
-use daybook_client::output::{Table, print_json, print_line};
+use daybook_client::output::{TextTable, print_json, print_line};
 use daybook_client::session::Session;
 use daybook_node::member::{ClusterStatus, MemberRole, join_token};
 use indicatif::HumanBytes;
@@ -150,7 +150,7 @@ fn print_status(status: &ClusterStatus) -> anyhow::Result<()> {
         return status.hints.iter().try_for_each(|hint| print_line(hint));
     }
 
-    let mut table = Table::new(&[
+    let mut table = TextTable::new(&[
         Number("NODE"),
         Text("ROLE"),
         Number("LSN"),

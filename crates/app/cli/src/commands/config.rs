@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use daybook_client::addresses::{BOOTSTRAP_VARIABLE, HTTP_VARIABLE, SQL_VARIABLE};
 use daybook_client::credentials::CREDENTIAL_VARIABLES;
-use daybook_client::output::{Column, Table, print_json, print_line};
+use daybook_client::output::{Column, TextTable, print_json, print_line};
 use daybook_client::profiles::PROFILE_VARIABLE;
 use daybook_client::session::Session;
 use daybook_client::values::Pair;
@@ -204,7 +204,7 @@ pub fn run(session: &Session, arguments: &ConfigArguments) -> anyhow::Result<()>
     if session.is_json {
         return print_json(&rows.collect::<Vec<_>>());
     }
-    let mut table = Table::new(&[Column::Text("KEY"), Column::Text("VALUE"), Column::Text("SOURCE")]);
+    let mut table = TextTable::new(&[Column::Text("KEY"), Column::Text("VALUE"), Column::Text("SOURCE")]);
     for row in rows {
         let value = if row.value.is_empty() { "(none)".to_owned() } else { row.value };
         table.row([row.key, value, row.source]);

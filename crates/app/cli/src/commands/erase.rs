@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use daybook_client::http::{Client, Target};
 use daybook_client::output::Column::{Number, Text};
-use daybook_client::output::{Table, counted, print_json, print_line, printable, time_text};
+use daybook_client::output::{TextTable, counted, print_json, print_line, printable, time_text};
 use daybook_client::session::Session;
 use daybook_node::{EraseAnswer, EraseRequest, ErasureReport, ExportedErasures, HeaderSelector, OffsetSelector};
 use serde_json::json;
@@ -220,7 +220,7 @@ fn print_report(report: &ErasureReport) -> anyhow::Result<()> {
         nodes.entry(row).or_default().extend(place.node.map(|node| node.to_string()));
     }
 
-    let mut table = Table::new(&[Text("PLACE"), Text("NODES"), Text("STATE"), Text("REASON")]);
+    let mut table = TextTable::new(&[Text("PLACE"), Text("NODES"), Text("STATE"), Text("REASON")]);
     for ((state, place, reason), nodes) in nodes {
         table.row([printable(place), nodes.join(","), state, printable(reason)]);
     }
@@ -254,7 +254,7 @@ fn list(session: &Session, client: &Client) -> anyhow::Result<()> {
     }
 
     let mut table =
-        Table::new(&[Number("LSN"), Text("TIME"), Text("USER"), Text("TOPIC"), Text("STATE"), Text("FIELDS")]);
+        TextTable::new(&[Number("LSN"), Text("TIME"), Text("USER"), Text("TOPIC"), Text("STATE"), Text("FIELDS")]);
     for report in reports {
         let expires_ms = report.keys_expire_ms.filter(|_| report.finished && report.remains.is_empty());
         let state = state_text(&report.state, expires_ms);

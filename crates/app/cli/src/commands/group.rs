@@ -5,7 +5,7 @@ mod reset;
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use daybook_client::output::{Column, Table, print_json, print_line};
+use daybook_client::output::{Column, TextTable, print_json, print_line};
 use daybook_client::positions;
 use daybook_client::session::Session;
 use daybook_client::values::Pair;
@@ -96,7 +96,7 @@ async fn list(session: &Session, cluster: &mut Cluster) -> anyhow::Result<()> {
         return print_json(&rows.collect::<Vec<_>>());
     }
     let columns = [Column::Text("GROUP"), Column::Text("STATE"), Column::Text("TYPE"), Column::Number("COORDINATOR")];
-    let mut table = Table::new(&columns);
+    let mut table = TextTable::new(&columns);
     for row in rows {
         table.row([row.group, row.state, row.group_type, row.coordinator.to_string()]);
     }
@@ -210,7 +210,7 @@ fn print_description(description: &Description) -> anyhow::Result<()> {
     if !members.is_empty() {
         print_line("")?;
         let columns = ["MEMBER", "INSTANCE", "CLIENT", "HOST"].map(Column::Text);
-        let mut table = Table::new(&[&columns[..], &[Column::Number("PARTITIONS")]].concat());
+        let mut table = TextTable::new(&[&columns[..], &[Column::Number("PARTITIONS")]].concat());
         for row in members {
             let instance = row.instance.clone().unwrap_or_default();
             table.row([row.member.clone(), instance, row.client.clone(), row.host.clone(), row.partitions.to_string()]);
@@ -229,7 +229,7 @@ fn print_description(description: &Description) -> anyhow::Result<()> {
         Column::Number("LAG"),
         Column::Text("MEMBER"),
     ];
-    let mut table = Table::new(&columns);
+    let mut table = TextTable::new(&columns);
     for row in offsets {
         table.row([
             row.topic.clone(),
@@ -258,7 +258,7 @@ async fn print_configs(session: &Session, cluster: &mut Cluster, group: &str) ->
         return print_json(&configs.collect::<BTreeMap<_, _>>());
     }
 
-    let mut table = Table::new(&["CONFIG", "VALUE"].map(Column::Text));
+    let mut table = TextTable::new(&["CONFIG", "VALUE"].map(Column::Text));
     configs.for_each(|(name, value)| table.row([name, value.unwrap_or_default()]));
     table.print()
 }

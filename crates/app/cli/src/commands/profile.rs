@@ -2,7 +2,7 @@
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use daybook_client::output::{Column, Table, print_json};
+use daybook_client::output::{Column, TextTable, print_json};
 use daybook_client::profiles::{self, FILE_KEYS};
 use daybook_client::session::Session;
 use daybook_client::values::Pair;
@@ -62,7 +62,7 @@ pub fn run(session: &Session, arguments: ProfileArguments) -> anyhow::Result<()>
         return print_json(&all);
     }
 
-    let mut table = Table::new(&["PROFILE", "VALUES"].map(Column::Text));
+    let mut table = TextTable::new(&["PROFILE", "VALUES"].map(Column::Text));
     for (name, profile) in all {
         let values: Vec<_> = profile.iter().map(|(key, value)| format!("{key}={value}")).collect();
         table.row([name, values.join(" ")]);

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use daybook_client::output::{Column, Table, counted, print_json, print_line};
+use daybook_client::output::{Column, TextTable, counted, print_json, print_line};
 use daybook_client::session::Session;
 use serde::Serialize;
 
@@ -174,7 +174,7 @@ fn print_changes(session: &Session, changes: &[Change], summary: &str) -> anyhow
         return print_line("No changes. The server has the definitions of the project.");
     }
 
-    let mut table = Table::new(&["ACTION", "KIND", "NAME", "DETAIL"].map(Column::Text));
+    let mut table = TextTable::new(&["ACTION", "KIND", "NAME", "DETAIL"].map(Column::Text));
     for Change { action, kind, name, detail, loss } in changes {
         let loss = if loss.is_empty() { String::new() } else { format!("LOSES {loss}") };
         let remarks = Vec::from_iter([detail.clone(), loss].into_iter().filter(|remark| !remark.is_empty()));

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use daybook_client::output::{Column, Table, counted, print_json, time_text};
+use daybook_client::output::{Column, TextTable, counted, print_json, time_text};
 use daybook_client::session::Session;
 use daybook_client::values;
 use daybook_node::member::tier_options;
@@ -215,7 +215,7 @@ fn serve(arguments: &RestoreArguments) -> anyhow::Result<()> {
 fn list(session: &Session, clusters: &[BucketRestore]) -> anyhow::Result<()> {
     let columns =
         [Column::Text("CLUSTER"), Column::Text("RESTORE POINT"), Column::Number("FROM LSN"), Column::Number("TO LSN")];
-    let mut table = Table::new(&columns);
+    let mut table = TextTable::new(&columns);
     let mut points = Vec::new();
     for cluster in clusters {
         for range in cluster.restorable() {

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use daybook_client::http::Client;
 use daybook_client::output::Column::Text;
-use daybook_client::output::{Table, print_json, print_line};
+use daybook_client::output::{TextTable, print_json, print_line};
 use daybook_client::session::Session;
 use daybook_http_api::access::RoleDocument;
 use serde_json::{Value, json};
@@ -72,7 +72,7 @@ fn list(session: &Session, client: &Client) -> anyhow::Result<()> {
         return print_json(&roles);
     }
 
-    let mut table = Table::new(&[Text("NAME"), Text("MEMBERS")]);
+    let mut table = TextTable::new(&[Text("NAME"), Text("MEMBERS")]);
     for role in roles {
         table.row([role.name, role.members.join(", ")]);
     }

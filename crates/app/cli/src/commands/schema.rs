@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use daybook_client::http::Client;
 use daybook_client::output::Column::{Number, Text};
-use daybook_client::output::{Table, counted, print_json, print_line};
+use daybook_client::output::{TextTable, counted, print_json, print_line};
 use daybook_client::session::Session;
 use daybook_registry::SchemaDocument;
 use daybook_types::{Schema, SchemaId, SchemaKey, SchemaReference, SchemaType, SchemaVersion};
@@ -114,7 +114,7 @@ fn list(session: &Session, client: &Client, subject: Option<String>, deleted: bo
         return print_json(&documents);
     }
 
-    let mut table = Table::new(&[Text("SUBJECT"), Number("VERSION"), Number("ID"), Text("TYPE")]);
+    let mut table = TextTable::new(&[Text("SUBJECT"), Number("VERSION"), Number("ID"), Text("TYPE")]);
     for SchemaDocument { subject, version, id, schema_type, .. } in documents {
         let version = version.map(|version| version.to_string());
         let id = id.map(|id| id.to_string());

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use daybook_client::http::{Client, HttpError, Page, Target, encoded};
 use daybook_client::output::Column::{Number, Text};
-use daybook_client::output::{Column, Table, cell, counted, print_json, print_line};
+use daybook_client::output::{Column, TextTable, cell, counted, print_json, print_line};
 use daybook_client::session::Session;
 use daybook_distance::{ContractCheck, ContractResult, duration_text};
 use daybook_node::member::{ClusterStatus, ShardRow};
@@ -129,7 +129,7 @@ fn print_table(name: &str, page: &Page<Value>, fields: &[Field]) -> anyhow::Resu
         return print_line(&format!("no {name}"));
     }
 
-    let mut table = Table::new(&Vec::from_iter(fields.iter().map(|(column, ..)| *column)));
+    let mut table = TextTable::new(&Vec::from_iter(fields.iter().map(|(column, ..)| *column)));
     for item in &page.items {
         table.row(fields.iter().map(|(_, field, format)| match (format, item[field].as_f64()) {
             (Some(format), Some(number)) => format(number),

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use daybook_client::http::{Client, Target, encoded};
 use daybook_client::output::Column::{Number, Text};
-use daybook_client::output::{Table, cell, print_fields, print_json, print_line};
+use daybook_client::output::{TextTable, cell, print_fields, print_json, print_line};
 use daybook_client::session::Session;
 use serde_json::{Value, json};
 
@@ -62,7 +62,7 @@ fn list(session: &Session, client: &Client) -> anyhow::Result<()> {
     }
 
     let numbers = ["CHECKPOINT", "LAST", "IN FLIGHT", "RETRYING", "PARKED", "CONSUMERS"].map(Number);
-    let mut table = Table::new(&[&[Text("STREAM"), Text("GROUP")], &numbers[..]].concat());
+    let mut table = TextTable::new(&[&[Text("STREAM"), Text("GROUP")], &numbers[..]].concat());
     for row in rows {
         let fields = ["stream", "group", "checkpoint", "last_known", "in_flight", "retrying", "parked"];
         let consumers = row["consumers"].as_array().map_or(0, Vec::len);

@@ -1,6 +1,6 @@
 //! Reads and prints the rows of system tables, for the commands that are SQL statements.
 
-use daybook_client::output::{Column, Table, print_json};
+use daybook_client::output::{Column, TextTable, print_json};
 use daybook_client::session::Session;
 use serde_json::{Map, Value, json};
 
@@ -30,7 +30,7 @@ pub(super) fn print(session: &Session, columns: &[Column], rows: &[Row]) -> anyh
         return print_json(&rows);
     }
 
-    let mut table = Table::new(columns);
+    let mut table = TextTable::new(columns);
     for row in rows {
         table.row(columns.iter().map(|column| match row.get(&name_of(column)) {
             Some(Value::String(text)) => {

@@ -4,7 +4,7 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use daybook_client::http::{Client, encoded};
 use daybook_client::output::Column::Text;
-use daybook_client::output::{Table, print_json, print_line, time_text};
+use daybook_client::output::{TextTable, print_json, print_line, time_text};
 use daybook_client::session::Session;
 use daybook_http_api::access::{TokenDocument, TokenRequest};
 use serde_json::Value;
@@ -44,7 +44,7 @@ pub fn run(session: &Session, arguments: TokenArguments) -> anyhow::Result<()> {
         }
         TokenCommand::List if session.is_json => print_json(&client.get::<Value>("/tokens")?),
         TokenCommand::List => {
-            let mut table = Table::new(&[Text("ID"), Text("USER"), Text("EXPIRES")]);
+            let mut table = TextTable::new(&[Text("ID"), Text("USER"), Text("EXPIRES")]);
             for token in client.get::<Vec<TokenDocument>>("/tokens")? {
                 table.row([token.id, token.user, time_text(token.expires_ms)]);
             }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use daybook_client::http::{Client, encoded};
 use daybook_client::leaders::wait_for_leaders;
-use daybook_client::output::{Column, Table, counted, print_json, print_line};
+use daybook_client::output::{Column, TextTable, counted, print_json, print_line};
 use daybook_client::session::Session;
 use daybook_client::values::Pair;
 use daybook_kafka_client::{
@@ -184,7 +184,8 @@ async fn list(session: &Session, cluster: &mut Cluster, arguments: &ListArgument
     if session.is_json {
         return print_json(&rows);
     }
-    let mut table = Table::new(&[Column::Text("TOPIC"), Column::Number("PARTITIONS"), Column::Number("REPLICATION")]);
+    let mut table =
+        TextTable::new(&[Column::Text("TOPIC"), Column::Number("PARTITIONS"), Column::Number("REPLICATION")]);
     for row in rows {
         table.row([row.topic, row.partitions.to_string(), row.replication.to_string()]);
     }
@@ -323,7 +324,7 @@ fn print_description(description: &Description) -> anyhow::Result<()> {
         Column::Number("END"),
     ];
     let list = |nodes: &[u32]| nodes.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
-    let mut table = Table::new(&columns);
+    let mut table = TextTable::new(&columns);
     for row in partitions {
         table.row([
             row.partition.to_string(),
@@ -346,7 +347,7 @@ fn print_description(description: &Description) -> anyhow::Result<()> {
         return Ok(());
     }
     print_line("")?;
-    let mut table = Table::new(&[Column::Text("CONFIG"), Column::Text("VALUE"), Column::Text("SOURCE")]);
+    let mut table = TextTable::new(&[Column::Text("CONFIG"), Column::Text("VALUE"), Column::Text("SOURCE")]);
     for row in configs {
         table.row([row.name.clone(), row.value.clone().unwrap_or_default(), row.source.to_owned()]);
     }

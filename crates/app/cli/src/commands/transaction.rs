@@ -3,7 +3,7 @@
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use daybook_client::output::Column::{Number, Text};
-use daybook_client::output::{Table, print_json, print_line, time_text};
+use daybook_client::output::{TextTable, print_json, print_line, time_text};
 use daybook_client::session::Session;
 use daybook_kafka_client::{OpenTransaction, TransactionalProducer};
 use serde_json::json;
@@ -54,7 +54,8 @@ fn list(session: &Session, open: Vec<OpenTransaction>) -> anyhow::Result<()> {
         return print_json(&Vec::from_iter(open.into_iter().map(document)));
     }
 
-    let mut table = Table::new(&[Text("ID"), Number("PRODUCER"), Text("STARTED"), Text("TIMES OUT"), Text("TOPICS")]);
+    let mut table =
+        TextTable::new(&[Text("ID"), Number("PRODUCER"), Text("STARTED"), Text("TIMES OUT"), Text("TOPICS")]);
     for OpenTransaction { id, producer, started, timeout_ms, topics } in open {
         let deadline = started.0.saturating_add(timeout_ms.into());
         table.row([id, producer.0.to_string(), time_text(started.0), time_text(deadline), topics.join(",")]);

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use console::Term;
 use daybook_client::http::Client;
 use daybook_client::output::Column::Text;
-use daybook_client::output::{Table, print_json, print_line};
+use daybook_client::output::{TextTable, print_json, print_line};
 use daybook_client::session::{Session, block_on};
 use daybook_http_api::access::{UserChange, UserDocument};
 use serde_json::{Value, json};
@@ -104,7 +104,7 @@ fn list(session: &Session, client: &Client) -> anyhow::Result<()> {
     if session.is_json {
         return print_json(&users);
     }
-    let mut table = Table::new(&[Text("NAME"), Text("ROLE"), Text("PASSWORD FOR")]);
+    let mut table = TextTable::new(&[Text("NAME"), Text("ROLE"), Text("PASSWORD FOR")]);
     for user in users {
         let role = if user.administrator { "administrator" } else { "user" };
         table.row([user.name, role.to_owned(), user.mechanisms.join(", ")]);

@@ -17,7 +17,7 @@ use super::{FoldError, FoldState, run_blocking};
 /// closed, even if all handles are dropped. A handle does not keep the directory open.
 #[derive(Debug)]
 pub struct FoldHandle<S> {
-    progress: watch::Receiver<Progress>,
+    progress: watch::Receiver<FoldProgress>,
     log: LogWatch,
     /// Makes an idle fold check its files.
     wake: Arc<Notify>,
@@ -62,7 +62,7 @@ pub enum FoldStart {
 
 /// What a fold publishes after each step.
 #[derive(Clone, Debug)]
-pub(super) struct Progress {
+pub(super) struct FoldProgress {
     pub status: FoldStatus,
     /// The states as of an earlier end of the log. `None` while they are being built.
     pub readable: Option<(LogEnd, States)>,
@@ -106,7 +106,7 @@ impl<S: FoldState> FoldHandle<S> {
     }
 
     pub(super) fn new(
-        progress: watch::Receiver<Progress>,
+        progress: watch::Receiver<FoldProgress>,
         log: LogWatch,
         wake: Arc<Notify>,
         category: Option<String>,
@@ -132,7 +132,7 @@ impl<S: FoldState> FoldHandle<S> {
         loop {
             // A dropped engine cancels the task, which then publishes no error.
             let has_ended = receiver.has_changed().is_err();
-            let Progress { status, readable, error } = receiver.borrow_and_update().clone();
+            let FoldProgress { status, readable, error } = receiver.borrow_and_update().clone();
             if let Some(error) = error.or(has_ended.then_some(FoldError::Closed)) {
                 return Err(error);
             }

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use super::checkpoint::remove_durably;
-use super::handle::Progress;
+use super::handle::FoldProgress;
 use super::input::LogWatch;
 use super::runner::Runner;
 use super::{FOLDS_MAX, Fold, FoldError, FoldHandle, FoldState, check_category, check_name, erasure, run_blocking};
@@ -60,7 +60,7 @@ pub(super) struct Claim {
 /// The asynchronous side of a running fold.
 struct Driver {
     name: String,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<FoldProgress>,
     log: LogWatch,
     wake: Arc<Notify>,
     stop: watch::Receiver<()>,

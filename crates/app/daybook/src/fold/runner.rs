@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::checkpoint::{Checkpoint, StateStore, States, directories, remove_durably};
 use super::erasure::{last_erasure, remove_if_erased};
-use super::handle::Progress;
+use super::handle::FoldProgress;
 use super::input::{EventMark, IndexedTopic, Input, LogEnd, LogWatch, Meaning};
 use super::registry::Claim;
 use super::{FOLD_KEY_BYTES_MAX, Fold, FoldError, FoldFailure, FoldStart, FoldState, FoldStatus};
@@ -113,8 +113,8 @@ impl<S: FoldState> Runner<S> {
         self.goal.is_some()
     }
 
-    pub fn progress(&self) -> Progress {
-        Progress { status: self.status, readable: self.readable.clone(), error: None }
+    pub fn progress(&self) -> FoldProgress {
+        FoldProgress { status: self.status, readable: self.readable.clone(), error: None }
     }
 
     /// Makes the states durable, and closes their files.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use daybook_connector_statements::sink::{SinkState, SinkStatus, sink_of_view};
 use daybook_distance::{Flow, FlowEnd, ReaderKind, Subject};
 use daybook_handle::ShardClient;
-use daybook_sampler::{Activity, Counted, Delay, Fault, Hold, Observation, Progress, ReaderPosition, SqlReaders};
+use daybook_sampler::{Activity, Counted, Delay, Fault, Hold, Observation, ReaderPosition, ReaderProgress, SqlReaders};
 use daybook_session::Sql;
 use daybook_sql_catalog::{RefreshStatus, has_row_security};
 use daybook_types::PartitionId;
@@ -38,8 +38,11 @@ fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Opt
         ..ReaderPosition::new(partition, next)
     };
     let positions = Vec::from_iter(inputs.offsets.into_iter().map(position));
-    let progress =
-        if positions.is_empty() { Progress::Counted(Counted::default()) } else { Progress::Offsets(positions) };
+    let progress = if positions.is_empty() {
+        ReaderProgress::Counted(Counted::default())
+    } else {
+        ReaderProgress::Offsets(positions)
+    };
     let activity = if inputs.has_failed { Activity::Failed } else { Activity::Running };
     let scheduled = view.definitions().get(&name).filter(|definition| definition.is_scheduled()).cloned();
     let fault = match scheduled {
@@ -111,7 +114,7 @@ fn of_sink(
         let catalog = shard.catalog();
         let mut offsets = needed.from.into_iter();
         let partitions = catalog.topic_by_id(needed.topic)?.partition_ids();
-        Some(Progress::Offsets(partitions.map(|id| ReaderPosition::new(id, offsets.next())).collect()))
+        Some(ReaderProgress::Offsets(partitions.map(|id| ReaderPosition::new(id, offsets.next())).collect()))
     });
     // Upserts combine changes, so the number of rows that are still to be written is not known.
     let position = status.lsn.map_or(0, |lsn| lsn.0);
@@ -130,7 +133,7 @@ fn of_sink(
         _ => None,
     };
     let subject = Subject::Sink(sink.name.clone());
-    let progress = positions.unwrap_or(Progress::Counted(counted));
+    let progress = positions.unwrap_or(ReaderProgress::Counted(counted));
     let observation = Observation::new(ReaderKind::Sink, sink.name.clone(), subject, activity, progress);
     Some(Observation {
         parked: status.parked_rows,

@@ -35,7 +35,7 @@ pub(super) struct Sequence(u64);
 pub(super) struct WriteQueue {
     queued: Mutex<Queued>,
     wake: Notify,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<QueueProgress>,
 }
 
 #[derive(Default)]
@@ -54,7 +54,7 @@ struct Write {
 }
 
 #[derive(Default)]
-struct Progress {
+struct QueueProgress {
     /// Members may learn the changes up to here.
     released: Sequence,
     /// The last attempt to write the changes up to here failed.

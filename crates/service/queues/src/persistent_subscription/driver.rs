@@ -17,7 +17,7 @@ use tracing::{error, warn};
 use crate::persistent_subscription::definition::{Definition, Invalid, Source, StartFrom, SubscriptionName};
 use crate::persistent_subscription::error::{Ended, JoinError, ManageError};
 use crate::persistent_subscription::info::{Info, Profile};
-use crate::persistent_subscription::stored_format::{self, Progress};
+use crate::persistent_subscription::stored_format::{self, SubscriptionProgress};
 
 mod backlog;
 mod chosen_replay;
@@ -96,7 +96,7 @@ impl Subscriptions {
         if self.inner.running.read().len() >= SUBSCRIPTIONS_MAX {
             return Err(ManageError::TooMany { max: SUBSCRIPTIONS_MAX });
         }
-        let progress = Progress { checkpoint: self.start_of(&definition).await?, has_advanced: false };
+        let progress = SubscriptionProgress { checkpoint: self.start_of(&definition).await?, has_advanced: false };
         let body = stored_format::encode(progress, &definition);
         let command = PutSubscription { name: name.to_string(), only_if: SubscriptionMustBe::New, body };
         match self.inner.store.shard().propose(command).await? {
@@ -124,7 +124,7 @@ impl Subscriptions {
         let start = self.start_of(&definition).await?;
         let mut progress = self.stop(&name, Ended::Dropped).await?;
         if !(keeps_checkpoint && progress.has_advanced) {
-            progress = Progress { checkpoint: start, has_advanced: !keeps_checkpoint && start > 0 };
+            progress = SubscriptionProgress { checkpoint: start, has_advanced: !keeps_checkpoint && start > 0 };
         }
         let body = stored_format::encode(progress, &definition);
         let command = PutSubscription { name: name.to_string(), only_if: SubscriptionMustBe::Known, body };
@@ -267,7 +267,7 @@ impl Subscriptions {
         }
     }
 
-    fn run(&self, definition: Definition, progress: Progress) -> Result<(), ManageError> {
+    fn run(&self, definition: Definition, progress: SubscriptionProgress) -> Result<(), ManageError> {
         let name = definition.name();
         let definition = Arc::new(definition);
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
@@ -278,7 +278,7 @@ impl Subscriptions {
     }
 
     /// Stops the task. If it has already ended, its progress is read from the log.
-    async fn stop(&self, name: &SubscriptionName, why: Ended) -> Result<Progress, ManageError> {
+    async fn stop(&self, name: &SubscriptionName, why: Ended) -> Result<SubscriptionProgress, ManageError> {
         let stopped = self.ask(name, |answer| Request::Close { why, answer }).await;
         self.inner.running.write().remove(name);
         match stopped {
@@ -287,7 +287,7 @@ impl Subscriptions {
         }
     }
 
-    fn kept(&self, name: &SubscriptionName) -> Result<Progress, ManageError> {
+    fn kept(&self, name: &SubscriptionName) -> Result<SubscriptionProgress, ManageError> {
         let text = name.to_string();
         let kept = self.inner.store.shard().subscriptions().into_iter().find(|(other, _)| *other == text);
         let decoded = kept.and_then(|(_, body)| stored_format::decode(&body).ok());

@@ -11,7 +11,7 @@ const HAS_COME_ON: u8 = 1;
 
 /// The progress of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Progress {
+pub(crate) struct SubscriptionProgress {
     /// All items below this are finished. It is a version for a stream, otherwise a position.
     pub checkpoint: u64,
     /// The checkpoint is one that consumers reached, not the start.
@@ -30,7 +30,7 @@ pub(crate) enum BodyFault {
     Definition(#[from] serde_json::Error),
 }
 
-pub(crate) fn encode(progress: Progress, definition: &Definition) -> Bytes {
+pub(crate) fn encode(progress: SubscriptionProgress, definition: &Definition) -> Bytes {
     let json = serde_json::to_vec(definition).expect("a definition has text keys only");
     let mut body = BytesMut::with_capacity(HEAD_BYTES + json.len());
     body.put_u8(VERSION);
@@ -40,7 +40,7 @@ pub(crate) fn encode(progress: Progress, definition: &Definition) -> Bytes {
     body.freeze()
 }
 
-pub(crate) fn decode(body: &[u8]) -> Result<(Progress, Definition), BodyFault> {
+pub(crate) fn decode(body: &[u8]) -> Result<(SubscriptionProgress, Definition), BodyFault> {
     let (head, json) = body.split_first_chunk::<HEAD_BYTES>().ok_or(BodyFault::Short { bytes: body.len() })?;
     let [version, flags, checkpoint @ ..] = head;
     if *version != VERSION {
@@ -49,6 +49,7 @@ pub(crate) fn decode(body: &[u8]) -> Result<(Progress, Definition), BodyFault> {
     if *flags > HAS_COME_ON {
         return Err(BodyFault::Flags { flags: *flags });
     }
-    let progress = Progress { checkpoint: u64::from_be_bytes(*checkpoint), has_advanced: *flags == HAS_COME_ON };
+    let progress =
+        SubscriptionProgress { checkpoint: u64::from_be_bytes(*checkpoint), has_advanced: *flags == HAS_COME_ON };
     Ok((progress, serde_json::from_slice(json)?))
 }

@@ -7,7 +7,7 @@ use crate::persistent_subscription::definition::{
     ConsumerStrategy, Definition, FilterText, Invalid, Settings, Source, StartFrom, is_parked_of_all,
 };
 use crate::persistent_subscription::driver::answer_of;
-use crate::persistent_subscription::stored_format::{BodyFault, Progress, decode, encode};
+use crate::persistent_subscription::stored_format::{BodyFault, SubscriptionProgress, decode, encode};
 
 /// At the end of a term, the service once waited permanently for a task that was ending by itself, and never started again.
 #[test]
@@ -94,7 +94,7 @@ proptest! {
         source in source(), group in ".{1,9}", settings in settings(), checkpoint: u64, has_advanced: bool,
     ) {
         let definition = Definition { source, group, settings };
-        let progress = Progress { checkpoint, has_advanced };
+        let progress = SubscriptionProgress { checkpoint, has_advanced };
         let (read, found) = decode(&encode(progress, &definition)).unwrap();
         prop_assert_eq!(read, progress);
         prop_assert_eq!(found, definition);
@@ -112,7 +112,7 @@ fn version_1_stays_readable() {
         b"\x01\x01\0\0\0\0\0\0\0\x07{\"source\":{\"stream\":\"order-1\"},\"group\":\"g\",\"settings\":{\"start_from\":{\"at\":3},\"strategy\":\"pinned_by_correlation\"}}",
     );
     let (progress, found) = decode(&body).unwrap();
-    assert_eq!(progress, Progress { checkpoint: 7, has_advanced: true });
+    assert_eq!(progress, SubscriptionProgress { checkpoint: 7, has_advanced: true });
     let settings = Settings {
         start_from: StartFrom::At(3),
         strategy: ConsumerStrategy::PinnedByCorrelation,

@@ -8,7 +8,7 @@ use daybook_groups::subscribed_topics;
 use daybook_handle::{GroupOffsets, ShardHandle};
 use daybook_types::{GroupId, TimestampMs};
 
-use super::{Activity, Observation, Progress, ReaderPosition};
+use super::{Activity, Observation, ReaderPosition, ReaderProgress};
 
 /// The topics of the groups that have members, with the time of the membership from which they were decoded.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ pub(crate) fn share_groups(shard: &ShardHandle, has_members: &dyn Fn(&GroupId) -
 
 fn observation(kind: ReaderKind, group: &GroupId, activity: Activity, positions: Vec<ReaderPosition>) -> Observation {
     let name = group.as_str().to_owned();
-    Observation::new(kind, name.clone(), Subject::Group(name), activity, Progress::Offsets(positions))
+    Observation::new(kind, name.clone(), Subject::Group(name), activity, ReaderProgress::Offsets(positions))
 }
 
 /// All partitions of `topics`, and all others that have a commit.

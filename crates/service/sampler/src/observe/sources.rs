@@ -6,7 +6,7 @@ use daybook_connector_statements::source::{SourceControl, SourceState};
 use daybook_distance::{Flow, FlowEnd, ReaderKind, Subject};
 use daybook_handle::{DefinitionKind, Shards};
 
-use super::{Activity, Counted, Fault, Observation, Progress};
+use super::{Activity, Counted, Fault, Observation, ReaderProgress};
 
 pub(crate) fn sources(shards: &Shards, control: &dyn SourceControl, flows: &mut Vec<Flow>) -> Vec<Observation> {
     let definitions = shards.of_metadata().definitions();
@@ -50,8 +50,13 @@ fn observe(shards: &Shards, control: &dyn SourceControl, name: &str, flows: &mut
         oldest: None,
         spare: status.spare_bytes,
     };
-    let source =
-        Observation::new(ReaderKind::Source, name.to_owned(), Subject::Cluster, activity, Progress::Counted(counted));
+    let source = Observation::new(
+        ReaderKind::Source,
+        name.to_owned(),
+        Subject::Cluster,
+        activity,
+        ReaderProgress::Counted(counted),
+    );
     let has_stopped_tables = activity == Activity::Running && status.stopped_tables().next().is_some();
     let fault =
         status.state.reason().map(|_| Fault::SourceError).or(has_stopped_tables.then_some(Fault::StoppedTables));

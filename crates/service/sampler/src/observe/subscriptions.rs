@@ -6,7 +6,7 @@ use daybook_handle::Order;
 use daybook_queues::persistent_subscription::{Backlog, Definition, Source};
 use daybook_types::{PartitionId, Position, StreamVersion};
 
-use super::{Activity, Counted, Observation, Progress};
+use super::{Activity, Counted, Observation, ReaderProgress};
 
 /// The share of a category in a longer backlog is estimated from this many events.
 const EVENTS_MAX: usize = 1024;
@@ -47,7 +47,8 @@ fn observe(store: &EventStore, definition: &Definition, backlog: &Backlog, flows
         Some(_) => Activity::Consuming,
     };
     let subject = Subject::Subscription { group: definition.group.clone(), category, topic };
-    let observation = Observation::new(ReaderKind::Subscription, name, subject, activity, Progress::Counted(counted));
+    let observation =
+        Observation::new(ReaderKind::Subscription, name, subject, activity, ReaderProgress::Counted(counted));
     Observation { parked: backlog.parked, ..observation }
 }
 

@@ -1,10 +1,10 @@
 //! The entries for failed readers.
 
 use super::*;
-use crate::observe::{Counted, Delay, Progress};
+use crate::observe::{Counted, Delay, ReaderProgress};
 
 fn reader(kind: ReaderKind, subject: Subject, activity: Activity, fault: Option<Fault>) -> Observation {
-    let progress = Progress::Counted(Counted::default());
+    let progress = ReaderProgress::Counted(Counted::default());
     Observation { fault, ..Observation::new(kind, "r".to_owned(), subject, activity, progress) }
 }
 

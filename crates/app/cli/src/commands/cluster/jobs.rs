@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use daybook_client::output::Column::{Number, Text};
-use daybook_client::output::{Table, print_json, print_line};
+use daybook_client::output::{TextTable, print_json, print_line};
 use daybook_client::session::Session;
 use daybook_distance::duration_text;
 use daybook_node::member::{JobRow, JobRowState};
@@ -38,7 +38,7 @@ fn print_table<'a>(jobs: impl Iterator<Item = &'a JobRow>) -> anyhow::Result<()>
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64;
     let duration = |ms: i64| duration_text((ms.max(0) / 1000) as f64);
 
-    let mut table = Table::new(&[
+    let mut table = TextTable::new(&[
         Number("JOB"),
         Text("STATE"),
         Text("WORK"),

@@ -1,12 +1,12 @@
 //! The part of `daybook cluster status` that shows which members have what is placed by a label.
 
-use super::{ClusterStatus, Number, Table, Text, cell, print_line};
+use super::{ClusterStatus, Number, Text, TextTable, cell, print_line};
 
 /// Prints one line for the members that have a definition in the same state and for the same reason.
 pub(super) fn print_placements(status: &ClusterStatus) -> anyhow::Result<()> {
     let Some(rows) = status.placements.as_ref().filter(|rows| !rows.is_empty()) else { return Ok(()) };
 
-    let mut table = Table::new(&[
+    let mut table = TextTable::new(&[
         Text("NAME"),
         Text("KIND"),
         Text("MEMBERS"),

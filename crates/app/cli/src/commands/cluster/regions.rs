@@ -1,6 +1,6 @@
 //! The part of `daybook cluster status` that shows regions, labels and lags in time.
 
-use super::{ClusterStatus, MemberRole, Number, Table, Text, cell, print_line};
+use super::{ClusterStatus, MemberRole, Number, Text, TextTable, cell, print_line};
 
 /// Prints nothing for a cluster without serving members, standbys and labels.
 pub(super) fn print_regions(status: &ClusterStatus) -> anyhow::Result<()> {
@@ -10,7 +10,7 @@ pub(super) fn print_regions(status: &ClusterStatus) -> anyhow::Result<()> {
         return Ok(());
     }
 
-    let mut table = Table::new(&[Number("NODE"), Text("REGION"), Text("RACK"), Text("LABELS"), Number("BEHIND")]);
+    let mut table = TextTable::new(&[Number("NODE"), Text("REGION"), Text("RACK"), Text("LABELS"), Number("BEHIND")]);
     for member in &status.members {
         let primary = if member.region == status.primary_region { " (primary)" } else { "" };
         table.row([

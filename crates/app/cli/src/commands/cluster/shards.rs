@@ -9,7 +9,7 @@ use anyhow::{Context, bail, ensure};
 use daybook_client::addresses::Protocol;
 use daybook_client::http::Client;
 use daybook_client::output::Column::{Number, Text};
-use daybook_client::output::{Table, counted, print_line};
+use daybook_client::output::{TextTable, counted, print_line};
 use daybook_client::session::Session;
 use daybook_command::REPLICAS;
 use daybook_node::member::{ClusterStatus, JobRowState, ShardRow};
@@ -120,7 +120,7 @@ fn lost_lines(document: &Value) -> anyhow::Result<String> {
 }
 
 pub(super) fn print_shards(status: &ClusterStatus) -> anyhow::Result<()> {
-    let mut table = Table::new(&[
+    let mut table = TextTable::new(&[
         Number("SHARD"),
         Number("LEADER"),
         Text("REPLICAS"),

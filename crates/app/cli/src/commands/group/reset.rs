@@ -2,7 +2,7 @@
 
 use anyhow::bail;
 use clap::Args;
-use daybook_client::output::{Column, Table, print_json, print_line};
+use daybook_client::output::{Column, TextTable, print_json, print_line};
 use daybook_client::positions::{self, Start};
 use daybook_client::session::Session;
 use daybook_client::values::{self, TopicSelection};
@@ -105,7 +105,7 @@ async fn refuse_if_in_use(cluster: &mut Cluster, group: &str) -> anyhow::Result<
 
 fn print_reset(reset: &Reset) -> anyhow::Result<()> {
     let columns = [Column::Text("TOPIC"), Column::Number("PARTITION"), Column::Number("FROM"), Column::Number("TO")];
-    let mut table = Table::new(&columns);
+    let mut table = TextTable::new(&columns);
     for row in &reset.partitions {
         let from = row.from.map_or("-".to_owned(), |from| from.to_string());
         table.row([row.topic.clone(), row.partition.to_string(), from, row.to.to_string()]);

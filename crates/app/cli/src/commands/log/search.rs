@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use clap::Args;
 use daybook_client::output::Column::{Number, Text};
-use daybook_client::output::{Table, counted, print_json, print_line, printable};
+use daybook_client::output::{TextTable, counted, print_json, print_line, printable};
 use daybook_client::session::Session;
 use daybook_node::member::tier_options;
 use daybook_settings::{BucketUrl, SettingValue};
@@ -90,7 +90,7 @@ pub(super) fn run(session: &Session, arguments: &SearchArguments) -> anyhow::Res
 }
 
 fn print(report: &Report) -> anyhow::Result<()> {
-    let mut table = Table::new(&[Text("TEXT"), Text("FORM"), Number("BYTE"), Text("FILE")]);
+    let mut table = TextTable::new(&[Text("TEXT"), Text("FORM"), Number("BYTE"), Text("FILE")]);
     for found in &report.matches {
         table.row([printable(&found.text), found.form.to_owned(), found.byte.to_string(), printable(&found.file)]);
     }

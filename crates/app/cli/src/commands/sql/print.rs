@@ -39,7 +39,7 @@ pub struct Printer {
     pub is_expanded: bool,
     pub is_timing: bool,
     out: BufWriter<Stdout>,
-    table: Option<Table>,
+    table: Option<ResultTable>,
     /// Stays set after its result has ended.
     parquet: Option<ParquetOutput>,
     started: Instant,
@@ -66,7 +66,7 @@ pub enum Shown {
 
 /// The table that is being printed.
 #[derive(Debug)]
-struct Table {
+struct ResultTable {
     columns: Columns,
     oids: Vec<u32>,
     waiting: Vec<Vec<Option<String>>>,
@@ -125,7 +125,7 @@ impl Printer {
         let columns = Columns::new(&fields);
         let is_live = columns.names().first().is_some_and(|name| name == LIVE_COLUMN);
         let oids = fields.into_iter().map(|(_, oid)| oid).collect();
-        self.table = Some(Table { columns, oids, waiting: Vec::new(), widths: None, count: 0, is_live });
+        self.table = Some(ResultTable { columns, oids, waiting: Vec::new(), widths: None, count: 0, is_live });
         Ok(())
     }
 
@@ -223,7 +223,7 @@ impl Printer {
     }
 }
 
-impl Table {
+impl ResultTable {
     fn print(&mut self, out: &mut impl Write) -> io::Result<()> {
         let least = if self.is_live { LIVE_WIDTH } else { 0 };
         let widths = match (&self.widths, self.is_live) {
@@ -257,7 +257,7 @@ fn write_csv<'a>(out: &mut impl Write, cells: impl Iterator<Item = Option<&'a st
     writeln!(out)
 }
 
-fn object(table: &Table, cells: &[Option<String>]) -> String {
+fn object(table: &ResultTable, cells: &[Option<String>]) -> String {
     let members = table.columns.names().iter().zip(&table.oids).zip(cells).map(|((name, oid), cell)| {
         format!("{}:{}", serde_json::Value::from(name.as_str()), json_value(*oid, cell.as_deref()))
     });

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use daybook_client::http::{Client, Target};
-use daybook_client::output::{Column, Table, print_json};
+use daybook_client::output::{Column, TextTable, print_json};
 use daybook_client::session::Session;
 use serde::{Deserialize, Serialize};
 
@@ -74,7 +74,7 @@ fn print_table(streams: &[Stream]) -> anyhow::Result<()> {
         Column::Number("LAST"),
         Column::Number("POSITION"),
     ];
-    let mut table = Table::new(&columns);
+    let mut table = TextTable::new(&columns);
     for stream in streams {
         let number = |number: Option<u64>| number.map_or(String::new(), |number| number.to_string());
         let events = stream.next_version.saturating_sub(stream.first_version);

@@ -4,7 +4,7 @@ use std::io::{self, BufWriter, Write};
 
 use clap::Args;
 use daybook_client::http::{Client, Target};
-use daybook_client::output::{Column, Table};
+use daybook_client::output::{Column, TextTable};
 use daybook_client::session::Session;
 use serde::Deserialize;
 use serde_json::Value;
@@ -111,7 +111,7 @@ impl Shown {
             columns.push(Column::Text("TAGS"));
         }
         columns.push(Column::Text("DATA"));
-        let mut table = Table::new(&columns);
+        let mut table = TextTable::new(&columns);
         for event in &self.events {
             let mut cells = Vec::new();
             if !self.is_one_stream {

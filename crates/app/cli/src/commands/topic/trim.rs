@@ -2,7 +2,7 @@
 
 use anyhow::{bail, ensure};
 use clap::Args;
-use daybook_client::output::{Column, Table, print_json, print_line};
+use daybook_client::output::{Column, TextTable, print_json, print_line};
 use daybook_client::positions::{self, Start};
 use daybook_client::session::Session;
 use daybook_client::values;
@@ -56,7 +56,7 @@ pub async fn run(session: &Session, cluster: &mut Cluster, arguments: &TrimArgum
         );
     }
 
-    let mut table = Table::new(&["PARTITION", "OLD START", "NEW START"].map(Column::Number));
+    let mut table = TextTable::new(&["PARTITION", "OLD START", "NEW START"].map(Column::Number));
     let mut rows = Vec::new();
     for ((topic_partition, to), from) in to.into_iter().zip(from.into_values()) {
         if !dry_run {

@@ -27,7 +27,7 @@ use crate::persistent_subscription::core::{
 use crate::persistent_subscription::definition::{Definition, SLOTS_MAX, SubscriptionName};
 use crate::persistent_subscription::error::{Ended, JoinError, ManageError};
 use crate::persistent_subscription::info::{Connection, Info, Profile};
-use crate::persistent_subscription::stored_format::Progress;
+use crate::persistent_subscription::stored_format::SubscriptionProgress;
 
 mod work;
 
@@ -77,7 +77,7 @@ pub(super) enum Request {
     /// Ends the task and returns the progress to store.
     Close {
         why: Ended,
-        answer: oneshot::Sender<Progress>,
+        answer: oneshot::Sender<SubscriptionProgress>,
     },
 }
 
@@ -85,7 +85,7 @@ pub(super) struct Task {
     store: EventStore,
     name: SubscriptionName,
     definition: Arc<Definition>,
-    progress: Progress,
+    progress: SubscriptionProgress,
     group: Group,
     start: Instant,
     feed: Feed,
@@ -125,7 +125,7 @@ impl Task {
     pub fn new(
         store: EventStore,
         definition: Arc<Definition>,
-        progress: Progress,
+        progress: SubscriptionProgress,
         requests: mpsc::WeakSender<Request>,
     ) -> Result<Self, ManageError> {
         let now = Instant::now();
@@ -271,7 +271,7 @@ impl Task {
             seat.outbox.end(why);
         }
         if let Some(checkpoint) = self.group.last_checkpoint() {
-            self.progress = Progress { checkpoint, has_advanced: true };
+            self.progress = SubscriptionProgress { checkpoint, has_advanced: true };
         }
         self.is_over = true;
     }

@@ -16,7 +16,7 @@ use super::Task;
 use crate::persistent_subscription::core::{Effect, ItemId, Lane, ParkCause, Phase};
 use crate::persistent_subscription::definition::Definition;
 use crate::persistent_subscription::error::{Ended, ManageError};
-use crate::persistent_subscription::stored_format::{self, Progress};
+use crate::persistent_subscription::stored_format::{self, SubscriptionProgress};
 
 /// Parked events that are read at a time.
 const REPLAY_PAGE_MAX: usize = 100;
@@ -155,7 +155,7 @@ impl Task {
         let name = self.name.to_string();
         let definition = self.definition.clone();
         self.jobs.push(Box::pin(async move {
-            let progress = Progress { checkpoint, has_advanced: true };
+            let progress = SubscriptionProgress { checkpoint, has_advanced: true };
             if keep(&store, &name, progress, &definition).await {
                 JobResult::Kept(Lane::Main, checkpoint)
             } else {
@@ -172,7 +172,7 @@ impl Task {
             }
             JobResult::Kept(lane, checkpoint) => {
                 if lane == Lane::Main {
-                    self.progress = Progress { checkpoint, has_advanced: true };
+                    self.progress = SubscriptionProgress { checkpoint, has_advanced: true };
                 }
                 let effects = self.group.kept(lane, self.now());
                 self.perform(effects);
@@ -268,7 +268,7 @@ impl Task {
 }
 
 /// Returns once it is durable, however long that takes. `false`: the store is closed.
-async fn keep(store: &EventStore, name: &str, progress: Progress, definition: &Definition) -> bool {
+async fn keep(store: &EventStore, name: &str, progress: SubscriptionProgress, definition: &Definition) -> bool {
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
         let body = stored_format::encode(progress, definition);
