@@ -1,7 +1,7 @@
 //! Drives all groups of a node. Waiting requests hold no lock, responses use oneshot channels, and one task fires all
 //! timers.
 //!
-//! Groups are divided into shards by the hash of their id. A shard's lock is held for one event of one group and never
+//! Groups are divided into stripes by the hash of their id. A stripe's lock is held for one event of one group and never
 //! across an await. As in Kafka, a response for a closed connection is discarded, and the member stays until its
 //! session times out.
 
@@ -35,15 +35,15 @@ mod offsets;
 mod offsets_retention;
 mod write_queue;
 
-use lock_stripe::{Shard, Waiter};
+use lock_stripe::{LockStripe, Waiter};
 pub use write_queue::Propose;
 use write_queue::WriteQueue;
 
 /// Kafka's limit for strings.
 const GROUP_ID_BYTES_MAX: usize = i16::MAX as usize;
 
-/// Large enough to make lock contention rare, and small enough that the timer checks all shards in microseconds.
-const SHARDS: usize = 16;
+/// Large enough to make lock contention rare, and small enough that the timer checks all stripes in microseconds.
+const STRIPES: usize = 16;
 
 /// Returns the current topics, from which consumer groups are assigned partitions.
 pub type TopicsNow = Arc<dyn Fn() -> Arc<dyn Topics + Send + Sync> + Send + Sync>;
@@ -56,11 +56,11 @@ pub struct Coordinator {
 
 struct Inner {
     settings: Arc<Settings>,
-    shards: Vec<Mutex<Shard>>,
+    stripes: Vec<Mutex<LockStripe>>,
     hasher: RandomState,
     start: Instant,
     next_waiter: AtomicU64,
-    /// Totals over all shards, which are compared with the limits.
+    /// Totals over all stripes, which are compared with the limits.
     held: Arc<Held>,
     queue: Arc<WriteQueue>,
     closed: AtomicBool,
@@ -129,8 +129,8 @@ impl Coordinator {
         let held = Arc::new(Held::default());
         let timer = Arc::new(Notify::new());
         let inner = Arc::new(Inner {
-            shards: (0..SHARDS)
-                .map(|_| Mutex::new(Shard::new(settings.clone(), topics.clone(), held.clone(), queue.clone())))
+            stripes: (0..STRIPES)
+                .map(|_| Mutex::new(LockStripe::new(settings.clone(), topics.clone(), held.clone(), queue.clone())))
                 .collect(),
             settings,
             hasher: RandomState::new(),
@@ -145,7 +145,7 @@ impl Coordinator {
         for (id, Membership { state, members, .. }) in stored {
             // An evicted group has an empty record.
             if !state.is_empty() {
-                inner.shard(&id).lock().restore(&id, Records { state, members }, inner.now());
+                inner.stripe(&id).lock().restore(&id, Records { state, members }, inner.now());
             }
         }
         tokio::spawn(queue.run(propose));
@@ -170,16 +170,16 @@ impl Coordinator {
         }
         let (sender, answer) = oneshot::channel();
         let waiter = self.next_waiter();
-        self.with_shard(&request.group, |shard, now| {
+        self.with_stripe(&request.group, |stripe, now| {
             if request.member.is_none() {
-                shard.open(&request.group, GroupKind::Classic, now)?;
+                stripe.open(&request.group, GroupKind::Classic, now)?;
             }
-            shard.await_answer(waiter, Waiter::Join(sender));
-            let known = shard
+            stripe.await_answer(waiter, Waiter::Join(sender));
+            let known = stripe
                 .event(&request.group, now, |group, scene| ((), group.join(request, waiter, scene)))
                 .ok_or(GroupError::UnknownMemberId);
             if known.is_err() {
-                shard.forget_waiter(waiter);
+                stripe.forget_waiter(waiter);
             }
             known
         })?;
@@ -198,13 +198,13 @@ impl Coordinator {
         self.check_bytes(request.bytes())?;
         let (sender, answer) = oneshot::channel();
         let waiter = self.next_waiter();
-        self.with_shard(&request.group, |shard, now| {
-            shard.await_answer(waiter, Waiter::Sync(sender));
-            let known = shard
+        self.with_stripe(&request.group, |stripe, now| {
+            stripe.await_answer(waiter, Waiter::Sync(sender));
+            let known = stripe
                 .event(&request.group, now, |group, scene| ((), group.sync(request, waiter, scene)))
                 .ok_or(GroupError::UnknownMemberId);
             if known.is_err() {
-                shard.forget_waiter(waiter);
+                stripe.forget_waiter(waiter);
             }
             known
         })?;
@@ -213,8 +213,8 @@ impl Coordinator {
 
     pub fn heartbeat(&self, group: &GroupId, claim: &MemberClaim) -> Result<(), GroupError> {
         self.check_group_id(group)?;
-        self.with_shard(group, |shard, now| {
-            shard
+        self.with_stripe(group, |stripe, now| {
+            stripe
                 .event(group, now, |group, scene| (group.heartbeat(claim, scene), Vec::new()))
                 .unwrap_or(Err(GroupError::UnknownMemberId))
         })
@@ -223,8 +223,8 @@ impl Coordinator {
     /// Returns one result per leaving member, in order.
     pub async fn leave(&self, group: &GroupId, leavers: &[Leaver]) -> Result<Vec<Left>, GroupError> {
         self.check_group_id(group)?;
-        let left = self.with_shard(group, |shard, now| {
-            let left = shard.event(group, now, |group, _| group.leave(leavers, now));
+        let left = self.with_stripe(group, |stripe, now| {
+            let left = stripe.event(group, now, |group, _| group.leave(leavers, now));
             Ok(left.unwrap_or_else(|| leavers.iter().map(Left::unknown).collect()))
         })?;
         self.once_stored(group, left).await
@@ -237,11 +237,11 @@ impl Coordinator {
         if request.is_joining() {
             self.check_bytes(request.bytes())?;
         }
-        let answer = self.with_shard(&request.group, |shard, now| {
+        let answer = self.with_stripe(&request.group, |stripe, now| {
             if request.is_joining() {
-                shard.open(&request.group, GroupKind::Consumer, now)?;
+                stripe.open(&request.group, GroupKind::Consumer, now)?;
             }
-            shard
+            stripe
                 .event(&request.group, now, |group, scene| group.consumer_heartbeat(request, scene))
                 .unwrap_or(Err(GroupError::UnknownMemberId))
         })?;
@@ -260,11 +260,11 @@ impl Coordinator {
         if request.may_grow() {
             self.check_bytes(request.bytes())?;
         }
-        let answer = self.with_shard(group, |shard, now| {
+        let answer = self.with_stripe(group, |stripe, now| {
             if request.is_joining() {
-                shard.open(group, GroupKind::Streams, now)?;
+                stripe.open(group, GroupKind::Streams, now)?;
             }
-            shard
+            stripe
                 .event(group, now, |group, scene| (group.streams_heartbeat(request, scene), Vec::new()))
                 .unwrap_or(Err(GroupError::UnknownMemberId))
         })?;
@@ -274,7 +274,7 @@ impl Coordinator {
     /// Whether a client that identifies as a member of a consumer group may fetch its offsets. Other clients are not
     /// checked. `None` if the group is unknown.
     pub fn check_fetch(&self, group: &GroupId, member: &MemberId, epoch: Generation) -> Result<Option<()>, GroupError> {
-        self.with_shard(group, |shard, _| match shard.get(group) {
+        self.with_stripe(group, |stripe, _| match stripe.get(group) {
             Some(AnyGroup::Consumer(group)) => group.check_fetch(member, epoch).map(Some),
             Some(AnyGroup::Streams(group)) => group.check_fetch(member, epoch).map(Some),
             Some(AnyGroup::Classic(_)) => Ok(Some(())),
@@ -284,7 +284,7 @@ impl Coordinator {
 
     /// Which of `topics` a member reads, so that its offsets may not be deleted.
     pub fn subscribed(&self, group: &GroupId, topics: &[&str]) -> Result<Vec<bool>, GroupError> {
-        self.with_shard(group, |shard, _| match shard.get(group) {
+        self.with_stripe(group, |stripe, _| match stripe.get(group) {
             Some(group) => {
                 group.may_delete_offsets()?;
                 Ok(topics.iter().map(|topic| group.is_subscribed_to(topic)).collect())
@@ -296,7 +296,7 @@ impl Coordinator {
     /// Describes a classic group. Returns `None` if none with this id is known here, although it may still have
     /// offsets.
     pub fn describe(&self, group: &GroupId) -> Result<Option<GroupDescription>, GroupError> {
-        self.with_shard(group, |shard, _| match shard.get(group) {
+        self.with_stripe(group, |stripe, _| match stripe.get(group) {
             Some(AnyGroup::Classic(group)) => Ok(Some(group.describe())),
             _ => Ok(None),
         })
@@ -304,7 +304,7 @@ impl Coordinator {
 
     /// Describes a consumer group (KIP-848). Returns `None` if none with this id is known here.
     pub fn describe_consumer(&self, group: &GroupId) -> Result<Option<ConsumerDescription>, GroupError> {
-        self.with_shard(group, |shard, _| match shard.get(group) {
+        self.with_stripe(group, |stripe, _| match stripe.get(group) {
             Some(AnyGroup::Consumer(group)) => Ok(Some(group.describe())),
             _ => Ok(None),
         })
@@ -312,7 +312,7 @@ impl Coordinator {
 
     /// Describes a streams group. Fails with `NotStreamsGroup` for another kind of group, or with `UnknownGroup`.
     pub fn describe_streams(&self, group: &GroupId) -> Result<StreamsDescription, GroupError> {
-        self.with_shard(group, |shard, _| match shard.get(group) {
+        self.with_stripe(group, |stripe, _| match stripe.get(group) {
             Some(AnyGroup::Streams(group)) => Ok(group.describe()),
             Some(_) => Err(GroupError::NotStreamsGroup),
             None => Err(GroupError::UnknownGroup),
@@ -321,25 +321,25 @@ impl Coordinator {
 
     /// The state and the protocol type of a group, or `None` if it is unknown. Cheap enough to call on every commit.
     pub fn listed(&self, group: &GroupId) -> Result<Option<ListedGroup>, GroupError> {
-        self.with_shard(group, |shard, _| Ok(shard.get(group).map(|known| known.listed(group))))
+        self.with_stripe(group, |stripe, _| Ok(stripe.get(group).map(|known| known.listed(group))))
     }
 
     /// The groups known here, in no order; others may have offsets.
     pub fn list(&self) -> Result<Vec<ListedGroup>, GroupError> {
         self.check_open()?;
-        Ok(self.inner.shards.iter().flat_map(|shard| shard.lock().listed()).collect())
+        Ok(self.inner.stripes.iter().flat_map(|stripe| stripe.lock().listed()).collect())
     }
 
     /// Whether the group is unknown or has no members.
     pub fn may_delete(&self, group: &GroupId) -> Result<(), GroupError> {
-        self.with_shard(group, |shard, _| shard.get(group).map_or(Ok(()), |group| group.may_delete()))
+        self.with_stripe(group, |stripe, _| stripe.get(group).map_or(Ok(()), |group| group.may_delete()))
     }
 
     /// Answers all waiting and future requests with `CoordinatorNotAvailable`.
     pub fn close(&self) {
         self.inner.closed.store(true, Ordering::SeqCst);
-        for shard in &self.inner.shards {
-            shard.lock().close_all();
+        for stripe in &self.inner.stripes {
+            stripe.lock().close_all();
         }
         self.inner.queue.close();
         self.inner.timer.notify_one();
@@ -347,22 +347,22 @@ impl Coordinator {
 
     /// Returns `answer` after all changes of the group so far are in the log.
     async fn once_stored<T>(&self, group: &GroupId, answer: T) -> Result<T, GroupError> {
-        let last_write = self.with_shard(group, |shard, _| Ok(shard.last_write(group)))?;
+        let last_write = self.with_stripe(group, |stripe, _| Ok(stripe.last_write(group)))?;
         self.inner.queue.released(last_write).await.map(|()| answer)
     }
 
-    fn with_shard<T>(
+    fn with_stripe<T>(
         &self,
         group: &GroupId,
-        event: impl FnOnce(&mut Shard, MonotonicMs) -> Result<T, GroupError>,
+        event: impl FnOnce(&mut LockStripe, MonotonicMs) -> Result<T, GroupError>,
     ) -> Result<T, GroupError> {
         let inner = &*self.inner;
-        let mut shard = inner.shard(group).lock();
+        let mut stripe = inner.stripe(group).lock();
         // Checked under the lock: `close` sets the flag before it takes the lock, so no event can run after it.
         self.check_open()?;
-        let outcome = event(&mut shard, inner.now());
-        let next_deadline = shard.next_deadline();
-        drop(shard);
+        let outcome = event(&mut stripe, inner.now());
+        let next_deadline = stripe.next_deadline();
+        drop(stripe);
         if next_deadline.is_some_and(|deadline| deadline.0 < inner.timer_wakes_at.load(Ordering::SeqCst)) {
             inner.timer.notify_one();
         }
@@ -391,8 +391,8 @@ impl Coordinator {
         let is_full = || {
             self.inner.held.bytes.load(Ordering::Relaxed).saturating_add(bytes) > self.inner.settings.total_bytes_max
         };
-        for shard in self.inner.shards.iter().take_while(|_| is_full()) {
-            shard.lock().evict_all_empty();
+        for stripe in self.inner.stripes.iter().take_while(|_| is_full()) {
+            stripe.lock().evict_all_empty();
         }
         if is_full() {
             warn!(bytes, limit = self.inner.settings.total_bytes_max, "the memory limit for groups is reached");
@@ -407,9 +407,9 @@ impl Coordinator {
 }
 
 impl Inner {
-    fn shard(&self, group: &GroupId) -> &Mutex<Shard> {
+    fn stripe(&self, group: &GroupId) -> &Mutex<LockStripe> {
         let hash = self.hasher.hash_one(group.as_str());
-        &self.shards[usize::try_from(hash % SHARDS as u64).expect("a number below SHARDS")]
+        &self.stripes[usize::try_from(hash % STRIPES as u64).expect("a number below STRIPES")]
     }
 
     fn now(&self) -> MonotonicMs {
@@ -418,16 +418,16 @@ impl Inner {
 
     /// Fires all timers that are due and returns the next deadline.
     fn tick(&self) -> Option<MonotonicMs> {
-        // Set first, so that a new deadline in a shard that was already checked wakes the timer again.
+        // Set first, so that a new deadline in a stripe that was already checked wakes the timer again.
         self.timer_wakes_at.store(u64::MAX, Ordering::SeqCst);
         let now = self.now();
         let next_deadline = self
-            .shards
+            .stripes
             .iter()
-            .filter_map(|shard| {
-                let mut shard = shard.lock();
-                shard.tick(now);
-                shard.next_deadline()
+            .filter_map(|stripe| {
+                let mut stripe = stripe.lock();
+                stripe.tick(now);
+                stripe.next_deadline()
             })
             .min();
         self.timer_wakes_at.store(next_deadline.map_or(u64::MAX, |deadline| deadline.0), Ordering::SeqCst);
@@ -454,7 +454,7 @@ async fn keep_time(inner: Weak<Inner>, notify: Arc<Notify>) {
         // A deadline that overflows the clock is treated as no deadline.
         let wakes_at = next_deadline.and_then(|deadline| start.checked_add(Duration::from_millis(deadline.0)));
         match wakes_at {
-            // Timeout and notification are equivalent: all shards are checked again.
+            // Timeout and notification are equivalent: all stripes are checked again.
             Some(at) => drop(tokio::time::timeout_at(at, notify.notified()).await),
             None => notify.notified().await,
         }

@@ -132,11 +132,11 @@ impl Group {
 
     /// Removes members that did not sync; they would otherwise block the group for as long as they heartbeat.
     pub(super) fn on_sync_timeout(&mut self, now: MonotonicMs) {
-        let debtors = self.member_list.ids_where(|member| member.owes_sync);
-        if debtors.is_empty() {
+        let unsynced = self.member_list.ids_where(|member| member.owes_sync);
+        if unsynced.is_empty() {
             return;
         }
-        for id in debtors {
+        for id in unsynced {
             info!(group = %self.id, member = %id, "member did not sync in time and is removed");
             self.expel(&id);
         }

@@ -30,7 +30,7 @@ pub(super) enum Waiter {
     Sync(oneshot::Sender<Result<Synced, GroupError>>),
 }
 
-pub(super) struct Shard {
+pub(super) struct LockStripe {
     settings: Arc<Settings>,
     topics: TopicsNow,
     held: Arc<Held>,
@@ -48,7 +48,7 @@ struct Entry {
     last_write: Sequence,
 }
 
-impl Shard {
+impl LockStripe {
     pub fn new(settings: Arc<Settings>, topics: TopicsNow, held: Arc<Held>, queue: Arc<WriteQueue>) -> Self {
         Self { settings, topics, held, queue, groups: HashMap::new(), due: BTreeSet::new(), waiters: HashMap::new() }
     }
@@ -125,7 +125,7 @@ impl Shard {
         }
     }
 
-    /// Evicts an empty group when the group limit is reached. Only this shard is searched, because another shard's lock
+    /// Evicts an empty group when the group limit is reached. Only this stripe is searched, because another stripe's lock
     /// must not be taken while this one is held.
     fn make_room(&mut self) -> Result<(), GroupError> {
         if self.held.groups.load(Ordering::Relaxed) < self.settings.groups_max {

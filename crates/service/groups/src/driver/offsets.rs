@@ -3,7 +3,7 @@
 use daybook_command::{CommitOffsets, CommitOffsetsInTransaction, DeleteGroup, DeleteOffsets, TransactionRefusal};
 use daybook_types::GroupId;
 
-use super::lock_stripe::Shard;
+use super::lock_stripe::LockStripe;
 use super::{Coordinator, GROUP_ID_BYTES_MAX};
 use crate::consumer::CommitPermit;
 use crate::error::GroupError;
@@ -25,8 +25,8 @@ impl Coordinator {
         mut commit: CommitOffsets,
     ) -> Result<(), GroupError> {
         let group = commit.group.clone();
-        let answer = self.with_shard(&group, |shard, now| {
-            admit(shard, claim, &mut commit, now, |group| group.check_commit(claim, knows_epochs, now))?;
+        let answer = self.with_stripe(&group, |stripe, now| {
+            admit(stripe, claim, &mut commit, now, |group| group.check_commit(claim, knows_epochs, now))?;
             Ok(self.inner.queue.propose(commit))
         })?;
         answer.await
@@ -39,8 +39,8 @@ impl Coordinator {
         mut command: CommitOffsetsInTransaction,
     ) -> Result<Result<(), TransactionRefusal>, GroupError> {
         let group = command.commit.group.clone();
-        let answer = self.with_shard(&group, |shard, now| {
-            admit(shard, claim, &mut command.commit, now, |group| group.check_transactional_commit(claim, now))?;
+        let answer = self.with_stripe(&group, |stripe, now| {
+            admit(stripe, claim, &mut command.commit, now, |group| group.check_transactional_commit(claim, now))?;
             Ok(self.inner.queue.propose(command))
         })?;
         answer.await
@@ -49,7 +49,7 @@ impl Coordinator {
     /// Deletes offsets that [`Self::subscribed`] reported as unused. It is not an error if they do not exist.
     pub async fn delete_offsets(&self, command: DeleteOffsets) -> Result<(), GroupError> {
         let group = command.group.clone();
-        self.with_shard(&group, |_, _| Ok(self.inner.queue.propose(command)))?.await.map(drop)
+        self.with_stripe(&group, |_, _| Ok(self.inner.queue.propose(command)))?.await.map(drop)
     }
 
     /// Deletes a group and its offsets.
@@ -57,9 +57,9 @@ impl Coordinator {
     /// # Errors
     /// `NonEmptyGroup` if it has members, and `UnknownGroup` if it does not exist.
     pub async fn delete(&self, group: &GroupId) -> Result<(), GroupError> {
-        let (was_known, answer) = self.with_shard(group, |shard, _| {
-            let was_known = shard.get(group).map(AnyGroup::may_delete).transpose()?.is_some();
-            shard.delete(group);
+        let (was_known, answer) = self.with_stripe(group, |stripe, _| {
+            let was_known = stripe.get(group).map(AnyGroup::may_delete).transpose()?.is_some();
+            stripe.delete(group);
             Ok((was_known, self.inner.queue.propose(DeleteGroup { group: group.clone() })))
         })?;
         if answer.await?.is_ok() || was_known { Ok(()) } else { Err(GroupError::UnknownGroup) }
@@ -67,7 +67,7 @@ impl Coordinator {
 }
 
 fn admit(
-    shard: &mut Shard,
+    stripe: &mut LockStripe,
     claim: &MemberClaim,
     commit: &mut CommitOffsets,
     now: MonotonicMs,
@@ -76,7 +76,7 @@ fn admit(
     if commit.group.as_str().len() > GROUP_ID_BYTES_MAX {
         return Err(GroupError::InvalidGroupId);
     }
-    let checked = shard.event(&commit.group, now, |group, scene| ((check(group), group.listed(scene.id)), Vec::new()));
+    let checked = stripe.event(&commit.group, now, |group, scene| ((check(group), group.listed(scene.id)), Vec::new()));
     let Some((permit, listed)) = checked else {
         return if claim.generation.is_none() { Ok(()) } else { Err(GroupError::UnknownMemberId) };
     };

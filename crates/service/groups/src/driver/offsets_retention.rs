@@ -14,7 +14,7 @@ use daybook_types::{GroupId, PartitionId, TimestampMs};
 use tracing::info;
 
 use super::Coordinator;
-use super::lock_stripe::Shard;
+use super::lock_stripe::LockStripe;
 use crate::error::GroupError;
 
 impl Coordinator {
@@ -26,8 +26,8 @@ impl Coordinator {
         groups.extend(log.groups().into_iter().map(|(group, _)| group));
         groups.extend(self.list()?.into_iter().map(|listed| listed.group));
         for group in &groups {
-            let answer = self.with_shard(group, |shard, _| {
-                let partitions = expired(shard, log, group, committed_until);
+            let answer = self.with_stripe(group, |stripe, _| {
+                let partitions = expired(stripe, log, group, committed_until);
                 Ok((!partitions.is_empty()).then(|| {
                     info!(%group, partitions = partitions.len(), "offsets expire (group.offsets_retention_minutes)");
                     let offsets = DeleteOffsets { group: group.clone(), partitions };
@@ -38,12 +38,12 @@ impl Coordinator {
                 Some(answer) => answer.await?,
                 None => tokio::task::yield_now().await,
             }
-            self.with_shard(group, |shard, _| {
-                if is_empty(shard, log, group)
+            self.with_stripe(group, |stripe, _| {
+                if is_empty(stripe, log, group)
                     && log.unstable_offsets(group).is_empty()
                     && log.group_offsets(group).is_none()
                 {
-                    shard.delete(group);
+                    stripe.delete(group);
                 }
                 Ok(())
             })?;
@@ -53,17 +53,17 @@ impl Coordinator {
 }
 
 /// Whether the group has no members, neither in memory nor in the log, which can be behind.
-fn is_empty(shard: &Shard, log: &ShardHandle, id: &GroupId) -> bool {
-    shard.get(id).is_none_or(|group| group.is_vacant())
+fn is_empty(stripe: &LockStripe, log: &ShardHandle, id: &GroupId) -> bool {
+    stripe.get(id).is_none_or(|group| group.is_vacant())
         && log.inspect_memberships(|all| all.groups().get(id).is_none_or(|stored| stored.members.is_empty()))
 }
 
-fn expired(shard: &mut Shard, log: &ShardHandle, id: &GroupId, until: TimestampMs) -> Vec<PartitionId> {
+fn expired(stripe: &mut LockStripe, log: &ShardHandle, id: &GroupId, until: TimestampMs) -> Vec<PartitionId> {
     let Some(offsets) = log.group_offsets(id) else { return Vec::new() };
     let old =
         offsets.offsets.iter().filter(|(_, offset)| offset.committed_at <= until).map(|(partition, _)| *partition);
-    if !is_empty(shard, log, id) {
-        let Some(group) = shard.get(id).filter(|group| !group.is_vacant()) else { return Vec::new() };
+    if !is_empty(stripe, log, id) {
+        let Some(group) = stripe.get(id).filter(|group| !group.is_vacant()) else { return Vec::new() };
         let catalog = log.catalog();
         let may_expire =
             |topic| catalog.topic_by_id(topic).is_some_and(|topic| group.may_expire_offsets_of(topic.name.as_str()));
@@ -74,7 +74,7 @@ fn expired(shard: &mut Shard, log: &ShardHandle, id: &GroupId, until: TimestampM
         Some(empty_since) if empty_since > until => Vec::new(),
         None if !offsets.protocol_type.is_empty() => {
             // The group had members under a version that did not store them, so its retention starts now.
-            shard.evict(id);
+            stripe.evict(id);
             Vec::new()
         }
         _ => old.collect(),

@@ -156,7 +156,7 @@ impl<H: Clone + Eq> DeliveryState<H> {
         let mut joined: Option<(u64, Run<H>)> = None;
         for (first, run) in runs {
             match &mut joined {
-                Some((_, before)) if before.last.checked_add(1) == Some(first) && before.has_lot_of(&run) => {
+                Some((_, before)) if before.last.checked_add(1) == Some(first) && before.has_same_state_as(&run) => {
                     before.last = run.last;
                 }
                 _ => {
@@ -181,7 +181,7 @@ impl<H: Clone + Eq> DeliveryState<H> {
 }
 
 impl<H: Eq> Run<H> {
-    fn has_lot_of(&self, other: &Self) -> bool {
+    fn has_same_state_as(&self, other: &Self) -> bool {
         self.deliveries == other.deliveries && self.status == other.status && self.affinity == other.affinity
     }
 }

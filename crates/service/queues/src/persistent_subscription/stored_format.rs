@@ -7,7 +7,7 @@ use crate::persistent_subscription::definition::Definition;
 
 const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 10;
-const HAS_COME_ON: u8 = 1;
+const HAS_ADVANCED: u8 = 1;
 
 /// The progress of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(crate) fn encode(progress: SubscriptionProgress, definition: &Definition) ->
     let json = serde_json::to_vec(definition).expect("a definition has text keys only");
     let mut body = BytesMut::with_capacity(HEAD_BYTES + json.len());
     body.put_u8(VERSION);
-    body.put_u8(if progress.has_advanced { HAS_COME_ON } else { 0 });
+    body.put_u8(if progress.has_advanced { HAS_ADVANCED } else { 0 });
     body.put_u64(progress.checkpoint);
     body.put_slice(&json);
     body.freeze()
@@ -46,10 +46,10 @@ pub(crate) fn decode(body: &[u8]) -> Result<(SubscriptionProgress, Definition), 
     if *version != VERSION {
         return Err(BodyFault::Version { version: *version });
     }
-    if *flags > HAS_COME_ON {
+    if *flags > HAS_ADVANCED {
         return Err(BodyFault::Flags { flags: *flags });
     }
     let progress =
-        SubscriptionProgress { checkpoint: u64::from_be_bytes(*checkpoint), has_advanced: *flags == HAS_COME_ON };
+        SubscriptionProgress { checkpoint: u64::from_be_bytes(*checkpoint), has_advanced: *flags == HAS_ADVANCED };
     Ok((progress, serde_json::from_slice(json)?))
 }
