@@ -1,4 +1,29 @@
-//! Moves one member towards its target: decides which partitions it must release first and which it may already have.
+//! Moves partitions between the members of a consumer group (KIP-848), so that no partition ever has two readers.
+//!
+//! The server computes a *target assignment*, which says which member should read which partition. It cannot simply
+//! send that to each member, because the previous reader of a partition may still be processing its records. Instead,
+//! each heartbeat moves its sender as far towards its target as is safe. Kafka calls this *reconciliation*.
+//!
+//! 1. If the member still reads partitions that are not in its target, it is asked to give them up, and gets nothing
+//!    new. Its state is `Unrevoked`, and it keeps its old epoch. It is removed if it does not comply within its
+//!    rebalance timeout.
+//! 2. When a heartbeat no longer lists those partitions as *owned*, they become free. The member gets the epoch of the
+//!    target, and each partition of its target that no other member holds.
+//! 3. If another member still holds one of them, the state is `Unreleased`, and each heartbeat tries again. Otherwise
+//!    it is `Stable`.
+//!
+//! For example, A reads the partitions 0 and 1 in epoch 4. B joins, and the target of epoch 5 gives partition 1 to B:
+//!
+//! ```text
+//! heartbeat        answer                state of the sender
+//! B owns nothing   epoch 5, nothing      Unreleased: A holds 1
+//! A owns 0 and 1   epoch 4, partition 0  Unrevoked
+//! A owns 0         epoch 5, partition 0  Stable
+//! B owns nothing   epoch 5, partition 1  Stable
+//! ```
+//!
+//! Invariant: `holders` maps each partition to at most one member. A member holds the partitions that are assigned to
+//! it, and those that it has not given up yet.
 
 use std::collections::btree_map::Entry;
 
@@ -11,8 +36,9 @@ use crate::assignment::Partitions;
 use crate::ident::{MemberId, MonotonicMs};
 
 impl ConsumerGroup {
-    /// `owned`: the partitions that the member reports, if any. `subscription_changed`: revoke unsubscribed partitions
-    /// even if the target is not yet updated.
+    /// Moves the member `id` towards its target, if it can make progress. `owned` has the partitions that its heartbeat
+    /// reports as still in use, or is `None` if the heartbeat omits them. If `subscription_changed` is set, the member
+    /// must give up the topics that it no longer subscribes to, even before a new target is computed.
     pub(super) fn reconcile(
         &mut self,
         id: &MemberId,
@@ -31,6 +57,8 @@ impl ConsumerGroup {
         }
     }
 
+    /// Asks the member to give up what is not in its target. If nothing is left to give up, assigns the free partitions
+    /// of its target.
     fn advance(&mut self, id: &MemberId, owned: Option<&Partitions>, now: MonotonicMs) {
         let target = self.wanted_target(id);
         let Some(member) = self.members.get(id) else { return };

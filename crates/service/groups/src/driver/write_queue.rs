@@ -1,10 +1,25 @@
-//! The one path from the coordinator to the log.
+//! The queue through which the group coordinator writes to the log.
 //!
-//! Commands are queued under the lock of their group and proposed in that order. A commit that was accepted in one generation
-//! is therefore applied before any member receives an assignment of the next.
+//! The coordinator of Kafka's groups decides in memory which member reads which partition. It writes two kinds of
+//! commands: *changes of membership*, which record those decisions, and *requests of clients*, such as offset commits.
+//! Their order matters. Suppose that member A commits offset 120 for a partition, and a rebalance then gives that
+//! partition to B. If B learned of its assignment before A's commit was applied, it would read an old offset and
+//! process records twice. A's commit could even overwrite a later one of B.
 //!
-//! Changes of membership have already happened in memory, so they are retried until the term ends. Other commands fail
-//! instead, and never overtake a change of membership.
+//! So all commands of a coordinator pass through this one queue:
+//!
+//! 1. A request is checked, and its command is queued, under the lock of its group. The command gets the next
+//!    [`Sequence`] number.
+//! 2. One task proposes the oldest commands as one entry, and waits until that is applied. Only one proposal is in
+//!    flight, so the log has the order of the queue.
+//! 3. The commands leave the queue, and their sequence numbers are *released*. A response that contains an assignment
+//!    waits for the release of its group's last change. So B hears of the partition only after A's commit is applied.
+//!
+//! If a proposal fails, the two kinds are treated differently. All queued requests of clients fail, and the clients
+//! repeat them. Changes of membership have already happened in memory, so they stay in the queue and are proposed again
+//! until this member stops being the leader.
+//!
+//! Invariant: a request of a client is never applied before a change of membership that was queued earlier.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -49,25 +64,27 @@ struct Queued {
 struct Write {
     sequence: Sequence,
     command: Command,
-    /// `None` for a change of membership.
+    /// Receives the outcome of a client's request. It is `None` for a change of membership.
     answer: Option<oneshot::Sender<Result<Outcome, GroupError>>>,
 }
 
+/// How far the queue has been written. Responses that contain an assignment wait for this.
 #[derive(Default)]
 struct QueueProgress {
-    /// Members may learn the changes up to here.
+    /// Members may be sent the results of all changes with at most this sequence number.
     released: Sequence,
-    /// The last attempt to write the changes up to here failed.
+    /// The last attempt to write the changes with at most this sequence number has failed, so their responses fail too.
     failed: Sequence,
 }
 
 impl WriteQueue {
-    /// Queues a change of membership.
+    /// Queues a change of membership. Pass the result to [`Self::released`] before a member is told of the change.
     pub fn store(&self, command: impl Into<Command>) -> Sequence {
         self.push(command.into(), None)
     }
 
-    /// Queues a command at once. The future returns its answer.
+    /// Queues the request of a client during this call, so the caller can still hold the lock of the group. The
+    /// returned future waits for the answer of apply.
     pub fn propose<C: Proposable>(&self, command: C) -> impl Future<Output = Result<C::Answer, GroupError>> + use<C> {
         let (sender, answer) = oneshot::channel();
         self.push(command.into(), Some(sender));
@@ -77,7 +94,8 @@ impl WriteQueue {
         }
     }
 
-    /// Waits until members may learn the changes up to `sequence`.
+    /// Waits until the changes up to `sequence` may be sent to members. Normally that is when they are applied. Fails
+    /// if they may never be stored, as after a loss of leadership.
     pub async fn released(&self, sequence: Sequence) -> Result<(), GroupError> {
         let mut progress = self.progress.subscribe();
         match progress.wait_for(|progress| progress.released.max(progress.failed) >= sequence).await {
@@ -129,6 +147,8 @@ impl WriteQueue {
         queued.last
     }
 
+    /// Copies the oldest commands, which stay in the queue until they are applied. Returns `None` if the queue is
+    /// closed.
     fn next_proposal(&self) -> Option<Vec<Command>> {
         let queued = self.queued.lock();
         let mut commands = Vec::new();
@@ -143,6 +163,7 @@ impl WriteQueue {
         (!queued.is_closed).then_some(commands)
     }
 
+    /// Removes the commands of an applied proposal, one for each outcome, and answers their requests.
     fn complete(&self, outcomes: Vec<Outcome>) {
         let mut queued = self.queued.lock();
         let mut last = Sequence::default();
@@ -157,6 +178,8 @@ impl WriteQueue {
         self.progress.send_modify(|progress| progress.released = progress.released.max(last));
     }
 
+    /// Handles a failed proposal: fails all queued requests of clients, and keeps the changes of membership for a
+    /// retry.
     fn fail(&self, error: &ProposeError) {
         let reported = match error {
             ProposeError::NotLeader => GroupError::NotCoordinator,

@@ -1,5 +1,12 @@
-//! One group of competing consumers as a pure state machine. It uses no clock, and items are only numbers. Actions are
-//! returned as [`Effect`]s; [`Group::next_deadline`] says when to call [`Group::tick`].
+//! Decides which consumer of a persistent subscription gets which event, and when the checkpoint may advance.
+//!
+//! A persistent subscription is a work queue: several consumers share a sequence of events, and finish them in any
+//! order. Only one number is stored, the *checkpoint*, from which delivery continues after a restart. If it passed an
+//! event that is not finished, that event would be lost.
+//!
+//! [`Group`] is the state machine for this. It has no I/O and no clock, and knows an event only as an *item* with a
+//! number. Its *driver*, the task in `driver/task.rs`, offers it items and passes on what the consumers do. Each call
+//! returns [`Effect`]s for the driver to carry out, and [`Group::next_deadline`] says when to call [`Group::tick`].
 //!
 //! ```text
 //!  offer ──▶ ready ──▶ held ──accept, skip──▶ finished
@@ -9,15 +16,22 @@
 //!                        └─ park, too often ──▶ parking
 //! ```
 //!
-//! Invariants, at the end of every event:
-//! - An item is in one of the three states or finished, and is held by at most one consumer.
-//! - A checkpoint never passes an unfinished item and never decreases. Items finished above it are delivered again
-//!   after a restart.
-//! - No deliverable item waits: either no item is ready, or no eligible consumer has a free slot.
-//! - With pinning, items of one affinity are with one consumer at a time.
+//! - A consumer has a number of *slots*, and holds at most that many items.
+//! - To *park* an item is to set it aside in a separate stream, from which an operator can *replay* it.
+//! - A *lane* is a sequence of item numbers. New events are in the main lane. Replayed events have their own lane, so
+//!   that they cannot count as progress.
+//! - An *affinity* is a hash of the event's stream or correlation id. With the strategy `Pinned`, it chooses the
+//!   consumer.
 //!
-//! Kafka's share groups use the same delivery state (`delivery`): *acquire* corresponds to a delivery, archived
-//! to finished, the acquisition lock to `hold_ms`, and the share-partition start offset to the checkpoint.
+//! For example, the items 10, 11 and 12 are delivered, and 10 and 12 are acknowledged. The checkpoint can now be 11, so
+//! a restart would deliver both 11 and 12 again. If 11 instead fails too often, the group returns `Effect::Park`. Only
+//! when the driver reports that 11 is durably parked can the checkpoint become 13.
+//!
+//! Invariants, after every call:
+//! - An item is ready, held, parking or finished, and is held by at most one consumer.
+//! - A checkpoint never passes an unfinished item, and never decreases.
+//! - No deliverable item waits: either no item is ready, or no eligible consumer has a free slot.
+//! - With pinning, the items of one affinity are with one consumer at a time.
 
 use std::collections::BTreeSet;
 
@@ -37,18 +51,23 @@ use consumers::ConsumerList;
 use lane_progress::{DeliveryState, DeliveryStatus};
 use pinned_strategy::Pins;
 
+/// The consumers and the unfinished items of one persistent subscription.
 #[derive(Debug)]
 pub struct Group {
     policy: Policy,
     phase: Phase,
     main: DeliveryState,
     replay: DeliveryState,
+    /// The items that wait for a consumer, in the order in which they are delivered.
     ready: BTreeSet<ItemId>,
+    /// The number of items that the driver is writing to the parked stream.
     parking: usize,
     finished: u64,
+    /// When each held item times out, earliest first.
     deadlines: BTreeSet<(MonotonicMs, ItemId)>,
     consumer_list: ConsumerList,
     pins: Pins,
+    /// Collects the result of the current call.
     effects: Vec<Effect>,
 }
 
@@ -147,6 +166,8 @@ impl Group {
         self.settled(now)
     }
 
+    /// Handles an acknowledgement of `item` by the consumer `id`. Fails if that consumer does not hold the item, as
+    /// after a timeout.
     pub fn settle(
         &mut self,
         id: ConsumerId,
@@ -173,7 +194,7 @@ impl Group {
         Ok(self.settled(now))
     }
 
-    /// Reports that the last requested checkpoint is stored.
+    /// The driver calls this when it has stored the checkpoint that the last `Effect::Keep` of `lane` has requested.
     pub fn kept(&mut self, lane: Lane, now: MonotonicMs) -> Vec<Effect> {
         self.delivery_state_mut(lane).end_keeping();
         self.settled(now)
@@ -240,6 +261,8 @@ impl Group {
         std::mem::take(&mut self.effects)
     }
 
+    /// Delivers ready items in order while a consumer has a free slot. An item whose pinned consumer is full is
+    /// skipped.
     fn dispatch(&mut self, now: MonotonicMs) {
         let mut after = None;
         while self.consumer_list.free() > 0 && self.consumer_list.held() < self.policy.in_flight_max {
@@ -305,6 +328,8 @@ impl Group {
         self.effects.push(Effect::Finish { item });
     }
 
+    /// Asks the driver to store the checkpoint of `lane`, if it has advanced far enough or long enough ago, and no
+    /// write is in flight.
     fn consider_keeping(&mut self, lane: Lane, now: MonotonicMs) {
         let count_max = self.policy.checkpoint_count_max.max(1);
         let is_due = self.keep_deadline(self.delivery_state(lane)).is_some_and(|deadline| deadline <= now);
@@ -317,6 +342,8 @@ impl Group {
         }
     }
 
+    /// When the next checkpoint of a lane is due by time. `None` if it has advanced too little, or if one is being
+    /// written.
     fn keep_deadline(&self, delivery_state: &DeliveryState) -> Option<MonotonicMs> {
         let is_worth_it =
             !delivery_state.is_keeping() && delivery_state.progress() >= self.policy.checkpoint_count_min.max(1);

@@ -1,26 +1,48 @@
-//! When a reader catches up, and when retention overtakes it. Times are relative to now.
+//! Predicts when a reader will have caught up, or when retention will remove a record that it has not read.
 //!
-//! The formulas assume that each record is removed when it expires. Retention removes whole segments, only after they are
-//! in files, and only at its checks. [`Shape::loss`] therefore starts from the formulas and then follows those rules.
+//! A reader that is slower than the writers falls behind, until its oldest unread record exceeds the retention time or
+//! size. If each record were removed at the moment when it expires, a formula would give that time. Suppose that the
+//! retention is 3,600 seconds, the oldest unread record is 1,200 seconds old, and the reader has half the speed of the
+//! writers. The age of its next record then grows by half a second in each second, so the loss comes after (3,600 −
+//! 1,200) / 0.5 = 4,800 seconds.
+//!
+//! But retention removes only whole segments, only after a checkpoint has written them to files, and only at its
+//! periodic checks. With a short retention, the real loss can be several times later than the formula says.
+//! [`Shape::loss`] therefore follows these rules:
+//!
+//! 1. For each closed segment that the reader has not finished, it computes when retention will remove that segment.
+//!    The first one that the reader will not have finished by then is the answer.
+//! 2. Otherwise it takes the time of the formula as a lower bound, and skips the records that the reader will have read
+//!    by then.
+//! 3. It divides the later records, including those that are not written yet, into the segments that they will form at
+//!    the present write rate. It tests these as in step 1.
+//!
+//! All times are in seconds from now, unless a comment says otherwise. Offsets are floating-point numbers, because they
+//! are multiplied with rates. Rates are in offsets per second.
 
 use daybook_distance::LossCause;
 
-/// After this many, segments are so short that the formula is used.
+/// The number of future segments that a forecast tests. If none of them is lost, segments are so short that the formula
+/// is precise enough.
 const FUTURE_SEGMENTS_MAX: u32 = 512;
 
+/// A predicted loss of unread records: it happens `after` this many seconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Loss {
     pub after: f64,
     pub cause: LossCause,
 }
 
-/// Something that repeats. The default happens continuously.
+/// A periodic event, such as the retention check. It happens after `next` seconds, and then every `period` seconds. The
+/// default, with both 0, stands for something that happens continuously.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cycle {
     pub next: f64,
     pub period: f64,
 }
 
+/// The configs of a topic that decide when a segment is closed and removed, and the times at which the server can do
+/// that.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Retention {
     pub age: Option<f64>,
@@ -31,29 +53,30 @@ pub(crate) struct Retention {
     pub checkpoints: Cycle,
 }
 
-/// A partition as retention sees it.
+/// The segments, the size and the write rate of a partition, from which its removals can be predicted.
 #[derive(Debug, Default)]
 pub(crate) struct Shape {
     /// The segments in files. The last one can still grow.
     pub segments: Vec<Segment>,
-    /// The first offset that is not in them.
+    /// The first offset that is only in memory, because no checkpoint has written it to a segment yet.
     pub memory_start: f64,
     pub memory_bytes: f64,
     pub end: f64,
     pub write_rate: f64,
     pub bytes_per_offset: f64,
-    /// The age of the first record of the segment that grows.
+    /// The age of the first record of the last segment, which is the one that still grows.
     pub open_age: f64,
     /// The largest record timestamp, since the Unix epoch. Infinite if records have none.
     pub newest: f64,
 }
 
+/// One segment file, with the offsets from `base` up to, but not including, `next`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Segment {
     pub base: f64,
     pub next: f64,
     pub bytes: f64,
-    /// In files and in memory.
+    /// The size of all later records of the partition, in files and in memory.
     pub bytes_after: f64,
     /// As [`Shape::newest`], of this segment and all earlier ones, which must expire first.
     pub newest: f64,
@@ -76,7 +99,9 @@ pub(crate) fn until_loss_by_size(spare: f64, read_rate: f64, write_rate: f64) ->
 }
 
 impl Shape {
-    /// The first removal of a segment that a reader has not finished, if it continues from `offset` at `read_rate`.
+    /// Predicts the first time at which retention removes a segment that a reader has not finished. The reader
+    /// continues from `offset` at `read_rate`. `now` is the time since the Unix epoch. Returns `None` if the reader
+    /// stays ahead of retention.
     pub fn loss(&self, retention: &Retention, now: f64, offset: f64, read_rate: f64) -> Option<Loss> {
         let overtakes = |next: f64, removal: Option<Loss>| removal.filter(|at| offset + read_rate * at.after < next);
 
@@ -113,6 +138,7 @@ impl Shape {
         }
     }
 
+    /// The time of the loss if each record were removed at the moment when it expires.
     fn loss_by_formula(&self, retention: &Retention, now: f64, offset: f64, read_rate: f64) -> Option<Loss> {
         let age = now - self.newest - self.written(offset);
         let spare = |limit: f64| limit / self.bytes_per_offset - (self.end - offset);
@@ -137,7 +163,8 @@ impl Shape {
         (first, (retention.segment_bytes / self.bytes_per_offset).min(self.write_rate * duration).max(1.0))
     }
 
-    /// When the segment that ends at `next` is removed.
+    /// When retention removes the segment that ends at the offset `next`. `newest` is its largest timestamp, relative
+    /// to now. `bytes_after` is the size of the later records, and is negative for a segment that is not complete yet.
     fn removal(&self, retention: &Retention, next: f64, newest: f64, bytes_after: f64) -> Option<Loss> {
         let Retention { checks, checkpoints, .. } = retention;
         let in_files = if next <= self.memory_start { 0.0 } else { checkpoints.first_from(self.written(next)) };
@@ -151,6 +178,7 @@ impl Shape {
         Loss::first(by_age, by_size).map(|loss| Loss { after: checks.first_from(loss.after), ..loss })
     }
 
+    /// When `offset` is written at the present rate. The result is negative for an offset that already exists.
     fn written(&self, offset: f64) -> f64 {
         if self.write_rate > 0.0 { (offset - self.end) / self.write_rate } else { 0.0 }
     }
@@ -176,6 +204,7 @@ impl Loss {
 }
 
 impl Cycle {
+    /// The time of the first occurrence at or after `time`.
     fn first_from(self, time: f64) -> f64 {
         let wait = (time - self.next).max(0.0);
         self.next + if self.period > 0.0 { (wait / self.period).ceil() * self.period } else { wait }

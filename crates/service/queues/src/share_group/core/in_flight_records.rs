@@ -1,9 +1,39 @@
-//! The window of one share-partition (KIP-932): the records between its start offset and its end, with their holders
-//! and delivery counts.
+//! Tracks which records of one partition are locked by which member of a share group (KIP-932).
 //!
-//! Invariants: a record is held by one member at a time; the start offset never decreases; an accepted or rejected
-//! record is never acquired again; no record is acquired more often than the delivery count limit; `revision` counts
-//! every change of the persistent state.
+//! In a share group, several consumers read the same partition, and acknowledge each record separately and in any
+//! order. One committed offset cannot describe that. So the progress of a group in a partition, a *share-partition*,
+//! has a *window*. It begins at the *start offset*, which is the first unfinished record, and ends after the last
+//! record that was made available for delivery. Each record in it goes through these steps:
+//!
+//! 1. A fetch *acquires* the record. It is then locked for that member until a deadline, and its delivery count
+//!    increases.
+//! 2. The member *settles* it with an acknowledgement. `Accept` finishes the record, `Release` makes it available
+//!    again, and `Reject` gives it up. An expired lock has the effect of `Release`.
+//! 3. A record that is rejected, or released at the delivery count limit, is *archived*: it is finished without having
+//!    been processed. If the group has a dead-letter topic, the record first waits as *undeliverable* until its letter
+//!    is written there.
+//!
+//! For example, member A acquires the offsets 100 to 109, and B acquires 110 to 119. A accepts all of its records
+//! except 103, which it releases:
+//!
+//! ```text
+//! offsets     in memory                  stored
+//! 100..=102   finished                   (below the start offset, 103)
+//! 103         available, 1 delivery      not done, 1 delivery
+//! 104..=109   finished                   done
+//! 110..=119   locked by B, 1 delivery    nothing
+//! ```
+//!
+//! Locks are not stored. After a restart, 110 to 119 are available again, and their interrupted delivery is not
+//! counted. This file has no I/O and no clock. `driver/partition.rs` owns the [`Window`], and stores [`Window::state`]
+//! when its revision has changed.
+//!
+//! Invariants:
+//! - A record is held by one member at a time.
+//! - The start offset never decreases.
+//! - An accepted or rejected record is never acquired again.
+//! - No record is acquired more often than the delivery count limit.
+//! - `revision` counts every change of the state that must be stored.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -19,46 +49,51 @@ use crate::share_group::ident::MemberId;
 /// The maximum number of records in the window, however large a batch is. This keeps its state small.
 const SPAN_MAX: u64 = 10_000;
 
-/// The current configuration of a group.
+/// The configs of a share group that the window needs. They are passed to each call, because an administrator can
+/// change them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// A record that is not accepted after this many deliveries is archived.
     pub delivery_count_limit: u32,
-    /// New records are acquired while the window spans fewer than these; a batch that was begun is finished.
+    /// The window grows only while it spans fewer offsets than this. It then grows by a whole batch, so it can exceed
+    /// this limit.
     pub locks_max: u64,
     pub lock_ms: u64,
-    /// An undeliverable record is finished only when it is in the dead-letter topic.
+    /// Whether the group has a dead-letter topic. If so, an undeliverable record is finished only when its letter is
+    /// written.
     pub has_dead_letters: bool,
 }
 
-/// A record that waits for its dead letter.
+/// A record that will not be delivered again, and that waits until its dead letter is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Undeliverable {
     pub offset: Offset,
     pub deliveries: u32,
-    /// Otherwise it has reached the delivery count limit.
+    /// True if a member has rejected the record, and false if it has reached the delivery count limit.
     pub is_rejected: bool,
 }
 
 /// A request to acquire records.
 #[derive(Clone, Copy, Debug)]
 pub struct AcquireRequest {
-    /// May be exceeded to the end of a batch, unless `exact`.
+    /// The number of records that the member wants. Unless `exact` is set, it also gets the rest of the last batch.
     pub records_max: u64,
     pub exact: bool,
 }
 
-/// A range to read: from `first`, and up to `last` if later records are unavailable.
+/// A range of offsets that a fetch should read, because its records are available. `last` is `None` for the range after
+/// the end of the window, which extends to the end of the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     pub first: u64,
     pub last: Option<u64>,
 }
 
+/// Consecutive records that a fetch has locked for its member, and that have the same delivery count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acquired {
     pub first: u64,
-    /// Included.
+    /// The offset of the last record of the range.
     pub last: u64,
     pub deliveries: u32,
 }
@@ -95,12 +130,15 @@ pub enum AckError {
     NotHeld,
 }
 
+/// The records of one share-partition from its start offset on, with their locks and delivery counts.
 #[derive(Debug)]
 pub struct Window {
     delivery_state: DeliveryState<MemberId>,
-    /// The records whose status is `Parking`.
+    /// The records that wait for their dead letters, by offset. In `delivery_state` they have the status `Parking`.
     undeliverable: BTreeMap<u64, Undeliverable>,
+    /// Changes when an administrator resets the start offset. Apply refuses to store a window that has another epoch.
     epoch: i32,
+    /// Increases with each change that must be stored. The driver compares it with the revision of its last write.
     revision: u64,
 }
 
@@ -206,8 +244,11 @@ impl Window {
         spans
     }
 
-    /// Acquires the available records of batches that were read, given in ascending order as first offset read and end
-    /// offset. `size` has what the response contains so far, also from other partitions.
+    /// Locks the available records of `batches` for the member `by`, and returns their ranges. The caller has read
+    /// these batches without a lock, so another member may have acquired some of their records meanwhile.
+    ///
+    /// `batches` is ascending. Each item has the first offset that was wanted from a batch, and the offset after its
+    /// end. `size` counts what the response contains so far, also from other partitions.
     pub fn acquire(
         &mut self,
         by: &MemberId,
@@ -380,6 +421,7 @@ impl Window {
         }
     }
 
+    /// Releases the locks for whose holder and deadline `goes` returns true. Returns whether there were any.
     fn give_back(&mut self, goes: impl Fn(&MemberId, Option<MonotonicMs>) -> bool, rules: &Rules) -> bool {
         let is_back = |(_, run): &(RangeInclusive<u64>, &crate::delivery::Run<MemberId>)| match &run.status {
             DeliveryStatus::Held { by, until } => goes(by, *until),
@@ -412,6 +454,8 @@ impl Window {
         self.revision += 1;
     }
 
+    /// Gives up the records in `range`. They are finished at once, or wait for their dead letters if the group has such
+    /// a topic.
     fn end_deliveries(&mut self, range: RangeInclusive<u64>, is_rejected: bool, rules: &Rules) {
         if !rules.has_dead_letters {
             self.delivery_state.finish_all(range);
