@@ -1,4 +1,11 @@
-//! The access control of a node: its options, and what all methods of signing in have in common.
+//! [`Access`] turns the credentials of a client into an [`Identity`], with which its requests are then authorized.
+//! Every listener has a clone of it.
+//!
+//! This file has the options, and the parts that all methods of signing in share. Passwords, SCRAM, API tokens and JWTs
+//! each have their own file. It also creates the identities for work without a client, such as a sink that runs with
+//! the rights of its owner.
+//!
+//! A node is *open* while it has no users and no other way to sign in. Every client may then do everything.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,4 +1,7 @@
-//! API tokens: `dbk_`, a public id, `_` and 256 random bits. The log contains only their hashes.
+//! Creates, revokes and checks API tokens, with which a program signs in as a user without knowing its password.
+//!
+//! A token is `dbk_`, a public id, `_` and 256 random bits. It is shown once. The log contains only its hash, so a
+//! backup does not reveal it.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
-//! The audit records of one member, from the request to the topic `_audit`.
+//! Records sign-ins, denials and administrative changes in the topic `_audit`.
+//!
+//! A request must not wait for its record. Otherwise a client without credentials could cause an fsync with each
+//! attempt, and a full disk would stop reads. So a background task writes the records in batches.
 //!
 //! A request only adds to a bounded queue in memory. Each [`Class`] of events has its own limits, so that it cannot displace the
 //! others. Equal events that wait together become one record with a count, unless they are changes. Dropped records are counted

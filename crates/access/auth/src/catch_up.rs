@@ -1,4 +1,5 @@
-//! Keeps a member that is behind from refusing credentials that it has not received yet (decision 291).
+//! Keeps a member that is behind from refusing credentials that it has not received yet. For example, a user is created
+//! through the leader, and signs in at a follower a moment later.
 //!
 //! Clients do not repeat a sign-in after "wrong password". So before a member gives that answer, it applies all that the
 //! leader has committed. If it cannot do that soon, it answers "try again". It does the same for an unknown user and for

@@ -1,4 +1,8 @@
-//! Changes of users, roles and rules. Each is authorized, proposed and audited here, so all protocols behave alike.
+//! Creates, changes and deletes users, roles and access rules on behalf of a client.
+//!
+//! Kafka's admin requests, SQL statements and HTTP routes can all make these changes. They all call this file, which
+//! checks the client's rights, proposes the command to the log, and writes the audit record. So the protocols cannot
+//! differ in any of these steps.
 
 use bytes::Bytes;
 use daybook_command::{

@@ -1,4 +1,9 @@
-//! A client, and the decisions about its requests.
+//! An [`Identity`] is a client that has signed in. All protocols ask it whether a request is allowed.
+//!
+//! It stores the user's name and the proof with which it signed in, but no rights. Each decision reads the current
+//! users, roles and rules, so a revocation also applies to open connections. A client whose proof is no longer valid
+//! may do nothing, and an administrator may do everything. Anyone else needs a *rule* (a Kafka ACL) that allows the
+//! operation, and none that denies it. The grants of SQL are in `identity/definitions.rs`.
 //!
 //! `allows…` methods are silent, for filtering lists. `authorize…` methods also record a denial in the audit topic.
 

@@ -1,4 +1,5 @@
-//! Sign-in, authorization and auditing for all protocols (`docs/reference/security.md`).
+//! Sign-in, authorization and auditing for all protocols. `docs/design/security.md` explains the design, and
+//! `docs/reference/security.md` describes it for users.
 //!
 //! A protocol gives a client's credentials to [`Access`] and receives an [`Identity`]. An identity holds no permissions: each
 //! decision reads the current users and rules, so a revocation also applies to open connections.

@@ -1,4 +1,5 @@
-//! Which limits apply to a client (decision 229). The listeners and the SQL sessions enforce them.
+//! Finds the limits that apply to a client, such as its number of connections or the duration of its statements. The
+//! listeners and the SQL sessions enforce them. An *end user* is a customer of an application, who signs in with a JWT.
 //!
 //! For each limit, the first of these decides: the value of the user, the largest value among its roles, the default of
 //! end users, the setting of the server. Only the user who has signed in counts, so `SET ROLE` changes no limit.

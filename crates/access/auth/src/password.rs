@@ -1,4 +1,7 @@
-//! Verifiers, and signing in with a password that the client sends (SASL PLAIN, HTTP Basic).
+//! Signs in a client that sends its password (SASL PLAIN, HTTP Basic), and converts new passwords into *verifiers*. A
+//! verifier is the salted hash of SCRAM, which the log stores instead of the password.
+//!
+//! Hashing is slow on purpose, so it runs on a limited number of threads, and correct passwords are remembered.
 //!
 //! An unknown user is checked against a decoy verifier, so that it costs the same work and gets the same answer as a wrong
 //! password.

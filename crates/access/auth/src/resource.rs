@@ -1,4 +1,7 @@
-//! What a request acts on.
+//! Names the thing that a request acts on, such as the topic `orders` or the group `billing`.
+//!
+//! Access rules are matched against this type and name, and audit records contain them. Besides Kafka's types of
+//! resources, there are types for event categories, SQL views, schema subjects, sinks, secrets and users.
 
 use std::fmt;
 

@@ -1,4 +1,8 @@
-//! The roles of one identity. They are computed again only after users, roles or rules have changed.
+//! Computes all roles of a signed-in client: its direct and indirect memberships, and the groups in its JWT.
+//!
+//! Every authorization needs them, so the result is kept, and computed again only after users, roles or rules have
+//! changed. After `SET ROLE`, the client has the rights of that role, but the rules that deny something to the original
+//! user still apply.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};

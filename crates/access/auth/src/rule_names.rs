@@ -1,4 +1,8 @@
-//! Turns the name of a table or view, as a client writes it, into the name that rules know.
+//! Normalizes the name of a table or a view in a new access rule.
+//!
+//! Rules are compared with stored names as plain text, but SQL has several spellings for one name. A rule that denies
+//! `public.salaries` would never match the table that is stored as `salaries`. So the name is converted when the rule
+//! is created.
 
 use daybook_command::{AccessRefusal, Acl, PatternType, ResourceType};
 

@@ -1,4 +1,4 @@
-//! Who the holder of a JWT is (decision 233).
+//! Decides which user name and which roles the holder of a verified JWT gets.
 //!
 //! People often choose their own names at an issuer. Rights, owners, limits and running statements all belong to a name,
 //! so a customer who chooses `admin` must not get that name here. The holder therefore gets a *qualified* name: the

@@ -1,5 +1,7 @@
-//! What the rules say about the topics that one connection reads and writes. With thousands of rules, a search for each
-//! Produce or Fetch request is a measurable part of its cost.
+//! Caches, for one connection, whether the access rules allow it to read or write each topic.
+//!
+//! With thousands of rules, a search for each Produce or Fetch request is a measurable part of its cost. The cache
+//! belongs to one immutable version of the rules, and is emptied when that is replaced. So it cannot miss a revocation.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,8 @@
-//! Compares the contracts of topics with a sample (`docs/reference/contracts.md`, decision 103).
+//! Checks whether topics meet their contracts, for `daybook check` and the metrics (`docs/reference/contracts.md`).
+//!
+//! A *contract* is a set of topic configs that state requirements, its *clauses*. An example is "each reader may be
+//! down for four hours without losing records". This file compares them with the topic's retention and with a *sample*
+//! of the measured rates. For a missed clause, it suggests the configs that would meet it.
 //!
 //! Every result assumes that the rates of the sample continue. What has not been measured is `unknown`, never `met`.
 

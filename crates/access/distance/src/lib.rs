@@ -1,4 +1,6 @@
-//! How far each reader is behind, and how long it has until it loses data (`docs/reference/distances.md`).
+//! How far each reader is behind, and how long it has until it loses data. A *reader* is anything that follows a log,
+//! such as a consumer group, a view or a sink, and these figures are its *distance*. See `docs/design/monitoring.md`
+//! and `docs/reference/distances.md`.
 //!
 //! This crate has the results, and decides which user may see them. `daybook-sampler` measures them. The types are both the
 //! JSON of the HTTP API and messages to the SQL process, so they must not flatten or skip fields.

@@ -1,4 +1,9 @@
-//! The one model of all readers, and how the distances of partitions combine.
+//! The measured state of one *reader*, which is anything that follows a log: a consumer group, a subscription, a
+//! source, a table, a view, a sink or another member.
+//!
+//! Its [`Distance`] has its lag, its rates, the time until it catches up or loses records, and a status. The same type
+//! describes one partition, one topic and the whole reader, and this file has the rules by which the parts are
+//! combined.
 
 use std::cmp::Ordering;
 

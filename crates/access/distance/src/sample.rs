@@ -1,4 +1,8 @@
-//! Everything that a member has measured at one time. Rates are per second.
+//! A [`Sample`] is everything that one member has measured at one time: the load of its topics, the lag of their
+//! readers, what is stuck, and which reader feeds which topic.
+//!
+//! The sampler creates one every few seconds. Metrics, system tables and the HTTP API all present it. Rates are per
+//! second.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! The part of a sample that a user may see. SQL and HTTP both use it.
+//! Removes from the monitoring figures what a user may not see.
+//!
+//! A *sample* has the names and the rates of all topics, groups, views and sinks of a node. A user gets only those that
+//! it may describe. The system tables of SQL and the HTTP routes both use this file, so they cannot differ.
 
 use std::borrow::Cow;
 

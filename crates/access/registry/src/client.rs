@@ -1,4 +1,7 @@
-//! The client of a registry's REST API, for the command line, the Kafka source and the Kafka sink.
+//! A client of the REST API of a schema registry, which can be Daybook's or that of another system.
+//!
+//! The command line uses it for `daybook schema` and to encode and decode records. The Kafka source uses it to copy the
+//! schemas of another cluster, and the Kafka sink to register its own there.
 
 use std::collections::HashSet;
 use std::fmt;

@@ -1,4 +1,8 @@
-//! Soft and permanent deletion. After a soft deletion, clients can still fetch the schema by its id.
+//! Deletes versions of a schema from a subject of the registry, in the two steps of Confluent's API.
+//!
+//! A *soft* deletion removes the version from the subject, but clients can still fetch the schema by its id, so
+//! consumers can decode old records. A *permanent* deletion ends that too. It is therefore refused while retained
+//! records may need the schema, unless it is forced.
 
 use daybook_command::SubjectChange;
 use daybook_types::SchemaVersion;

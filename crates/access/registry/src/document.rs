@@ -1,4 +1,5 @@
-//! A schema as the REST API sends it, for the server and for the client.
+//! The JSON object in which the REST API of the schema registry sends a schema, and its conversion to and from the
+//! stored form. Our server and our client both use it, so that they agree on the fields.
 
 use daybook_types::{Schema, SchemaId, SchemaReference, SchemaType, SchemaVersion};
 use serde::{Deserialize, Serialize};

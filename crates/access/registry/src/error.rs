@@ -1,4 +1,5 @@
-//! Why an operation of the registry fails.
+//! Why an operation of the schema registry fails, such as registering an incompatible schema or naming an unknown
+//! version. The HTTP layer maps each variant to one of Confluent's error codes.
 
 use daybook_command::{Compatibility, ProposeError, SubjectRefusal};
 use daybook_format::schema::InvalidSchema;

@@ -1,4 +1,5 @@
-//! The operations of the schema registry, on any member and in any process. Callers check rights.
+//! The operations of the schema registry, on any member and in any process. A *subject* is a named list of versions of
+//! a schema. Callers check rights. `docs/design/schemas.md` explains the design.
 //!
 //! Each change reads its subject, decides, and proposes a command that apply refuses if the subject has changed meanwhile. It then
 //! starts again.

@@ -1,4 +1,9 @@
-//! Registering a schema, finding it among the versions of a subject, and checking its compatibility with them.
+//! Registers a schema as the next version of a subject, or finds the version that already has it.
+//!
+//! The schema is parsed, and compared with the earlier versions as the subject's level of compatibility requires. That
+//! happens here and not in apply, because parsers are slow and change between releases. The command that is then
+//! proposed names the revision of the subject that was read. If another change came first, apply refuses it, and the
+//! registration starts again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

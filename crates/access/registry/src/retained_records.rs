@@ -1,4 +1,8 @@
-//! Searches the topics of a subject for records that name a schema. Records that cannot be searched are assumed to need it.
+//! Keeps a schema from being deleted permanently while stored records still need it.
+//!
+//! A record names its schema by an id in its first bytes, and consumers cannot decode it without that schema. So the
+//! topics that can use the subject are searched for the id. Records that cannot be searched, as in a very large topic,
+//! are assumed to need it.
 
 use std::collections::HashSet;
 

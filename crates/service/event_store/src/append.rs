@@ -1,4 +1,16 @@
-//! Append to streams, delete streams.
+//! Appends events to streams, and deletes streams, for all event protocols.
+//!
+//! An append can name several streams, each with the state that the writer expects, such as "the last version is 3". It
+//! can also have a *condition*: no event with certain types and tags may exist after a given position. This is how
+//! applications with dynamic consistency boundaries (DCB) detect conflicts.
+//!
+//! 1. The append is checked for its form and for the caller's rights, and missing topics are created.
+//! 2. Its events become Kafka record batches, in one `AppendEvents` command.
+//! 3. Apply checks the expectations and the condition, and stores all events or none. It recognizes a retry by the
+//!    event ids.
+//! 4. Its outcome becomes [`Appended`] or an [`AppendError`].
+//!
+//! A deletion is an append too, of an event that records it.
 
 mod check;
 

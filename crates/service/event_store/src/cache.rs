@@ -1,4 +1,7 @@
-//! The streams and events that were read recently, checked and decoded (decision 43).
+//! Caches the events that were read recently, already decoded, and the state of their streams.
+//!
+//! Each event of a stream is usually in another batch, so without this cache, reading 20 events takes 20 reads of
+//! files. Reads of `$all` are sequential, and do not use it.
 //!
 //! Writers never update or remove an entry. Each entry has what is needed to detect that it is out of date, and every use
 //! checks that against the current state of the shard.

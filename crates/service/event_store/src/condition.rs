@@ -1,4 +1,8 @@
-//! Searches old events for an append's condition before the append is proposed, so that apply searches only new ones.
+//! Keeps the condition of an append from delaying all other writers.
+//!
+//! A condition says "fail if an event with these types and tags exists after position P". Apply must check it, but
+//! searching millions of old events there would stop the log. So this file searches the existing events first, on
+//! another thread. If none matches up to position 900,000, the command gets the same condition with P = 900,000.
 //!
 //! The types and tags at a position never change. A range without a match therefore never gets one, and the condition
 //! can start after it. Apply still makes the decision.

@@ -1,4 +1,7 @@
-//! Selects events of `$all`.
+//! Says which events a read or a subscription of `$all` wants. `$all` is the sequence of all events of the store.
+//!
+//! A read of a category or of an event type is such a read with a [`Filter`]. An event is *hidden* if its stream was
+//! deleted or truncated, but its record has not been removed yet.
 
 use daybook_record::event::StreamName;
 use regex::Regex;

@@ -1,5 +1,7 @@
-//! Builds the stream index of a topic that already had records when it became an event topic. The topic stays
-//! available.
+//! Builds the stream index of a topic that already had records when it became an event topic.
+//!
+//! The index gives each event its version and position. Apply indexes new records itself, but it never reads old ones
+//! from files. So this service on the leader reads them, a part at a time. The topic stays available meanwhile.
 //!
 //! The records pass through the log again as `IndexRecords`, so that every member indexes them at the same LSN. After a
 //! restart, indexing resumes where it stopped.

@@ -1,4 +1,5 @@
-//! The event store: conditional appends, reads and subscriptions. Used by all event protocols and by the library.
+//! The event store: conditional appends, reads and subscriptions. All event protocols and the library use it.
+//! `docs/design/events.md` explains the design.
 //!
 //! All decisions that depend on state are made in apply. This crate converts events into record batches and commands,
 //! and records back into events.

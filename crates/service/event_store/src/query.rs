@@ -1,4 +1,7 @@
-//! Selects events by type and tags, for the conditions of appends and for the filters of reads.
+//! Selects events by their type and tags, for the conditions of appends and for the filters of reads.
+//!
+//! For example, an item with the types `paid` and `refunded` and the tag `order:17` matches the events that have one of
+//! these types and that tag. The stream index stores types and tags as hashes, which it calls *terms*.
 
 use bytes::Bytes;
 use daybook_command::TermQuery;

@@ -1,4 +1,9 @@
-//! The results of reads, reading `$all`, and listing streams.
+//! Reads `$all`, the sequence of all events in the order of their positions, and lists streams. The types that all
+//! reads of events return are here too.
+//!
+//! A read returns one page. It takes candidates from the stream index, loads their records, and omits the events that
+//! fail the filter or that the caller may not read. It scans only a limited number, so a page can be empty without
+//! being the last. `read_stream.rs` reads single streams.
 
 use daybook_auth::{Denied, Operation};
 use daybook_handle::{Located, Order, PickedRecord, report_invalid};

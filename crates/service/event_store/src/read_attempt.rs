@@ -1,7 +1,12 @@
-//! Chooses the thread that loads the records of a page.
+//! Chooses the thread on which a read of events loads its records.
 //!
-//! A read starts on the caller's thread if memory has its records, and otherwise on a blocking thread. When it exhausts
-//! the budget of its thread, it moves to the next kind. On a decoding thread, the page ends instead.
+//! Changing threads costs more than a small read, but a large read must not block a thread that serves connections. The
+//! cost is not known in advance, because batches can be compressed. So a read is *attempted* with a budget, and
+//! repeated with a larger one if that is not enough:
+//!
+//! 1. On the caller's thread, if the records are in memory.
+//! 2. On a blocking thread, which may read files.
+//! 3. On one of the few threads for large decompressions. If this budget is exhausted too, the page ends early.
 
 use std::time::{Duration, Instant};
 

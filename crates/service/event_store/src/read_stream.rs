@@ -1,6 +1,11 @@
-//! Reads one stream, for all protocols and the library.
+//! Reads one page of the events of a stream, forwards or backwards, for all protocols and the library.
 //!
-//! A read runs on the caller's thread for as long as memory has what it needs.
+//! 1. The stream index says which versions are readable. A deletion, the limits in the stream's metadata, or the
+//!    retention of its topic can have hidden or removed the earlier ones.
+//! 2. Events are taken from the cache, up to the first one that it lacks.
+//! 3. For the rest, the index gives the partition and the offset, and the records are loaded and added to the cache.
+//!
+//! A read stays on the caller's thread for as long as memory has what it needs.
 
 use std::ops::Range;
 

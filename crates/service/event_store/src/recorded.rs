@@ -1,4 +1,7 @@
 //! An event as reads and subscriptions return it.
+//!
+//! It combines the contents of a Kafka record with two numbers from the stream index: the *version*, which counts the
+//! events of its stream, and the *position*, which counts all events of the store.
 
 use bytes::Bytes;
 use daybook_record::event::StreamName;

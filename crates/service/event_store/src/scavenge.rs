@@ -1,10 +1,15 @@
-//! Erases the events that their streams no longer keep. Runs on request, one run at a time, on its own thread. A run
-//! begins with a checkpoint, so that all events are in segments, and ends by replacing the files of the WAL and the index store.
+//! A *scavenge* removes deleted events from the disk.
 //!
-//! Segments are rewritten without them, one at a time ([`daybook_segment::PartitionFiles::rewrite`]). Completed
-//! rewrites survive an interruption. Offsets, versions and positions never change. [`filter`] selects the records to
-//! keep from the local stream index, so a run is local to this member (docs/decisions/0011-scavenge.md).
-//! [`members`] starts the runs of the others.
+//! Deleting or truncating a stream only hides its events, because they share segment files with other streams. An
+//! operator starts a scavenge to free that space. One run at a time works on its own thread, at a limited rate:
+//!
+//! 1. It writes a checkpoint, so that all events are in segments.
+//! 2. It rewrites the segments without the hidden events, one at a time ([`daybook_segment::PartitionFiles::rewrite`]).
+//!    [`filter`] selects the records to keep. Completed rewrites survive an interruption.
+//! 3. It replaces the files of the WAL and of the index store, which can have copies.
+//!
+//! Offsets, versions and positions never change. The log has already determined which events are hidden, so each member
+//! decides from its own stream index, and rewrites only its own files. [`members`] starts the runs of the others.
 
 mod erasure;
 mod filter;

@@ -1,4 +1,7 @@
-//! The handle for all operations of the event store.
+//! [`EventStore`] is the handle through which protocols and the library append, read and follow events.
+//!
+//! It combines the shard that stores the events, a cache, and optionally the client whose rights apply. This file only
+//! creates it. The other files of the crate add its methods.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
-//! Streams whose names begin with `$`.
+//! Handles the stream names that begin with `$`, which KurrentDB reserves for streams that the server writes.
+//!
+//! Daybook provides `$streams`, which lists all streams: it has one *link* to the first event of each.
 //!
 //! `$streams` is not stored. A read builds its links from the index, and the version of a link is the position of its event.
 //! KurrentDB has further system streams, such as `$category-order`. A subscription to one of them would wait permanently,

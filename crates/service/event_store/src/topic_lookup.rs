@@ -1,4 +1,8 @@
-//! Which topic stores a stream (`docs/decisions/0066-standalone-streams.md`).
+//! Finds the Kafka topic that stores an event stream, and creates it at the first append.
+//!
+//! The stream `order-17` is in the topic of its category, `order`. A name without a separate category, such as
+//! `Account17`, would need a topic of its own, so such *standalone* streams share the topic `_standalone`. A read of a
+//! category may therefore have to look at two topics. An *event topic* is one whose records apply indexes as events.
 
 use std::sync::Arc;
 

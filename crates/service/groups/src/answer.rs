@@ -1,4 +1,7 @@
-//! Responses to members and to administrative requests.
+//! The results that the group coordinator returns: to members that join, sync or leave, and to tools that list and
+//! describe groups.
+//!
+//! These types do not depend on a version of the wire format. The Kafka handlers convert them into responses.
 
 use std::sync::Arc;
 

@@ -1,6 +1,13 @@
-//! One classic group as a pure state machine. It uses no clock and no randomness: every event carries its time, and new
-//! ids come from the given [`IdSource`]. Actions are returned as [`Effect`]s; [`Group::next_deadline`] says when to
-//! call [`Group::tick`].
+//! One group of Kafka's classic protocol, as a state machine without I/O.
+//!
+//! In this protocol, the clients divide the partitions themselves, in a *rebalance*. All members send JoinGroup and
+//! wait. The server then begins a new *generation*, and makes one member the *leader*. The leader computes the
+//! assignment and submits it with SyncGroup, from which the others receive their parts. A *static* member has a
+//! configured instance id, and keeps its place across restarts. A *pending* member has been given an id, but has not
+//! joined with it yet.
+//!
+//! The group uses no clock and no randomness: every call carries its time, and new ids come from the given
+//! [`IdSource`]. Responses are returned as [`Effect`]s, and [`Group::next_deadline`] says when to call [`Group::tick`].
 //!
 //! ```text
 //!            first join                  all joined, or timeout

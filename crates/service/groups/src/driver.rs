@@ -1,9 +1,12 @@
-//! Drives all groups of a node. Waiting requests hold no lock, responses use oneshot channels, and one task fires all
-//! timers.
+//! The [`Coordinator`], which the Kafka handlers call for all requests about classic, consumer and streams groups.
 //!
-//! Groups are divided into stripes by the hash of their id. A stripe's lock is held for one event of one group and never
-//! across an await. As in Kafka, a response for a closed connection is discarded, and the member stays until its
-//! session times out.
+//! Each group is a state machine without I/O. This file runs them: it finds the group of a request, gives it the time,
+//! and lets the request wait for its answer and for the log. One task fires the timers of all groups. A coordinator
+//! exists only on the leader, for one Raft term, and starts from the groups that the log has stored.
+//!
+//! The groups are divided by the hash of their id into *stripes*, each with its own lock. That lock is held for one
+//! event of one group, and never across an await. As in Kafka, a response for a closed connection is discarded, and the
+//! member stays until its session times out.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

@@ -1,4 +1,6 @@
-//! Identifier and time types.
+//! The ids and numbers of Kafka's group protocols, each as its own type so that they cannot be confused: members,
+//! static instances, generations and waiting requests. The time that the state machines of groups are given is here
+//! too.
 
 use std::fmt;
 use std::sync::Arc;

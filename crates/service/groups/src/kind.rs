@@ -1,4 +1,9 @@
-//! A group of any protocol, and how it changes its protocol.
+//! [`AnyGroup`] is a Kafka group of any of the three protocols: classic, consumer (KIP-848) or streams (KIP-1071).
+//!
+//! All groups share one namespace, but each protocol has its own state machine. This file passes each request to the
+//! right one, or refuses it if the group uses another protocol. It also changes the protocol of a group. An empty group
+//! takes that of its next member. A group with members can change only between classic and consumer, if the migration
+//! policy allows that.
 
 use std::sync::Arc;
 

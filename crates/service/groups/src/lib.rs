@@ -1,4 +1,6 @@
-//! Kafka's classic, consumer and streams groups: membership, generations and epochs, leaders, and permission to commit.
+//! The coordinator of Kafka's classic, consumer and streams groups. A group is a set of clients that divide partitions
+//! among themselves. This crate decides who is a member, who reads what, and who may commit offsets.
+//! `docs/design/kafka.md` explains the design.
 //!
 //! `classic` is the classic protocol as a pure state machine, one [`Group`] a group: events and a time go in, effects and a next
 //! deadline come out. `consumer` is the same for the new protocol (KIP-848), one [`ConsumerGroup`] a group. `streams` is

@@ -1,4 +1,8 @@
-//! Requests of members, independent of the wire format.
+//! The requests of Kafka's classic group protocol (JoinGroup, SyncGroup, LeaveGroup), and the identity that a heartbeat
+//! or a commit claims.
+//!
+//! The Kafka handlers convert every version of the wire format into these types, so the state machines of groups know
+//! no versions.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
-//! Converts the changes of a group into a command. The records are disk format (`docs/formats/groups.md`).
+//! Turns the changes of a Kafka group into a command for the log, so that the group survives a restart.
+//!
+//! A group is stored as one record for the group and one for each member. Each kind of group encodes these through
+//! [`Storable`]. The records are a disk format (`docs/formats/groups.md`).
 //!
 //! A group marks what may have changed. Only records whose bytes differ from the last write go into the log, so a heartbeat
 //! that changes nothing writes nothing.

@@ -1,4 +1,7 @@
-//! The topics that a stored group reads. Any member of the cluster can find them, without a running coordinator.
+//! Finds the topics that a Kafka group subscribes to, from its records in the log.
+//!
+//! The coordinator runs only on the leader, but every member of the cluster measures the lag of groups. It needs these
+//! topics to report partitions for which the group has not committed an offset yet.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! The timers of a group, ordered by time. Setting a timer again moves it.
+//! The deadlines of one Kafka group, such as the session timeouts of its members, ordered by time.
+//!
+//! This is only a data structure: the group asks for the next deadline, and later takes those that are due. Setting a
+//! timer again moves it.
 //!
 //! Invariant: both maps hold the same pairs.
 

@@ -1,4 +1,5 @@
-//! Delivery to competing consumers, which acknowledge each record separately.
+//! Work queues on top of the log: several consumers share a sequence, and acknowledge each record separately.
+//! `docs/design/kafka.md` explains share groups, and `docs/design/events.md` explains persistent subscriptions.
 //!
 //! Where to look:
 //!

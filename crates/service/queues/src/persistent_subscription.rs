@@ -1,4 +1,6 @@
-//! Persistent subscriptions: a group consumes a sequence together, and each item is held by one consumer at a time.
+//! KurrentDB's persistent subscriptions: a named group of consumers shares the events of a stream, a category or
+//! `$all`. Each event is held by one consumer at a time, until that acknowledges it. An event that fails too often is
+//! *parked* in a separate stream, from which an operator can *replay* it.
 //!
 //! `core` is a pure state machine with one `Group` per group: it takes inputs and a time, and returns effects and the
 //! next deadline. It does not know about streams. [`Subscriptions`] drives it over the event store, providing

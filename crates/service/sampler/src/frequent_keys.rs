@@ -1,4 +1,7 @@
-//! Finds the most frequent keys by reading some recent records on request. Producers do no work for it.
+//! Estimates which keys are most frequent in a topic, so that an operator can find the cause of a busy partition.
+//!
+//! Counting keys during writes would require decompressing every batch. So producers do no work for this. Each request
+//! reads a few records at evenly spaced places among the recent ones, and counts their keys.
 
 use std::collections::HashMap;
 use std::ops::Range;

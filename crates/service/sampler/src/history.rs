@@ -1,4 +1,8 @@
-//! The recent past of the node, its topics and its readers, in rings of a fixed size (decision 102).
+//! Remembers the recent rates and lags of the node, its topics and its readers, for the plots of the console.
+//!
+//! Each *series* has three ring buffers of a fixed size, whose points average 1, 12 and 120 samples. So recent times
+//! are precise, and old ones are coarse. The history is only in memory, because it matters most when the disk is full
+//! or the cluster has no leader.
 
 use std::collections::{HashMap, VecDeque};
 

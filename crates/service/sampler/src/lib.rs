@@ -1,4 +1,6 @@
-//! Measures the distances of all readers on every member, and keeps their history (decisions 101 and 102).
+//! Measures how far each reader is behind, and predicts when it will lose records to retention. A *reader* is anything
+//! that follows a log, such as a consumer group, a view or a sink, and these figures are its *distance*. Every member
+//! measures all readers periodically, and keeps a history. `docs/design/monitoring.md` explains the design.
 //!
 //! `observe` finds the readers and their positions, `partition` and `unread` look at the log, and `measure` passes both to
 //! `model`, which is pure. The sampler only reads, and keeps everything in memory. It therefore needs neither a leader nor

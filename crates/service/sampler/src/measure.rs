@@ -1,4 +1,13 @@
-//! Turns the observation of a reader into its distances, with what earlier samples have seen of it.
+//! Computes the lag, the rates and the risk of loss of one reader, such as a consumer group or a sink, for one sample.
+//!
+//! An *observation* says only where the reader is now. Rates and losses need earlier samples too, so a [`Track`]
+//! remembers these for each reader. There are two kinds of positions:
+//!
+//! - Offsets in partitions. Each partition is measured separately, and the results are combined for the topic and the
+//!   reader.
+//! - A *counted* position in another sequence, such as the log of a source's database or the LSN of a follower.
+//!
+//! This file collects the inputs. The rules for the status and the forecast are in `model`.
 
 use std::collections::HashMap;
 
@@ -30,7 +39,7 @@ pub(crate) struct Measurement<'a> {
     pub stuck: Vec<Stuck>,
 }
 
-/// What is remembered of a reader.
+/// What earlier samples have seen of one reader.
 #[derive(Debug, Default)]
 pub(crate) struct Track {
     topics: HashMap<TopicId, TopicTrack>,
@@ -50,11 +59,12 @@ struct PartitionTrack {
     cursor: Cursor,
     unread: Unread,
     offset: Option<Offset>,
-    /// The offsets that it has read.
+    /// The number of offsets that the reader has read since it was first seen.
     total: f64,
-    /// Earlier offsets are read, not readable, or counted as lost.
+    /// All earlier offsets are read, not readable, or already counted as lost. This keeps a loss from being counted
+    /// twice.
     settled: Offset,
-    /// It has not continued after its lost records yet.
+    /// The reader has lost records, and its position is still before the start of the partition.
     is_before_loss: bool,
     /// Until its first commit, a consumer may have skipped the earlier records. A reader that begins in compacted records
     /// does not need the earlier tombstones.
@@ -67,7 +77,8 @@ struct CountedTrack {
     capacity: Capacity,
     last: Counted,
     written: Timeline,
-    /// Seconds of log time that it reads in a second: its read rate divided by the write rate.
+    /// How many seconds of its input the reader processes in one second. That is its read rate divided by the write
+    /// rate.
     speed: Rate,
     end_rate: Rate,
     /// The partition in which it has lost records, and the offset up to which they are counted.

@@ -1,4 +1,7 @@
-//! The rules that turn positions into distances. They use no clock and no I/O. All times are in seconds.
+//! The rules that turn the positions of a reader into its rates, its status and the time until it loses records.
+//!
+//! They use no clock and no I/O, so tests can run them on invented histories. Each call gets a [`Timing`], with the
+//! time of the sample and the settings. All times are in seconds.
 
 mod forecast;
 mod hold;

@@ -1,4 +1,8 @@
-//! Finds the readers and their positions. This is all that differs between the kinds of readers.
+//! Finds all readers of a node and their present positions, as the first step of a sample.
+//!
+//! Groups, persistent subscriptions, sources, views, sinks and followers each keep their position in another place.
+//! They are all converted into an [`Observation`] here, so that the later steps treat them alike. Tables, views and
+//! sinks run in the SQL process, which sends its observations in the same form.
 
 mod groups;
 mod sources;
@@ -74,6 +78,7 @@ pub enum Fault {
     OmittedTables,
 }
 
+/// The position of a reader: offsets in partitions, or a number in some other sequence.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ReaderProgress {
     /// The partitions of a topic are adjacent and ascending.
@@ -144,8 +149,8 @@ impl ReaderPosition {
     }
 }
 
-/// Their records are log entries. Only the leader knows what a follower has stored. A standby is measured by what it has
-/// applied, because that includes the data shards.
+/// Observes the other members as readers of the log, whose records are its entries. Only the leader knows what a
+/// follower has stored. A standby is measured by what it has applied, because that includes the data shards.
 pub(crate) fn followers(shard: &ShardHandle) -> Vec<Observation> {
     let Some(leader) = shard.leader() else { return Vec::new() };
     let applied = shard.status().borrow().applied.0;

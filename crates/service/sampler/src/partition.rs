@@ -1,4 +1,9 @@
-//! What the sampler knows about one partition: its segments, its rate, and when its offsets were written.
+//! What the sampler knows about one partition: its first and last offsets, its segments, its write rate, and when its
+//! offsets were written.
+//!
+//! It is updated once for each sample, and then used for all readers of the partition, to compute their lag in seconds
+//! and to predict when retention will overtake them. The segments of a partition in a data shard may have to be
+//! requested from another member, which is done less often.
 
 use std::time::Instant;
 
@@ -19,12 +24,13 @@ pub(crate) struct Partition {
     pub written: Timeline,
     compacted: Timeline,
     rate: Rate,
-    /// The last one that was available.
+    /// The list of segments as it was last read. It stays in use while a newer one is not available.
     layout: PartitionLayout,
     requested_at: f64,
 }
 
-/// While these stay the same, so do the segments in the main shard.
+/// The offsets that limit a partition. While they stay the same, a partition in the main shard has the same segments,
+/// so these need not be read again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Bounds {
     pub start: Offset,

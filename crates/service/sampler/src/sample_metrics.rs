@@ -1,4 +1,7 @@
-//! The metrics of a sample. The number of series does not grow with the number of groups or partitions.
+//! Exports the lag and the status of readers, and the results of contracts, as Prometheus metrics.
+//!
+//! The values come from one *sample*, which is a measurement of all readers at one time. The number of series is
+//! limited, so it does not grow with the number of groups or partitions.
 
 use std::collections::BTreeSet;
 

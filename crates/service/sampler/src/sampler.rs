@@ -1,4 +1,7 @@
-//! Takes the samples: at every interval, and on a small node also for each request.
+//! The [`Sampler`] measures the lag of all readers and the load of all topics on this member. One such measurement is a
+//! *sample*. Metrics, system tables and the routes below `/distances` all show the latest one.
+//!
+//! Samples are taken at a fixed interval, and on a small node also for each request.
 //!
 //! A sample visits all partitions and readers. If a large node has found all of them idle, and the log has not advanced
 //! since, the next sample would almost always be the same. The node then skips some samples, and takes one for the next

@@ -1,4 +1,8 @@
-//! The list of what is stuck, with the commands that resolve it. Clients choose the names, so commands quote them.
+//! Lists what will not continue until an operator acts, each with a shell command that resolves or explains it.
+//! `daybook status` and the console show this list.
+//!
+//! Examples are a consumer group that fails at the same record again and again, a sink with parked rows, and a
+//! transaction that has been open for too long. Clients choose the names in these commands, so the names are quoted.
 
 use daybook_catalog::Catalog;
 use daybook_distance::{ReaderKind, Stuck, StuckKind, Subject};

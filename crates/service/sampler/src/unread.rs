@@ -1,4 +1,4 @@
-//! Counts the readable records after an offset.
+//! Counts the records that a reader still has to read in one partition, which is its lag in records.
 //!
 //! A difference of offsets also counts transaction markers, aborted records and the gaps that compaction leaves. So the
 //! headers of the next batches are read, and only the rest is estimated. The result is kept until the reader moves.

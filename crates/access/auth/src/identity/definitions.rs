@@ -1,4 +1,7 @@
-//! What the owners and the grants of definitions allow (decision 168).
+//! Answers whether a client owns a SQL object, or has been granted a privilege on it.
+//!
+//! A *definition* is the stored form of a table, a view or another SQL object, and includes its owner and its grants,
+//! as in PostgreSQL. These exist beside the *rules*, which are Kafka's ACLs.
 //!
 //! Except for [`Identity::describes`], these methods do not read the rules.
 //! A caller also asks [`Identity::denies`], because a denial overrides every grant.

@@ -1,4 +1,8 @@
-//! The clause that limits how many writes are lost with the primary region.
+//! Checks the contract `daybook.contract.standby.lag.ms` of a topic.
+//!
+//! A *standby* is a member in a second region, which receives the log with some delay. If the primary region is lost,
+//! so are the writes that no standby has yet. The contract states how long that delay may be, and this file compares it
+//! with the measured lag.
 
 use super::{Clause, ContractCheck, ContractResult, MeasuredTopic, duration_text};
 use crate::{Reader, ReaderKind};

@@ -1,4 +1,9 @@
-//! How long a topic is certain to keep a record, and the configs that would extend that time.
+//! Computes how long a topic is certain to keep a record, which is its *window*. The checks of contracts compare it
+//! with the time that a user requires.
+//!
+//! Several configs remove records, and the shortest decides. For example, with a `retention.ms` of one day, a
+//! `retention.bytes` of 1 GB and writes of 1 MB per second to the busiest partition, the window is 1,000 seconds. If
+//! the window is too short, the check names the configs to raise, and their values.
 
 use super::{Clause, ContractCheck, ContractResult, MeasuredTopic, duration_text};
 use crate::ReaderKind;

@@ -1,4 +1,7 @@
-//! The checks of an append that need no state, including the limits on the work that it gives apply.
+//! Validates an append of events before it is proposed to the log: its streams, its events and their metadata.
+//!
+//! These checks need no state, so they can run on the caller's thread. They also limit the size of an append, because
+//! all other writers wait while apply processes it.
 
 use std::collections::HashSet;
 

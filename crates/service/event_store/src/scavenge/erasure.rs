@@ -1,4 +1,7 @@
-//! The copies of events outside the segments: those that a scavenge removes, and those that it can only report.
+//! Tells the operator where data of deleted events remains after a scavenge.
+//!
+//! A scavenge removes the records of deleted events, but some things stay, such as the names of streams and earlier
+//! backups. Its report lists these places, so that a finished run is not mistaken for a complete erasure.
 
 use daybook_handle::{DefinitionKind, ShardHandle};
 use daybook_upkeep::rewrite::LocalStorage;

@@ -1,4 +1,5 @@
-//! Which events a stream keeps.
+//! Decides which records a scavenge keeps when it rewrites a segment of an event topic. A scavenge is the job that
+//! removes deleted events from the disk.
 //!
 //! Events that readers of the stream can no longer see are removed: those before its first version (truncated, beyond
 //! `$maxCount`, or deleted) and those older than `$maxAge`. The last event is always kept, even for a deleted stream,

@@ -1,4 +1,8 @@
-//! A scavenge in a cluster. The request is in the log, and each member runs until it has completed the last request.
+//! Makes all members of a cluster run a scavenge, the job that removes deleted events from the disk.
+//!
+//! Each member rewrites only its own files. So the member on which an operator starts the run writes a request to the
+//! log. Every member runs until it has completed the last request, also if it was down at that time. Members report
+//! their progress to each other, so that the first one can wait for them, and name those that are not done.
 
 use std::time::Duration;
 

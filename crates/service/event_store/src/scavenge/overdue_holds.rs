@@ -1,6 +1,11 @@
-//! Passes the sinks and views that have held deleted events for longer than `daybook.sink.hold.ms` (decision 278).
+//! Keeps a stopped sink or view from preventing the removal of deleted events permanently.
 //!
-//! Invariant: the log records how far the readers are passed before an event is removed, so that they notice their loss.
+//! A scavenge removes deleted events from the disk, but keeps those that a sink or a view has not read yet: such a
+//! reader *holds* them. A reader is *overdue* if it has held them for longer than `daybook.sink.hold.ms`. The scavenge
+//! then *passes* it, which means that it removes the events anyway.
+//!
+//! Invariant: the log records up to which offset the readers are passed before an event is removed, so that they notice
+//! their loss.
 
 use daybook_command::CompactedTo;
 use daybook_types::{Offset, PartitionId};

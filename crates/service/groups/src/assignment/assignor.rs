@@ -1,4 +1,8 @@
-//! The server-side assignors, named as in Kafka, and their input.
+//! Chooses how the server divides partitions among the members of a consumer group (KIP-848).
+//!
+//! An *assignor* takes each member's subscribed topics and previous partitions, and returns its new *target*: the
+//! partitions that it should read. The names `uniform` and `range` are Kafka's. The algorithms are in `assignor/`, and
+//! `uniform` has a second one for members whose subscriptions differ.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! Which topics a member wants: by name, and by a regular expression that the server resolves.
+//! The topics that a member of a group wants to read: a list of names, and optionally a regular expression.
+//!
+//! In the newer group protocol (KIP-848), the server matches the expression against the existing topics. It comes from
+//! a client, so its size is limited. A [`TopicFilter`] keeps it from matching topics that the member may not see.
 
 use std::collections::BTreeSet;
 use std::fmt;

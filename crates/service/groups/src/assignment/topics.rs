@@ -1,4 +1,8 @@
-//! A group's view of the topics.
+//! How a group learns which topics exist, and how many partitions they have.
+//!
+//! The state machines of groups do no I/O, so each call gets the current topics through the trait [`Topics`]. The
+//! server implements it with its catalog. [`FixedTopics`] is a plain list, for callers such as tests that have no
+//! catalog.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

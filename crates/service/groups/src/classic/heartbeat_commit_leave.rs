@@ -1,4 +1,9 @@
-//! Heartbeats, commits and leaving within a generation, and the checks of a member's identity.
+//! Handles what the members of a classic Kafka group send between rebalances: heartbeats, offset commits and
+//! LeaveGroup.
+//!
+//! Each request claims a member id, and usually a *generation*, which is the number of the rebalance that the member
+//! has last completed. These claims are checked here, so that a member that was removed or replaced cannot commit
+//! offsets for partitions that another one now reads.
 
 use tracing::info;
 

@@ -1,4 +1,11 @@
-//! Joining: new members, static members that come back, and members that join again.
+//! Handles JoinGroup, with which a client enters a classic Kafka group or takes part in its next rebalance.
+//!
+//! There are three cases. A new client gets a member id, and causes a rebalance. A known member joins again, which
+//! causes a rebalance only if something may have changed. A *static* member, which has a configured instance id,
+//! returns after a restart and takes the place of its earlier self, if possible without a rebalance.
+//!
+//! The answer usually has to wait until all members have joined. The request is then remembered as a *waiter*, and a
+//! later call returns its answer.
 
 use tracing::{debug, info};
 

@@ -1,4 +1,7 @@
-//! One member of a group.
+//! What the coordinator knows about one member of a classic Kafka group: its ids, timeouts, supported protocols and
+//! assignment, and its requests that wait for the end of a rebalance.
+//!
+//! Clients choose the size of much of this, so each member also estimates its memory for the limits of the coordinator.
 
 use std::sync::Arc;
 

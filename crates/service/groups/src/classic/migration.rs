@@ -1,4 +1,9 @@
-//! Transfers the members of a group from one protocol to the other.
+//! The classic side of a change of protocol while a Kafka group has members.
+//!
+//! Applications move to the newer consumer protocol (KIP-848) one process at a time, and can move back. [`HandOver`]
+//! carries the members and their assignments between the two state machines. This file takes them out of a classic
+//! group for an upgrade, and builds a classic group from them for a downgrade. `consumer/migration.rs` has the other
+//! side.
 
 use std::sync::Arc;
 

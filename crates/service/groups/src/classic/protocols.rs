@@ -1,4 +1,8 @@
-//! The protocols that members support, and the vote that selects one.
+//! Chooses the protocol that all members of a classic Kafka group use. For consumers, a protocol is an assignor, such
+//! as `range`.
+//!
+//! Each member lists the protocols that it supports when it joins. A member is admitted only if it shares one with all
+//! others, and each rebalance ends with a vote among the shared ones.
 //!
 //! Invariant of [`ProtocolCounts`]: it maps each name to the number of members that support it, and has no zero counts.
 

@@ -1,4 +1,13 @@
-//! Rebalances: how they start, which members they wait for, and how they produce a generation.
+//! The phases of a rebalance, in which the members of a classic Kafka group divide their partitions again.
+//!
+//! 1. A member joins, leaves or times out. The group enters `PreparingRebalance`, and the others learn that from their
+//!    heartbeats.
+//! 2. The group waits until all members have sent JoinGroup again, or until the rebalance timeout. The first rebalance
+//!    of an empty group instead waits for a short delay, so that consumers that start together cause only one.
+//! 3. Members that have not joined are removed, unless they are static (they have an instance id). The *generation*,
+//!    which numbers the rebalances, increases, and all joins are answered.
+//! 4. In `CompletingRebalance`, the group waits for SyncGroup, with which the leading member submits the assignment. A
+//!    member that does not sync in time is removed, and step 1 follows.
 
 use bytes::Bytes;
 use tracing::{info, warn};

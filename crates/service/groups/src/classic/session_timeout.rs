@@ -1,5 +1,7 @@
-//! The session timeout of a classic group (`session.timeout.ms`): its allowed range, restarting it, and removing a member when
-//! it expires.
+//! Removes the members of a classic Kafka group that have stopped sending heartbeats.
+//!
+//! Each member chooses its `session.timeout.ms` when it joins, within the range that the server allows. Its requests
+//! restart the timer. When the timer fires, the member is removed, and a rebalance gives its partitions to the others.
 
 use tracing::{debug, info};
 

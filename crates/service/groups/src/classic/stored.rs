@@ -1,4 +1,5 @@
-//! The records of a classic group, and restoring the group from them.
+//! Converts a classic Kafka group into the records that the log stores, and back. So its members can continue without a
+//! rebalance after a restart or a change of leader.
 //!
 //! A group is stored when it becomes stable or empty. It is also stored before a static member learns a new member id:
 //! otherwise, the old id would fence that member after a restart, which is fatal for its client.

@@ -1,4 +1,7 @@
-//! Parses the subscribed topics, the only part of a consumer's metadata that is interpreted here.
+//! Finds out which topics a member of a classic Kafka group subscribes to.
+//!
+//! In the classic protocol, the subscription is inside bytes that the server normally only passes on. The server needs
+//! the topics to decide which offsets are unused, and whether a returning static member needs a rebalance.
 //!
 //! Format (Kafka's ConsumerProtocolSubscription, any version): `version: int16, topics: [string]`, lengths big-endian,
 //! `int32` for the array and `int16` for a string; what follows depends on the version and holds what changes from join to

@@ -1,4 +1,8 @@
-//! SyncGroup: the leader submits the assignments, and each member receives its own.
+//! Handles SyncGroup, the last phase of a rebalance in a classic Kafka group.
+//!
+//! After all members have joined, one of them, the *leader*, computes who reads which partition. It submits that in its
+//! SyncGroup request. The requests of the other members wait until then, and each is answered with the member's own
+//! part. The group is then `Stable`.
 
 use std::collections::HashMap;
 

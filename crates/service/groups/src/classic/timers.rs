@@ -1,4 +1,5 @@
-//! The timers of a classic group.
+//! The kinds of deadlines in a classic Kafka group: one for each of the two phases of a rebalance (JoinGroup and
+//! SyncGroup), and one for the heartbeats of each member.
 
 use crate::ident::MemberId;
 

@@ -1,4 +1,7 @@
-//! The subscriptions and assignments that classic consumers embed in JoinGroup and SyncGroup.
+//! Decodes the subscriptions and encodes the assignments of consumers that use Kafka's classic protocol.
+//!
+//! Normally only clients interpret these bytes of JoinGroup and SyncGroup. But a group of the newer protocol (KIP-848)
+//! can have classic members during an upgrade. The server computes the assignment there, so it must use their format.
 //!
 //! Format (Kafka's ConsumerProtocolSubscription and ConsumerProtocolAssignment, versions 0 to 3), integers big-endian:
 //! `version: int16`, then of a subscription `topics: [string]`, `user_data: bytes`, from 1 on `owned: [{topic: string,

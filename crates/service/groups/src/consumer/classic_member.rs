@@ -1,5 +1,9 @@
-//! Members of a consumer group that use the classic protocol. Joins move them towards their targets, syncs return their
-//! assignments, and heartbeats ask them to rejoin. There is no leader; the server assigns.
+//! Lets consumers of Kafka's classic protocol be members of a group that uses the newer protocol (KIP-848).
+//!
+//! Such a group exists while an application is upgraded one process at a time. The server computes the assignment, so
+//! no member is the leader, and the classic requests are translated. JoinGroup moves the member towards the partitions
+//! that it should have. SyncGroup returns its present assignment. A heartbeat asks it to join again if that assignment
+//! must change.
 
 use std::sync::Arc;
 

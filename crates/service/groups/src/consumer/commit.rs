@@ -1,4 +1,8 @@
-//! Decides whether a member may commit and fetch offsets.
+//! Decides whether a member of a consumer group (KIP-848) may commit or fetch offsets.
+//!
+//! A member that has lost a partition must not overwrite the offset of its successor. Each request therefore has the
+//! member's *epoch*, which increases as its assignment changes. With the current epoch, it may commit any partition.
+//! With an older one, it may commit only the partitions that it has held since then.
 
 use std::collections::BTreeSet;
 

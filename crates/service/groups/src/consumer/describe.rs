@@ -1,4 +1,5 @@
-//! Describes a consumer group for administrative requests.
+//! Builds the description of a consumer group (KIP-848) that tools request with ConsumerGroupDescribe: its state, and
+//! for each member the partitions that it has now and those that it should get.
 
 use std::sync::Arc;
 

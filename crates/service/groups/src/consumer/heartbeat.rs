@@ -1,4 +1,15 @@
-//! ConsumerGroupHeartbeat: joining, keeping the session alive, changing the subscription, and leaving.
+//! Handles ConsumerGroupHeartbeat, the one request with which a member of a consumer group (KIP-848) joins, stays and
+//! leaves.
+//!
+//! The *epoch* in the request says which: 0 joins, -1 leaves, and -2 leaves for a restart (only a static member, which
+//! has an instance id). Any other value must be the epoch that the member was last given. A heartbeat that does not
+//! leave then takes these steps:
+//!
+//! 1. It adds or updates the member. If that changes the members or the subscriptions, the epoch of the group
+//!    increases.
+//! 2. If the *target assignment*, which says who should read what, is older than that epoch, it computes a new one.
+//! 3. It moves this member towards its target (`reconcile.rs`), and answers with the partitions that the member may
+//!    read now.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

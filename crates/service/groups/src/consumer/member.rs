@@ -1,4 +1,8 @@
-//! One member of a consumer group.
+//! What the coordinator knows about one member of a consumer group (KIP-848).
+//!
+//! A member has up to three sets of partitions: those that it may read now (`assigned`), those that it was asked to
+//! give up (`to_revoke`), and its *target*, which it should have in the end. Its *epoch* says which version of the
+//! group's assignment it has reached. A member that still uses the classic protocol has some further state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

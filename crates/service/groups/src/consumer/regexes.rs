@@ -1,4 +1,8 @@
-//! The regular expressions that members subscribe by, with the topics they were last seen to match.
+//! Keeps track of the topics that match the regular expressions of a consumer group (KIP-848).
+//!
+//! A member can subscribe to a pattern such as `orders-.*`. Matching all topic names at every heartbeat would be too
+//! slow, so each expression is stored with its result, which all members share. The result is computed again when
+//! topics have changed, at most once a second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,8 @@
-//! The records of a consumer group, and restoring the group from them. Everything except timers is stored, so that a
-//! rebalance continues where it was interrupted.
+//! Converts a consumer group (KIP-848) into the records that the log stores, and back: one for the group, and one for
+//! each member.
+//!
+//! Everything except the timers is stored. So after a restart or a change of leader, the members keep their partitions,
+//! and a rebalance continues where it was interrupted.
 
 use std::sync::Arc;
 

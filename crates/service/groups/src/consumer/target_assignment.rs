@@ -1,4 +1,9 @@
-//! The subscribed topics of a group, and the target assignment computed from them.
+//! Computes the *target assignment* of a consumer group (KIP-848): which member should read which partition in the end.
+//!
+//! The epoch of the group increases when members, subscriptions or the subscribed topics change, and heartbeats call
+//! this file to notice changed topics. A target that is older than the epoch is computed again, but not more often than
+//! the assignment interval, so that many joining members cause only one computation. `reconcile.rs` then moves each
+//! member towards its target.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

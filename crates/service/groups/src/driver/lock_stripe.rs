@@ -1,4 +1,9 @@
-//! The groups that share a lock, with their deadlines, waiting requests and resource use.
+//! One *stripe* of the group coordinator: the Kafka groups whose ids have the same hash, and which therefore share a
+//! lock.
+//!
+//! Every request and every timer reaches its group through [`LockStripe::event`] or [`LockStripe::tick`]. Afterwards
+//! the stripe queues the group's changes for the log, answers the *waiters* (JoinGroup and SyncGroup requests that wait
+//! for a rebalance), and updates the group's next deadline and memory.
 //!
 //! Invariants: `due` holds exactly each group's next deadline; a waiter is here until its one answer is sent; `held` counts
 //! all groups here with the bytes they had after their last event.

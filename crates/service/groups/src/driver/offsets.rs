@@ -1,4 +1,8 @@
-//! Commits and deletions of offsets. Each is checked and queued under one lock, and proposed only in the coordinator's term.
+//! Commits and deletes the offsets of Kafka groups, for the handlers of those requests.
+//!
+//! A commit is valid only while its sender is a current member, and only the coordinator knows that. So each commit is
+//! checked and queued for the log under the lock of its group. No rebalance can then come between the check and the
+//! write. The queue proposes only while this node is still the leader that made the check.
 
 use daybook_command::{CommitOffsets, CommitOffsetsInTransaction, DeleteGroup, DeleteOffsets, TransactionRefusal};
 use daybook_types::GroupId;

@@ -1,4 +1,5 @@
-//! `offsets.retention.minutes` (KIP-211, KIP-496).
+//! Deletes the committed offsets that a Kafka group no longer uses, after `offsets.retention.minutes` (KIP-211,
+//! KIP-496). The coordinator calls this periodically. Otherwise the state of abandoned groups would stay permanently.
 //!
 //! An offset expires if it was not committed during the retention time, and
 //! - its group has had no members during that time, or

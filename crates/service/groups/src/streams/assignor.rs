@@ -1,4 +1,8 @@
-//! The sticky task assignor.
+//! Divides the tasks of a Kafka Streams application among its members (KIP-1071).
+//!
+//! A *task* processes one partition number of its input topics. A member is a thread, and a *process* is an instance of
+//! the application. One member runs a task as *active*, and others can keep a copy of its state as a *standby*. Moving
+//! a task with state is expensive, so the assignor is *sticky*: it prefers to leave tasks where they are.
 //!
 //! The numbers of active tasks of any two members differ by at most one, and so do their numbers of stateful active tasks.
 //! Within that limit, a task stays with its member, or else moves to a process that has its state. Each standby of a task

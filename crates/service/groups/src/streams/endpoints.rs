@@ -1,4 +1,8 @@
-//! Which application instance has which partitions. Interactive queries use this to find the instance that has a key.
+//! Tells the instances of a Kafka Streams application which of them has which partitions (KIP-1071).
+//!
+//! An application that answers queries from its local state must forward a query to the instance that has the key. Each
+//! instance announces its address, its *endpoint*, in its heartbeat. This file builds the table of all endpoints with
+//! their partitions, which the responses to heartbeats contain when it has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

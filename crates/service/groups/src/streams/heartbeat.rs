@@ -1,4 +1,9 @@
-//! StreamsGroupHeartbeat: joining with a topology, keeping the session alive, and leaving.
+//! Handles StreamsGroupHeartbeat, the one request with which a thread of a Kafka Streams application joins its group,
+//! stays and leaves (KIP-1071).
+//!
+//! A joining member sends the application's *topology*, which lists the topics that its parts read and write. The
+//! server derives *tasks* from that. Each heartbeat then updates the member, computes a new assignment if needed, and
+//! answers with the tasks that the member may run now.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,9 @@
-//! One member of a streams group, which is one stream thread, and its tasks.
+//! What the coordinator knows about one member of a Kafka Streams group (KIP-1071). A member is one thread of the
+//! application.
+//!
+//! It is assigned *tasks* instead of partitions. A task processes one partition number of all inputs of a
+//! *subtopology*, which is an independent part of the application. The member either runs a task, or keeps a copy of
+//! its state as a standby.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Keeps the target assignment current, and moves one member towards it.
+//! Moves tasks between the members of a Kafka Streams group (KIP-1071), so that no task runs twice.
+//!
+//! The *target assignment* says which member should have which task in the end. It is computed again when the members
+//! or the tasks have changed. Each heartbeat then moves its sender towards the target: the member first gives up the
+//! tasks that it loses, and gets a new task only when its previous holder has given it up.
 
 use std::collections::BTreeMap;
 

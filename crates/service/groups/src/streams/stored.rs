@@ -1,4 +1,6 @@
-//! The records of a streams group, and restoring the group from them.
+//! Converts a Kafka Streams group (KIP-1071) into the records that the log stores, and back: one for the group with its
+//! topology, and one for each member with its tasks. So the members keep their tasks after a restart or a change of
+//! leader.
 
 use std::sync::Arc;
 

@@ -1,4 +1,12 @@
-//! The topology of an application, and the tasks and internal topics that follow from it.
+//! Derives the tasks and the internal topics of a Kafka Streams application from its topology (KIP-1071).
+//!
+//! The *topology* describes the application as *subtopologies*, which are connected only through topics. Each reads
+//! *source* topics of the user, and can use internal topics that the server creates: *repartition* topics between
+//! subtopologies, and *changelog* topics for its state.
+//!
+//! A subtopology has as many tasks as its largest input has partitions. If it reads `orders` with 6 partitions, it has
+//! 6 tasks, and a repartition topic that only it writes gets 6 partitions. No tasks are assigned while a topic is
+//! missing or has the wrong number of partitions.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The time type for delivery deadlines.
+//! The time in which the deadlines of deliveries are expressed. The state machines of queues read no clock, so their
+//! callers pass this value in. It is not the wall clock, so setting that does not expire any locks.
 
 /// A time of the driver's clock, in milliseconds from an arbitrary start. Never goes back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

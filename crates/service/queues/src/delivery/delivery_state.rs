@@ -1,4 +1,13 @@
-//! Delivery state: the open numbers, stored as runs with equal state, and the number below which all are finished.
+//! Tracks which items of a queue are not finished yet, who holds them, and how often they were delivered. Share groups
+//! and persistent subscriptions both use it.
+//!
+//! An item is only a number, such as an offset. It is *open* from when it becomes available until it is finished.
+//! Consecutive open numbers with the same state are stored as one *run*, so a batch of 2,000 records is one entry until
+//! parts of it are acknowledged. The *floor* is the lowest number that is not finished, and so the point from which
+//! delivery can safely resume.
+//!
+//! For example, after opening 10 to 19 and finishing 10, 11 and 15, the runs are 12 to 14 and 16 to 19. The floor is
+//! 12, and `next` is 20.
 //!
 //! Invariants: every number below `next` that is not open is finished (settled, skipped, or never used); `floor` never
 //! decreases; a number is opened only once; runs do not overlap.

@@ -1,4 +1,8 @@
-//! The definition of a persistent subscription: its name, source and settings.
+//! What a client specifies when it creates a persistent subscription: the name of the group, the events that it
+//! consumes, and KurrentDB's settings.
+//!
+//! The log stores this definition as JSON. This file also validates it, and converts it into the filter for the event
+//! store and the policy for delivery.
 
 use std::fmt;
 

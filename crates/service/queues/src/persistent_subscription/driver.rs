@@ -1,4 +1,8 @@
-//! Runs one task per persistent subscription of a store, and manages their definitions.
+//! [`Subscriptions`] creates, changes, deletes and lists the persistent subscriptions of the event store, and connects
+//! consumers to them. The gRPC and HTTP handlers call it.
+//!
+//! It runs on the leader, and has one task for each subscription. A new leader starts these tasks from the definitions
+//! and checkpoints in the log.
 //!
 //! Changes are serialized. The task of a subscription is stopped before its definition changes, so that its stored
 //! state has one writer at a time.

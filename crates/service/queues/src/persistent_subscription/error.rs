@@ -1,4 +1,5 @@
-//! Why a subscription can't be made, changed, joined.
+//! The errors of persistent subscriptions: why one cannot be created, changed or deleted, why a consumer cannot join
+//! it, and why a consumer that has joined gets no more events. The protocols convert them into their own codes.
 
 use daybook_event_store::{AppendError, ProposeError, ReadError};
 use daybook_types::FaultKind;

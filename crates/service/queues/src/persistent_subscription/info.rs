@@ -1,4 +1,5 @@
-//! The statistics of a subscription, with the fields that KurrentDB reports.
+//! What a client learns when it asks about a persistent subscription: its progress, its buffers, its parked events, and
+//! each connected consumer. The fields are those that KurrentDB reports.
 
 use std::sync::Arc;
 

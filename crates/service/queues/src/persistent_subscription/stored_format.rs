@@ -1,4 +1,7 @@
-//! The stored form of a subscription: `docs/formats/subscription.md`.
+//! Encodes a persistent subscription for the log, which stores it as opaque bytes (`docs/formats/subscription.md`).
+//!
+//! The value has a format version, flags, the checkpoint from which delivery continues after a restart, and the
+//! definition as JSON. Deliveries and their counts are not stored.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -9,12 +12,12 @@ const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 10;
 const HAS_ADVANCED: u8 = 1;
 
-/// The progress of a group.
+/// How far the consumers of a subscription have finished its events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SubscriptionProgress {
     /// All items below this are finished. It is a version for a stream, otherwise a position.
     pub checkpoint: u64,
-    /// The checkpoint is one that consumers reached, not the start.
+    /// False while the checkpoint is still the configured start, because the consumers have not finished anything.
     pub has_advanced: bool,
 }
 

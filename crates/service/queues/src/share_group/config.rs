@@ -1,4 +1,9 @@
-//! The configs of groups (Kafka's resource type `GROUP`): names, defaults, ranges and effective values.
+//! The configs that an administrator can set on a Kafka group, such as `share.auto.offset.reset` (the resource type
+//! `GROUP`).
+//!
+//! One table has their names, defaults and valid values, for all kinds of groups. The handlers of config requests use
+//! it to check and describe them. [`GroupSettings`] has the values that apply to one share group: its own, or else the
+//! defaults of the server.
 
 use daybook_handle::ConfigsOfGroup;
 use daybook_types::TopicName;

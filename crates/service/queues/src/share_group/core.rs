@@ -1,4 +1,9 @@
-//! The pure core: no clock, disk or Kafka messages. Times are passed as arguments.
+//! The rules of Kafka's share groups (KIP-932), as state machines without a clock, a disk or Kafka messages. The module
+//! `driver` calls them and passes in the time.
+//!
+//! - `members`, `assignor`: who is in a group, and which partitions each member fetches from.
+//! - `sessions`: what the server remembers between the fetches of a member.
+//! - `in_flight_records`, `delivery_size`: which records are locked by whom, and how many a response may have.
 
 mod assignor;
 mod delivery_size;

@@ -1,4 +1,9 @@
-//! Delivers the records of share groups. It runs on every node, for the partitions that the node leads (decision 123).
+//! [`ShareDelivery`] delivers the records of Kafka's share groups, in which consumers lock and acknowledge single
+//! records. The handlers of ShareFetch and ShareAcknowledge call it.
+//!
+//! It runs on every node, for the partitions that the node leads, because those can be in different data shards. It
+//! holds the sessions of the members, and a *share-partition* for each group and partition, which knows the state of
+//! each record.
 //!
 //! Locks are held for one event and never across an await. Persistent state has one writer per share-partition
 //! (`partition`), and responses are sent after the write. One timer task releases expired record locks.

@@ -1,4 +1,5 @@
-//! Errors of share groups.
+//! Why a request of a share group (KIP-932) fails: a heartbeat, a fetch, an acknowledgement or a change by an
+//! administrator. The Kafka protocol layer maps each variant to one of Kafka's error codes.
 
 use daybook_command::{ProposeError, ShareRefusal};
 use daybook_handle::ReadError;

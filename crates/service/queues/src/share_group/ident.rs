@@ -1,4 +1,5 @@
-//! Identifier types.
+//! The id of a member of a share group (KIP-932). The client chooses it, and the server uses it to record who holds the
+//! lock on a record.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Default settings of groups, and memory limits.
+//! The server's settings for share groups (KIP-932): the defaults for groups that have no configs of their own, and the
+//! limits on how many groups, sessions and partitions a node keeps in memory.
 
 /// The server's settings for share groups. Times are in milliseconds. The comments give Kafka's names; the defaults are
 /// Kafka's.

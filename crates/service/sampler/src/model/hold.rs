@@ -1,4 +1,8 @@
-//! Judges the changes that a view or a sink holds on disk against their limit.
+//! Warns before a view or a sink falls so far behind that it must load its input again.
+//!
+//! A table or a view keeps its changes on disk until its readers have processed them. What it keeps for one reader is
+//! that reader's *hold*, which has a limit in bytes. This file predicts from the growth of a hold when it will reach
+//! the limit, and adds that to the reader's status.
 
 use daybook_distance::{Distance, LossCause, ReaderStatus};
 use serde::{Deserialize, Serialize};

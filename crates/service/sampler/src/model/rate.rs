@@ -1,4 +1,4 @@
-//! The rate of a counter that advances in steps, such as a committed offset.
+//! Measures the rate of a counter that advances in steps, such as the committed offset of a consumer.
 //!
 //! It is measured from step to step. Over a fixed time, it would vary with the number of steps that fall into that time.
 

@@ -1,4 +1,8 @@
-//! Follows one position over time, and decides its status.
+//! Decides the status of a reader, such as `ok`, `behind`, `stalled` or `at_risk`, from how its position changes
+//! between samples.
+//!
+//! A [`Cursor`] follows one position, such as the offset of a consumer group in one partition. [`Capacity`] measures
+//! how fast the reader can read when it has enough to do.
 //!
 //! A healthy reader has lag between its commits, so lag alone means nothing. A reader is behind if it left old records
 //! unread when it last advanced, or if it has not advanced for too long.
@@ -14,11 +18,11 @@ const EXTRAPOLATION_MAX: f64 = 10.0;
 /// What is known about a reader apart from its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Activity {
-    /// It has consumers. Only its position shows whether they work.
+    /// The reader has connected consumers. Only its position shows whether they work.
     Consuming,
-    /// It would report a failure.
+    /// The reader is not known to have failed, and would report a failure itself.
     Running,
-    /// It has no known consumers.
+    /// The reader has no known consumers.
     Absent,
     Paused,
     Retrying,
@@ -45,10 +49,13 @@ pub(crate) struct Reading {
     pub age: Option<f64>,
 }
 
+/// What the samples so far have shown about one position of a reader.
 #[derive(Debug, Default)]
 pub(crate) struct Cursor {
     last: Option<(f64, Reading)>,
+    /// When the position last advanced, or the reader last had nothing to read.
     pub moved: f64,
+    /// Whether the reader left old records unread at the time `moved`.
     pub has_backlog: bool,
     /// How long it has tried to advance without success. Restarts of a failing consumer do not reset this.
     pub blocked: f64,

@@ -1,4 +1,8 @@
-//! When each position of a log was written. The size is bounded, so older times are less precise.
+//! Estimates when each position of a log was written, so that the lag of a reader can be given in seconds.
+//!
+//! Record timestamps cannot be used for that, because producers choose them. Instead, each sample notes how far the log
+//! has grown since the previous one, as a *span*. The number of spans is limited, so neighbors are merged, and older
+//! times are less precise.
 
 /// With this many, a span of a log that is a month old covers about a quarter of its own age.
 const SPANS_MAX: usize = 64;

@@ -1,4 +1,7 @@
-//! Consumer groups and share groups, from the state in the log.
+//! Finds the positions of Kafka's consumer groups and share groups, for the measurement of their lag.
+//!
+//! They are read from the state of the log and not from the coordinator, so every member of the cluster can do this. A
+//! partition that a group subscribes to is included even before its first commit.
 
 use std::collections::{BTreeMap, HashMap};
 

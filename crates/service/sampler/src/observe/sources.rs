@@ -1,4 +1,8 @@
-//! Sources, from the status that their runtime reports.
+//! Finds the position of each source, for the measurement of its lag.
+//!
+//! A source copies another system, such as a PostgreSQL database, so its position and its lag refer to the log of that
+//! system. They come from the status that the running source reports. The topics that it writes are recorded as
+//! *flows*, for the graph in the console.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
-//! Persistent subscriptions. Their positions are versions of a stream, or positions of all events.
+//! Finds how many events each persistent subscription has not finished, and where the oldest of them is stored. The
+//! sampler derives the lag in time and the risk of a loss from that.
+//!
+//! The position of a subscription to one stream is a version, so the count is a difference. Other subscriptions have a
+//! position among all events. For a category, the count is then estimated from its share among the next events.
 
 use daybook_distance::{Flow, FlowEnd, ReaderKind, Subject};
 use daybook_event_store::{EventScope, EventStore, StreamName};

@@ -1,6 +1,11 @@
-//! Assignment for members with different subscriptions. Members keep their partitions, and unassigned partitions go to
-//! the least loaded subscriber. Partitions then move from the most to the least loaded subscriber, topic by topic,
-//! until no move improves the balance.
+//! The assignor `uniform` for a consumer group whose members subscribe to different topics.
+//!
+//! Equal shares may be impossible then, because a partition can only go to a member that subscribes to its topic. The
+//! load of a member is its number of partitions, and is balanced in three steps:
+//!
+//! 1. Members keep the partitions that they had, so that few of them move.
+//! 2. Each unassigned partition goes to the least loaded subscriber of its topic.
+//! 3. Partitions move from the most to the least loaded subscriber, topic by topic, until no move improves the balance.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,8 @@
-//! Assigns contiguous ranges of each topic, in order of instance and member ids. The result is stable only because that
-//! order is.
+//! The assignor `range` of consumer groups: each subscriber of a topic gets a contiguous range of its partitions.
+//!
+//! With two members and two topics of four partitions, the first member gets 0 and 1 of both topics. Applications that
+//! join topics by key rely on that. Previous assignments are not considered. The result is stable only because the
+//! members are sorted by instance id and member id.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,8 @@
-//! Assignment for members with equal subscriptions: each gets an equal share and keeps its current partitions up to
-//! that share.
+//! The assignor `uniform` for a consumer group in which all members subscribe to the same topics.
+//!
+//! Each member gets an equal share of all partitions, and keeps its current ones up to that share, because moving a
+//! partition interrupts its processing. If two members have three partitions each and a third one joins, each of the
+//! two gives up one.
 
 use daybook_types::{PartitionId, PartitionIndex};
 

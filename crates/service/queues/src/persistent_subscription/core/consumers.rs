@@ -1,4 +1,6 @@
-//! The consumers of a group: their free slots, what they hold, whose turn it is.
+//! The connected consumers of one persistent subscription. Each has a number of *slots*, which limits how many
+//! unacknowledged events it may hold. This list knows what each consumer holds, and finds the next one with a free slot
+//! in round-robin order.
 //!
 //! Invariants: no consumer holds more than it has slots; `free` is the sum of all free slots; `turn` has each consumer once.
 

@@ -1,4 +1,8 @@
-//! Input and output types of the core.
+//! What goes into and comes out of the state machine of a persistent subscription.
+//!
+//! The state machine does no I/O. It is given the acknowledgements of consumers, and returns [`Effect`]s, such as
+//! "deliver this item" or "store this checkpoint". The task of the subscription, its *driver*, carries them out. An
+//! *item* is an event, and to *park* it is to set it aside for a later replay.
 
 use thiserror::Error;
 

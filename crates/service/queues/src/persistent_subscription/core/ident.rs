@@ -1,4 +1,7 @@
-//! Identifier types of the core.
+//! How the state machine of a persistent subscription identifies consumers and events.
+//!
+//! It knows an event only as an *item*: a number in one of two *lanes*. In the main lane, that is the event's version
+//! or position. In the replay lane, it is the number of the event among the parked ones, which have failed before.
 
 use std::fmt;
 

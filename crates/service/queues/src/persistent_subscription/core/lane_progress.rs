@@ -1,4 +1,8 @@
-//! The delivery state of one lane: its open items, one per run, and its stored checkpoint.
+//! The unfinished items of one *lane* of a persistent subscription, and how much of its progress is stored.
+//!
+//! A subscription has one lane for new events, and one for parked events that are replayed. The *floor* of a lane is
+//! its lowest unfinished number. From time to time the floor is stored as the checkpoint, which the methods here call
+//! to *keep* it. At most one such write is in flight.
 
 use super::ident::{ConsumerId, MonotonicMs};
 use crate::delivery::{DeliveryState as Open, Run};
@@ -14,9 +18,11 @@ pub(super) struct DeliveryState {
 /// The checkpoint state of a lane.
 #[derive(Debug)]
 struct Keep {
+    /// The last checkpoint that is known to be stored.
     kept: u64,
-    /// Being written.
+    /// The checkpoint that is being written, if a write is in flight.
     keeping: Option<u64>,
+    /// When the last write began.
     last: MonotonicMs,
 }
 
@@ -65,6 +71,7 @@ impl DeliveryState {
         self.open.finish(number);
     }
 
+    /// How far the floor has advanced beyond the stored checkpoint.
     pub fn progress(&self) -> u64 {
         self.floor() - self.keep.kept
     }

@@ -1,7 +1,12 @@
-//! Which consumer has which affinities.
+//! Chooses the consumer of an event for the strategy `Pinned` of persistent subscriptions, so that related events are
+//! processed in order.
 //!
-//! Affinities fall into buckets; a bucket has an owner, given when its first item comes. A bucket whose items are still held by an
-//! earlier owner waits for them, so that items of one affinity are never with two consumers.
+//! Related events have the same *affinity*, which is a hash of their stream or correlation id. Affinities are divided
+//! into 1,024 buckets. A bucket gets an *owner* when its first event arrives, and a new consumer takes over some
+//! buckets of the others.
+//!
+//! The previous owner can still hold events of such a bucket, and is then its *holder*. The new owner gets nothing from
+//! the bucket until those are finished, so events of one affinity are never with two consumers.
 
 use std::collections::BTreeMap;
 

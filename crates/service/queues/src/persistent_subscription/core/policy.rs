@@ -1,4 +1,8 @@
-//! The delivery settings and limits of a group.
+//! The settings by which the state machine of a persistent subscription distributes, retries and buffers its events,
+//! which it calls *items*.
+//!
+//! `definition.rs` derives them from the KurrentDB settings that a client has chosen. An item that reaches the retry
+//! limit is *parked*: it is set aside until an operator replays it.
 
 /// How the consumer for the next item is chosen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,5 +1,8 @@
-//! Decides whether an item that was not acknowledged is delivered again or parked. It is parked when the consumer requests it,
-//! or after `Policy::retries_max` retries. The driver then writes it to the parked stream.
+//! Decides what happens to an event that a consumer of a persistent subscription has not processed.
+//!
+//! Usually the event is delivered again. It is *parked* instead if the consumer asks for that, or after
+//! `Policy::retries_max` retries. The task of the subscription then writes it to a separate stream, and it counts as
+//! finished only when that write is durable.
 
 use super::{DeliveryStatus, Effect, Group, ItemId, MonotonicMs, ParkCause};
 

@@ -1,4 +1,7 @@
-//! How far the subscriptions are, for monitoring. Unlike a request for their statistics, this does not reset their rates.
+//! Reports how far each persistent subscription is behind, for the sampler that monitors all readers.
+//!
+//! On the leader, it asks the tasks of the subscriptions. Other members have only the checkpoints in the log, which can
+//! be somewhat behind. Unlike a client's request for statistics, this does not reset the measured rates.
 
 use std::time::Duration;
 

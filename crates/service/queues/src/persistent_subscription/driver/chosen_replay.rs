@@ -1,4 +1,7 @@
-//! Lists parked events, and replays chosen ones.
+//! Lists the parked events of a persistent subscription, and delivers chosen ones again.
+//!
+//! An event is *parked* when its consumers cannot process it: a link to it is appended to the subscription's parked
+//! stream. An operator can then *replay* all of them, or, with this file, only some.
 //!
 //! A replay takes the oldest links, and only those can be deleted from the parked stream. So one atomic append first moves the
 //! chosen links to the front. The others keep their order.

@@ -1,4 +1,6 @@
-//! The two ends of a consumer: the outbox that the subscription's task fills, and the handle that reads it.
+//! One connected consumer of a persistent subscription. The task of the subscription puts events into the consumer's
+//! *outbox*. The gRPC call of the client takes them out through a [`Consumer`], and sends acknowledgements back through
+//! it.
 //!
 //! An outbox holds the items that the consumer has not received yet, so an item withdrawn before then is never seen. It
 //! contains only items that the consumer holds, and is therefore bounded by its slots.

@@ -1,4 +1,8 @@
-//! Where a subscription's events come from.
+//! Reads the events that a persistent subscription consumes.
+//!
+//! A [`Feed`] converts the source in the definition (a stream, a category, a type or `$all`) into an ordinary
+//! subscription of the event store, which can start again at any point. It also gives each event the number by which
+//! progress is counted: its version if the source is one stream, and otherwise its position.
 
 use daybook_event_store::{EventStore, Filter, FollowFrom, Recorded, StreamName, Subscription, Target};
 use daybook_types::{Position, StreamVersion};

@@ -1,6 +1,8 @@
-//! The parked stream of a group, which has one link per parked event.
+//! Stores the *parked* events of a persistent subscription: those that its consumers could not process.
 //!
-//! Versions of that stream are the numbers of replayed items.
+//! Each subscription has an ordinary event stream for them, with one link to each parked event and the reason. A replay
+//! reads these links, and identifies each event by the version of its link. When the replayed events are finished, the
+//! stream is truncated up to them.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Resolves links to events, and computes the affinity of an event.
+//! Prepares an event for its delivery by a persistent subscription.
+//!
+//! A *link* is an event that only refers to another one, with data such as `3@order-17`. Parked events are stored as
+//! links, and clients can write links too. This file writes links and reads their targets. It also computes the
+//! *affinity* of an event: a hash of its stream or correlation id, by which related events go to the same consumer.
 
 use bytes::Bytes;
 use daybook_event_store::{AllFrom, Direction, EventStore, Filter, ReadError, Recorded, StreamFrom, StreamName};

@@ -1,4 +1,5 @@
-//! How much was delivered, how fast, and how long consumers took.
+//! Measures the figures that KurrentDB's clients can request for a persistent subscription: the number of deliveries,
+//! their rate since the last request, and how long a consumer takes to acknowledge an event.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,8 @@
-//! The task of one subscription: it owns the group, its consumers' outboxes and the feed, and does one thing at a time.
+//! The task that runs one persistent subscription.
+//!
+//! It owns the state machine that decides which consumer gets which event (the *group*), the reader of the events (the
+//! *feed*), and a queue for each consumer (its *outbox*). Its loop handles one thing at a time: a request, a new event,
+//! a timer, or the result of a job. `task/work.rs` carries out what the state machine decides.
 //!
 //! Slow operations (parking, storing checkpoints, resolving links, reading parked events) run as concurrent jobs whose
 //! results return to the loop. No further event is read while a link is resolved, to preserve the order.

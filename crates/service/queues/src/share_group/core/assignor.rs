@@ -1,5 +1,6 @@
-//! Kafka's `simple` assignor: every partition gets a member and every member a partition, evenly. Previous assignments
-//! are kept where possible.
+//! Decides from which partitions each member of a share group fetches, like Kafka's assignor `simple`. Every partition
+//! gets a member and every member a partition, as evenly as possible. Members keep their previous partitions where
+//! possible.
 //!
 //! With more partitions than members each partition has one member; with more members, they share partitions.
 

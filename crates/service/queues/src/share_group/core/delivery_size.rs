@@ -1,4 +1,4 @@
-//! Limits how many records a member gets together with one that has failed before (decision 270).
+//! Limits how many records a member of a share group gets together with one that has failed before.
 //!
 //! Suppose that a batch has 40 jobs, and job 3 crashes each member that receives it. If the batch were always delivered
 //! whole, all 40 jobs would reach the delivery count limit. So the deliveries of a record become smaller as it nears the

@@ -1,4 +1,9 @@
-//! The members of one share group, with their epochs and assignments.
+//! The members of one share group (KIP-932): who has joined, which topics each subscribes to, and from which partitions
+//! it should fetch.
+//!
+//! Members join, stay and leave by heartbeats, and are removed when these stop. The *epoch* of a member numbers its
+//! assignments, so that the server notices a lost response. None of this is stored, so members join again after a
+//! restart.
 //!
 //! As in KIP-932, a member receives a new assignment with its next heartbeat and may use it at once. There is no
 //! revocation, since records are locked individually.

@@ -1,4 +1,6 @@
-//! Share sessions: which partitions a member fetches, kept between its requests, and the epoch that its next request must carry.
+//! The *share sessions* of a node (KIP-932). A session remembers from which partitions a member of a share group
+//! fetches, so that each request lists only the changes. Its *epoch* counts the requests, so that the server notices a
+//! lost or repeated one.
 //!
 //! A session ends when its connection closes, when the member closes it, or when the member times out. Its acquired
 //! records are then released.

@@ -1,4 +1,8 @@
-//! Acknowledgements of acquired records.
+//! Handles the acknowledgements with which a member of a share group accepts, releases or rejects the records that it
+//! has fetched.
+//!
+//! They change the state of the partition in memory, and the response waits until that state is stored in the log. So
+//! an accepted record is not delivered again after a restart.
 
 use daybook_types::{GroupId, PartitionId};
 use futures::future::join_all;

@@ -1,4 +1,8 @@
-//! Administration: lists groups, members and start offsets, and sets and deletes start offsets.
+//! What administrative tools do with share groups: list and describe them, and show, reset or delete their progress.
+//!
+//! The progress in a partition begins with its *start offset*, the first record that is not finished. It can be changed
+//! only while the group has no members. The change is written to the log, and the copies in memory (the *windows*) are
+//! then loaded again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

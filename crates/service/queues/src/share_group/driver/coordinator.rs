@@ -1,4 +1,8 @@
-//! The members and assignments of all share groups, on the leader of the main shard.
+//! Handles the heartbeats of share groups (KIP-932), and removes the members that stop sending them.
+//!
+//! This service runs on the leader of the main shard. It only decides from which partitions each member fetches. The
+//! records are delivered by the leader of each partition, through [`ShareDelivery`]. Members are not stored, so they
+//! join again after a change of leader.
 
 use std::collections::HashMap;
 use std::sync::Arc;

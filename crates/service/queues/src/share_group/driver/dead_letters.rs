@@ -1,4 +1,8 @@
-//! Writes undeliverable records to the dead-letter topic of their group (KIP-1191, decision 104).
+//! Writes *dead letters* for a share group (KIP-1191).
+//!
+//! A record is undeliverable if a member has rejected it, or if it has reached the delivery count limit. If the group
+//! has a dead-letter topic, a record is written there that names its origin, and optionally copies its contents. The
+//! *window* is the set of unfinished records of a partition.
 //!
 //! One command appends the letters and finishes their records, so each record has exactly one letter. While the topic
 //! cannot be written, the records stay in the window.

@@ -1,4 +1,5 @@
-//! Reading and acquiring.
+//! Handles ShareFetch: finds records that no member of the share group holds, and *acquires* them, which locks them for
+//! the requesting member. If there are none, the request waits until records are appended or released.
 //!
 //! Available batches are read first, without a lock. Their records are then acquired, unless another member acquired
 //! them meanwhile. Batches without an acquired record are dropped.

@@ -1,4 +1,7 @@
-//! A share-partition in memory: its window, and the single writer of its stored state.
+//! Keeps the progress of one share group in one partition (a *share-partition*), and writes it to the log.
+//!
+//! The state in memory is the *window*: the unfinished records with their locks and delivery counts. It is loaded at
+//! the first fetch. Only one write is in flight at a time, and the requests that arrive meanwhile share the next one.
 //!
 //! Each write stores the whole state, so it includes all earlier changes. A request is answered once a state that
 //! includes its change is applied. The window is ahead of the stored state: if a write fails, the member receives an

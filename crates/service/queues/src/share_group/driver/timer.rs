@@ -1,4 +1,7 @@
-//! A monotonic clock, and one task that sleeps until the earliest deadline.
+//! The timer with which share groups expire record locks and silent members.
+//!
+//! There can be very many deadlines, so they do not each get a task. One task sleeps until the earliest, and a callback
+//! then handles all that are due. Code that adds an earlier deadline wakes the task.
 
 use std::time::Duration;
 

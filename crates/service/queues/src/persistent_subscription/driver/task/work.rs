@@ -1,4 +1,8 @@
-//! The task's handling of incoming events, effects of the group, and background jobs.
+//! The part of a persistent subscription's task that moves events. `task.rs` has its loop and its requests.
+//!
+//! New events are offered to the state machine of the subscription, which answers with *effects*: deliver an event,
+//! park it (set it aside after failures), or store the checkpoint. Effects that need I/O run as background *jobs*, so
+//! that deliveries continue meanwhile, and their results return here. The replay of parked events is here too.
 
 use std::sync::Arc;
 use std::time::Duration;
