@@ -1,4 +1,7 @@
-//! Limits the event store to what the client of a request may do.
+//! Gives each handler of the event APIs an event store that is limited to the rights of its client.
+//!
+//! The HTTP listener signs the client in, and attaches its identity to the request. The event store itself then checks
+//! every read and append, so a handler cannot forget a check.
 
 use axum::http::Extensions;
 use daybook_auth::Identity;

@@ -1,5 +1,8 @@
-//! Decodes gRPC messages within a budget in bytes after expansion. An empty event has two bytes in a message, and more
-//! than a hundred in memory.
+//! The codec with which the gRPC services of the event store decode requests.
+//!
+//! It replaces tonic's default in order to limit memory. An empty event has two bytes in a message, and more than a
+//! hundred in memory, so a limit on the size of the message is not enough. This codec counts the fields while it
+//! decodes, and fails when there are too many.
 
 use std::marker::PhantomData;
 

@@ -1,4 +1,5 @@
-//! The gRPC methods and their permissions. Only administrators can call a method that is not declared here.
+//! Lists the gRPC methods of the event store, each with the permission that the HTTP listener checks before the call.
+//! Only administrators can call a method that is not listed here, so a new one is never open by accident.
 
 use daybook_auth::Operation::Alter;
 use daybook_listen::route::Permission::{ByHandler, Cluster, Public, SignedIn};

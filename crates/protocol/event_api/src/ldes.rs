@@ -1,4 +1,7 @@
-//! Publishes a category as a Linked Data Event Stream, LDES 1.0 (`docs/reference/ldes.md`, decision 131).
+//! Publishes a category of events as a Linked Data Event Stream, LDES 1.0 (`docs/reference/ldes.md`).
+//!
+//! That is a standard by which clients replicate a data set over plain HTTP: they follow links between pages of
+//! JSON-LD. A complete page never gets new events, so caches can keep it. This file has the routes.
 //!
 //! `tree` divides the positions into pages, `publication` writes them as JSON-LD, and `member` converts one event.
 

@@ -1,4 +1,5 @@
 //! The event APIs: the event store over KurrentDB's and UmaDB's gRPC protocols and over HTTP/JSON.
+//! `docs/design/events.md` explains the design.
 //!
 //! Each protocol is a thin translation to `daybook_event_store`. This crate makes no decisions and has no persistent
 //! state.

@@ -1,4 +1,7 @@
-//! UmaDB's DCB protocol: append unless events match a query, read by the same query.
+//! The gRPC protocol of the event store UmaDB, for applications with dynamic consistency boundaries (DCB).
+//!
+//! Such an application has no streams. It reads the events that match a query of types and tags, makes a decision, and
+//! appends on the condition that no further event matches that query.
 //!
 //! Events appended through this protocol have no stream. Reads see every event of the store, from any writer. Positions
 //! start at 1 in this protocol.

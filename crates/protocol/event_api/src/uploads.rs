@@ -1,4 +1,5 @@
-//! Reserves the memory of HTTP bodies and gRPC messages as their bytes arrive.
+//! Limits the memory of the event requests that are being received. Memory for HTTP bodies and gRPC messages is
+//! reserved from a shared budget as their bytes arrive, so a client cannot take any by only announcing a large request.
 //!
 //! The streams that a request writes are often named in its body. Until they can be checked, a client needs the right
 //! to write some stream in order to send more than a read needs.

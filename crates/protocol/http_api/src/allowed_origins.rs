@@ -1,4 +1,5 @@
-//! The web applications of other origins that may call the HTTP port (CORS, decision 209).
+//! Lets the pages of web applications on other origins call the HTTP port (CORS). The operator lists these origins in
+//! `http.allowed_origins`.
 //!
 //! Their pages sign in only with a bearer token. A browser adds cookies, certificates and remembered passwords by itself,
 //! so accepting those would give a page the rights of an operator who visits it.

@@ -1,4 +1,5 @@
-//! The sign-in of browsers (decision 106).
+//! Signs in the browser of a person who uses the web console. `POST /session` exchanges a password or a token for a
+//! random cookie, so that the page need not store the credentials.
 //!
 //! A session is kept in the memory of one member, so that an operator can sign in without a leader and with a full disk. It ends
 //! when the password or token that began it is no longer valid.

@@ -1,4 +1,5 @@
-//! The HTTP routes below `/distances`. Every member answers them from its own samples, with or without a leader.
+//! The HTTP routes below `/distances`, which show how far consumers, views, sinks and other *readers* are behind. The
+//! console and `daybook status` use them. Every member answers from its own measurements, with or without a leader.
 //!
 //! Where to look:
 //!

@@ -1,4 +1,7 @@
-//! Routes for operators.
+//! The HTTP routes that orchestrators and monitoring systems call.
+//!
+//! `/healthz` fails if a shard has crashed, so that the process is restarted. `/readyz` fails while the node should get
+//! no clients, and gives the reason. `/metrics` has all metrics in the text format of Prometheus.
 
 use std::fmt::Write;
 use std::sync::Arc;

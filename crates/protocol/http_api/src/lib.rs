@@ -1,5 +1,6 @@
-//! The HTTP port: its listener, signing in, and the routes for operators, topics, schemas and telemetry. The routes
-//! for events, SQL and the cluster are in the crates of those protocols.
+//! The HTTP port: its listener, signing in, and the routes for operators, topics, schemas and telemetry. The routes for
+//! events, SQL and the cluster are in the crates of those protocols. See `docs/design/monitoring.md`,
+//! `docs/design/security.md` and `docs/design/schemas.md`.
 //!
 //! `/healthz` reports that no shard has crashed; `/readyz` reports whether it accepts writes, and if not, why; `/metrics`
 //! uses Prometheus' text format. The node merges the routes of other APIs with `routes` and passes them to

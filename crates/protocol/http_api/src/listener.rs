@@ -1,4 +1,9 @@
-//! The listener: accepts connections, serves HTTP/1.1 and HTTP/2 on them, and ends them.
+//! The listener of the HTTP port. It accepts connections, serves HTTP/1.1 and HTTP/2 (and so gRPC) on them, and ends
+//! them at shutdown.
+//!
+//! It also limits what a connection can use before its client has signed in. Each request then goes to
+//! `sign_in_and_authorize.rs`, and from there to its route. An optional second port, for the end users of an
+//! application, is served in the same way with fewer routes.
 
 use std::convert::Infallible;
 use std::future::Future;

@@ -1,4 +1,5 @@
-//! `POST /mcp`: the Model Context Protocol, for AI agents (decision 210).
+//! `POST /mcp`: the Model Context Protocol, with which AI agents list and call *tools*, such as one that runs a SQL
+//! query.
 //!
 //! A tool is a list of requests to other routes, made with the identity of the agent's user. It therefore has no rights of
 //! its own. The endpoint keeps no sessions, so any member can answer any request.

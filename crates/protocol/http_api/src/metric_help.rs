@@ -1,4 +1,7 @@
-//! The HELP texts of metrics. They are the rows of the reference page, which `cargo xtask tidy` keeps complete.
+//! Adds the `# HELP` lines, which describe each metric, to the output of `/metrics`.
+//!
+//! The texts are taken from the table in the reference page about metrics, so each is written only once.
+//! `cargo xtask tidy` checks that this table is complete.
 
 const REFERENCE: &str = include_str!("../../../../docs/reference/metrics.md");
 

@@ -1,4 +1,4 @@
-//! Signing in to the console by OpenID Connect, with an authorization code and PKCE (decision 233).
+//! Signing in to the console by OpenID Connect, with an authorization code and PKCE.
 //!
 //! 1. The console sends `POST /oidc`. It gets the address of the provider's page, and a cookie with an [`Attempt`].
 //! 2. The person signs in at the provider, which sends the browser back to the console with a code and the state.

@@ -1,4 +1,6 @@
-//! Receives OpenTelemetry's traces and logs over HTTP and gRPC (`docs/reference/opentelemetry.md`, decision 130).
+//! Receives the traces and logs of other programs in OpenTelemetry's protocol (OTLP), over HTTP and gRPC, and stores
+//! them in topics (`docs/reference/opentelemetry.md`). Each span or log record becomes one JSON record, so that tables
+//! and consumers can read it without a schema.
 //!
 //! `transport` unwraps a request, `messages` decodes it, `rows` writes each span or log record as JSON, `batches` groups
 //! the rows by partition, and `receiver` appends them.

@@ -1,4 +1,8 @@
-//! The responses to requests that do not reach the router: a status for gRPC clients, a problem document for others.
+//! Builds the response to a request that the HTTP listener refuses before it reaches a route, for example because of a
+//! wrong password or a missing permission.
+//!
+//! Each kind of client understands another form. gRPC clients get a status, clients of the schema registry get
+//! Confluent's error fields, and all others get a problem document (RFC 9457).
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};

@@ -1,4 +1,12 @@
-//! Which addresses of the brokers a client is given. That depends on where its connection arrived (decision 211).
+//! Chooses the addresses of the brokers that a Kafka client is given.
+//!
+//! A client connects to whatever address a broker names in its responses. A client on the host and one in a container
+//! network need different addresses for the same broker. So each connection records its [`Arrival`]: the listener and
+//! the host at which it came in.
+//!
+//! A single node that has no configured host names the one that the client has used. In a cluster, all members must
+//! name the same address for a broker. The operator can then add listeners with names, and a client gets the listeners
+//! of the same name on all members.
 
 use std::net::{IpAddr, SocketAddr};
 

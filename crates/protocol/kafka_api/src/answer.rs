@@ -1,4 +1,7 @@
-//! A response is a list of pieces that are written to the socket in order: memory buffers and file ranges.
+//! An encoded Kafka response that is ready to be sent.
+//!
+//! It is a list of pieces, which are written to the socket in order. A piece is a buffer in memory or a range of a
+//! file, so a Fetch response can refer to the records in a segment without copying them.
 
 use bytes::Bytes;
 use daybook_handle::FileSlice;

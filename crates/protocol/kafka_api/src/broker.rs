@@ -1,4 +1,7 @@
-//! The context of every request handler: access to the log, the group coordinator, and the calling client.
+//! The two arguments that every Kafka request handler gets.
+//!
+//! [`Broker`] is shared by all connections. It leads to the log, the group coordinators, the quotas and the options of
+//! this node. [`Caller`] describes one request: the signed-in user, the connection, and the version of the API.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};

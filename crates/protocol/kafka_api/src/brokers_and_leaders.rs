@@ -1,4 +1,5 @@
-//! The members of the cluster as Kafka clients see them (decision 122).
+//! Presents the cluster to Kafka clients: which brokers exist, and which of them leads and stores each partition.
+//! Metadata responses use this, and so do the handlers that must refuse a request because another member leads.
 //!
 //! Every member is a broker. The leader of the main shard is the controller and the coordinator of all groups and
 //! transactions. A partition has the leader and the voters of its data shard if it is spread, and otherwise those of the

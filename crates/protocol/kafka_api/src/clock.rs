@@ -1,4 +1,5 @@
-//! The wall clock of this node.
+//! Reads the wall clock of this node, for Kafka handlers that compare a time with the present, such as the expiry of a
+//! sign-in or the age of a transaction. The times that are stored with records come from the log instead.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

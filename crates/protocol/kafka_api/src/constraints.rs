@@ -1,5 +1,8 @@
-//! Has the records for a topic with `daybook.constraint.validation` checked. The constraints are SQL, which must not run
-//! in the process that takes writes.
+//! The interface through which the Produce handler checks records against the SQL constraints of a table.
+//!
+//! A topic with `daybook.constraint.validation` accepts only records that are valid rows of its tables. Constraints are
+//! SQL, and SQL must not run in the process that takes writes. So the node supplies a [`ConstraintChecker`] that asks
+//! the SQL process.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;

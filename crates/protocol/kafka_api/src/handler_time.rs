@@ -1,4 +1,7 @@
-//! Measures the processing time of a future, excluding the time in which it waits.
+//! Measures how long a Kafka request keeps a thread busy, without the time in which it waits.
+//!
+//! Kafka's request quota limits that time for each client. A Fetch that waits half a second for records must not be
+//! charged for the wait, so only the polls of the handler's future are counted.
 
 use std::pin::{Pin, pin};
 use std::task::Context;

@@ -1,4 +1,5 @@
-//! Isolation levels as requests name them.
+//! Converts the isolation level in a Kafka request. A consumer with `read_committed` sees no records of open or aborted
+//! transactions.
 
 use daybook_handle::Isolation;
 

@@ -1,5 +1,5 @@
 //! The Kafka API: accepts connections, implements the wire protocol of Apache Kafka 4.x, and turns requests into
-//! commands and reads.
+//! commands and reads. `docs/design/kafka.md` explains the design.
 //!
 //! The path of a request: `listener` accepts a connection and `session` answers its frames in order. `frame`
 //! parses a frame, [`TABLE`] lists the supported APIs, `layout` validates lengths, `handlers` builds the response,

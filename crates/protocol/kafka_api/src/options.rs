@@ -1,4 +1,5 @@
-//! Options and limits of the Kafka listener.
+//! The settings of the Kafka listener, with their defaults. The node fills them from its configuration. Most are limits
+//! on what one client can use, or have a counterpart among Kafka's broker configs.
 
 use std::time::Duration;
 

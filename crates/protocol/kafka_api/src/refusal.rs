@@ -1,4 +1,7 @@
-//! An error code with the text that explains it, as answers about topics, configs and coordinators carry them.
+//! A Kafka error code together with a message for the user.
+//!
+//! The responses about topics, configs and coordinators have a field for such a message. The handlers of those requests
+//! return a [`Refusal`] for each item that fails.
 
 use daybook_auth::ChangeError;
 use daybook_groups::GroupError;

@@ -1,4 +1,8 @@
-//! How many connections the shard's thread may serve. `session/thread_choice.rs` decides which ones.
+//! Limits how many Kafka connections are served on the thread of the shard.
+//!
+//! A producer with small requests is faster there, because no other thread must be woken. But that thread also writes
+//! the log for everyone, and uses only one processor. `session/thread_choice.rs` decides which connections take these
+//! permits.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Shows KafkaJS one leader for all partitions, so that it does not lose records (decision 271).
+//! Shows KafkaJS one leader for all partitions, so that it does not lose records.
 //!
 //! KafkaJS divides the records of one `send` among the leaders of their partitions. If one request fails, it divides all
 //! records again, but skips the brokers that have already answered. Suppose that broker 1 has answered for partition 0, and

@@ -1,4 +1,7 @@
-//! How requests name topics: by name in older versions, by id in newer ones.
+//! Finds the topic that a Kafka request names. Older versions of the APIs use the name, and newer ones the id.
+//!
+//! [`TopicRef`] is either of these, so a handler needs only one code path. It also checks the client's right to the
+//! topic.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! Kafka's message structs, and the only file that names the library they come from.
+//! Encodes and decodes the bodies of Kafka's requests and responses.
+//!
+//! The message structs come from the library `kafka-protocol`. Only this file names it, and the others import its types
+//! from here. [`ResponseEncoder`] writes responses by hand where the library would have to copy the records, as for
+//! Fetch.
 
 pub use kafka_protocol::ResponseError;
 pub use kafka_protocol::messages::{self, ApiKey};

@@ -1,4 +1,8 @@
-//! Writes answers to a socket: memory with vectored writes, file ranges with sendfile unless TLS is in use.
+//! Writes Kafka responses to a socket.
+//!
+//! A response consists of buffers in memory and of ranges of segment files. Buffers are sent with vectored writes. File
+//! ranges are sent with `sendfile`, so that fetched records are not copied through this process. With TLS they must be
+//! read and encrypted instead.
 
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd};

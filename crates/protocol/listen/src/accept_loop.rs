@@ -1,4 +1,8 @@
-//! Accepts connections up to a limit, runs one task per connection, and ends the tasks at shutdown.
+//! The loop that accepts TCP connections for every protocol of the server, and runs one task for each.
+//!
+//! It enforces the limit on connections. A full listener first closes a connection whose client has not signed in, so
+//! that idle sockets cannot lock out real users. If that is not possible, the protocol may send the new client an
+//! error. At shutdown, the port closes first, and the open connections get some time to finish.
 
 use std::future::poll_fn;
 use std::io;

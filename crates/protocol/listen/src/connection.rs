@@ -1,4 +1,6 @@
-//! A new connection, up to the point at which it is known to be encrypted or not.
+//! A connection that was just accepted. The protocol calls [`Connection::open`], which finds out from the first byte
+//! whether the client uses TLS, and performs the handshake. So one port can serve both TLS and plain text. The result
+//! is a stream, and a [`Remote`] that describes the client.
 //!
 //! All steps share one deadline. A step that fails logs the cause and returns `None`.
 

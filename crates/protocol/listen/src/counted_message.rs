@@ -1,4 +1,8 @@
-//! Limits the memory of a decoded Protobuf message by counting its keys, lengths and values.
+//! Limits the memory that decoding a Protobuf message from a client can take.
+//!
+//! The size of a message does not limit that, because an empty item has two bytes on the wire and can need hundreds in
+//! memory. [`CountedMessage`] wraps the input of the decoder, and counts each key, length and value that is read as one
+//! *token*. When the tokens are used up, it makes the decoding fail.
 
 use bytes::{Buf, Bytes};
 

@@ -1,4 +1,5 @@
 //! The listener layer that all protocols share: the accept loop, connection limits, TLS, and graceful shutdown.
+//! `docs/design/security.md` explains its limits, and `docs/design/monitoring.md` explains the HTTP routes.
 //!
 //! A server implements [`Protocol`], binds a [`Listener`] and calls [`Listener::accept_until`]. When that returns, the port is
 //! closed. The server then asks its connections to finish and calls [`OpenConnections::drain`].

@@ -1,4 +1,6 @@
-//! Limits the rate of log lines about misbehaving peers.
+//! Limits the rate of log lines about misbehaving clients. Anyone who can reach a port can cause such a line, and must
+//! not be able to fill the disk or hide other messages with them. The next line that is written says how many were
+//! omitted.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,6 @@
-//! The interface between the accept loop and a protocol.
+//! The trait that a server, such as that for Kafka or HTTP, implements in order to use the shared accept loop. The loop
+//! handles the sockets, the limits and the shutdown. The protocol says how to serve one connection, and how to tell a
+//! client that there are too many.
 
 use std::pin::Pin;
 

@@ -1,4 +1,4 @@
-//! Declares each HTTP route once: its method, path, permission and handler (decision 105).
+//! Declares each HTTP route once: its method, path, permission and handler.
 //!
 //! The router, the permission checks, the accepted query parameters, the metrics and the OpenAPI document are all derived
 //! from these declarations. The types come from the signature of the handler. See "Add an HTTP route" in `CONTRIBUTING.md`.

@@ -1,4 +1,8 @@
-//! Converts the engine's results to protocol messages.
+//! Sends the result of a SQL statement to a PostgreSQL client: its rows, if it has any, and then the tag that ends it,
+//! such as `INSERT 0 2`.
+//!
+//! The simple query protocol sends all rows at once. In the extended protocol, the client fetches rows from a *portal*,
+//! so only the other kinds of results are handled here.
 
 use daybook_session::{Answer, RowsTag, SqlError};
 use daybook_text::sqlstate;

@@ -1,4 +1,8 @@
-//! Cancel requests: maps cancel keys to connections. The same map limits the number of connections.
+//! Implements PostgreSQL's cancel requests, and limits the number of SQL connections.
+//!
+//! A connection is busy while its statement runs. So a client cancels by opening a second connection, and sending the
+//! secret *cancel key* that the first one was given. The map from keys to connections has an entry for every session,
+//! so it also enforces the limits for the server and for each user.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! The message loop of one connection.
+//! Serves one connection of a PostgreSQL client, from its startup to its end.
+//!
+//! After the sign-in, it opens a SQL session and loops: it reads a message, passes it to the handler of the simple or
+//! the extended query protocol, and sends the output before it waits again. An error in a statement is reported to the
+//! client, and the loop continues. An error in the protocol ends the connection.
 
 use std::convert::Infallible;
 use std::os::fd::RawFd;

@@ -1,4 +1,5 @@
-//! `COPY … TO STDOUT`: rows as lines, in the binary format, or as a Parquet file.
+//! Sends the result of `COPY … TO STDOUT` to a PostgreSQL client, as a sequence of `CopyData` messages. The rows are
+//! written as lines of text or CSV, in PostgreSQL's binary format, or as one Parquet file.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use datafusion::arrow::datatypes::SchemaRef;

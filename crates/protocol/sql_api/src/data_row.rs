@@ -1,4 +1,5 @@
-//! Encodes rows as `DataRow` messages, in the column formats that the client requested.
+//! Encodes the rows of a result as PostgreSQL's `DataRow` messages. The values go directly from the Arrow batch into
+//! the output buffer, as text or in binary, as the client has requested for each column.
 
 use bytes::{BufMut, BytesMut};
 use datafusion::arrow::array::RecordBatch;

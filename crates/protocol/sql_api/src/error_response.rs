@@ -1,4 +1,5 @@
-//! Errors and notices as messages.
+//! Converts SQL errors and notices into PostgreSQL's messages `ErrorResponse` and `NoticeResponse`, with the SQLSTATE,
+//! the message, and any detail, hint and position.
 
 use daybook_session::SqlError;
 use pgwire::messages::PgWireBackendMessage;

@@ -1,4 +1,8 @@
-//! The extended protocol: parse, bind, describe, execute, close.
+//! Handles PostgreSQL's extended query protocol, which drivers use for statements with parameters.
+//!
+//! `Parse` creates a *prepared statement* from a text. `Bind` adds the values of its parameters, which gives a
+//! *portal*. `Execute` runs the portal, and returns all or some of its rows. `Describe` reports the types of parameters
+//! and columns, and `Close` frees a statement or a portal.
 
 use std::sync::Arc;
 

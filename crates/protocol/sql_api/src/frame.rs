@@ -1,4 +1,8 @@
-//! Decodes client input into messages.
+//! Reads the bytes of a PostgreSQL connection, and splits them into messages.
+//!
+//! Each message has a type byte and a length, except the first one of a connection. The length is limited, and the
+//! structure is validated before the library pgwire decodes it. While a statement runs, this file also reads ahead, in
+//! order to notice that the client has disconnected.
 
 use bytes::{Buf, BytesMut};
 use pgwire::messages::{DecodeContext, PgWireFrontendMessage, ProtocolVersion};

@@ -1,4 +1,4 @@
-//! The claim `daybook_statements` of a JWT: the only SQL texts that its holder may send (decision 209).
+//! Enforces the claim `daybook_statements` of a JWT, which lists the only SQL texts that its holder may send.
 //!
 //! Privileges decide which data a statement reaches, but not what it costs. With this claim, the end users of an
 //! application choose only the values of parameters.

@@ -1,4 +1,4 @@
-//! Metrics of the SQL listener.
+//! The metrics of the listener for PostgreSQL clients, and a guard that counts a connection for as long as it is open.
 
 use metrics::{Counter, Gauge, counter, gauge};
 

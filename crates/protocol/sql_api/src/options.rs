@@ -1,4 +1,5 @@
-//! Options and limits of the SQL listener.
+//! The settings of the listener for PostgreSQL clients, with their defaults. They limit the number of connections, and
+//! the memory and the time that each can use. The node fills them from its configuration.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
-//! Buffered output to a client, flushed before any wait.
+//! The buffer for the messages to a PostgreSQL client.
+//!
+//! A result consists of many small messages, which are collected here so that they need few system calls. The
+//! connection flushes the buffer when it is full, and before it waits for anything, so the client never waits for a
+//! message that is still here.
 
 use bytes::BytesMut;
 use pgwire::messages::PgWireBackendMessage;

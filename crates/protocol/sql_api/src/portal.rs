@@ -1,4 +1,7 @@
-//! Sends result rows to a client, up to the requested number at a time.
+//! Sends the rows of a running statement to a PostgreSQL client.
+//!
+//! A client can ask for a limited number of rows, and for more later. PostgreSQL calls such a statement a *portal*.
+//! [`Rows`] therefore keeps the stream of results and the position in its current batch between the requests.
 
 use std::fmt;
 

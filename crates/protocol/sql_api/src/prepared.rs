@@ -1,4 +1,8 @@
-//! Prepared statements and portals of a connection.
+//! Stores the prepared statements and the portals of one PostgreSQL connection, by name.
+//!
+//! A *prepared statement* is a parsed text with the types of its parameters and columns. A *portal* is such a statement
+//! with values for its parameters, and remembers how many rows were fetched. Their numbers are limited, because a
+//! client could otherwise fill the memory.
 
 use std::sync::Arc;
 

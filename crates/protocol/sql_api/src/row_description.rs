@@ -1,4 +1,5 @@
-//! The names and types of result columns.
+//! Builds PostgreSQL's message `RowDescription`, which tells a client the name, the type and the format of each column
+//! before the rows of a result. The engine's Arrow types are mapped to PostgreSQL's type ids for it.
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_value::{type_modifier, type_of_field, type_size};

@@ -1,4 +1,7 @@
-//! Connection startup: handles cancel requests and identifies the client.
+//! Reads the first packet of a PostgreSQL connection.
+//!
+//! It is either a request to cancel the statement of another connection, or a startup packet with the protocol version,
+//! the user name and the initial settings. This file parses both. The sign-in follows in `sign_in.rs`.
 
 use std::collections::BTreeMap;
 

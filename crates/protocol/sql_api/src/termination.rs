@@ -1,4 +1,6 @@
-//! Reasons for ending a connection, and failures that only end a statement.
+//! The two kinds of failure on a PostgreSQL connection. An error of a statement is reported, and the connection
+//! continues. An [`End`], such as a timeout or a violation of the protocol, closes it, if possible with a last message
+//! that gives the reason.
 
 use std::io;
 

@@ -1,4 +1,8 @@
-//! Append: to one stream, or to several streams and on a condition.
+//! The HTTP routes that append events: to one stream, or atomically to several streams and on a condition.
+//!
+//! A request can state the version that it expects each stream to have. A *condition* makes the append fail if an event
+//! with certain types and tags exists. This file converts the JSON into an append of the event store, and its result
+//! into the response. A retry of an earlier append gets the status 200 instead of 201.
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, Uri};

@@ -1,4 +1,7 @@
-//! Parses the JSON form of an event. JSON data is embedded byte for byte; other data is base64-encoded and has a media type.
+//! Parses the events in the JSON body of an HTTP append, and checks their limits.
+//!
+//! Data that is JSON is part of the body, and is stored byte for byte, so that its numbers keep their digits. Other
+//! data is sent in base64, with its media type.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

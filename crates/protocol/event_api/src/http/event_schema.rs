@@ -1,4 +1,7 @@
-//! Describes the JSON that [`super::write_json`] writes without a serializer.
+//! Describes an event for the OpenAPI document of the HTTP API.
+//!
+//! For speed, [`super::write_json`] writes events by hand, so there is no serialized type from which the schema could
+//! be derived. The struct here exists only for that purpose, and must list the same fields.
 
 use serde_json::Value;
 use utoipa::ToSchema;

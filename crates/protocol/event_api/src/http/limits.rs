@@ -1,4 +1,5 @@
-//! Size and time limits.
+//! The limits of the event store's HTTP API. Everything that a client can make large or slow has a maximum here:
+//! bodies, pages, filters and names.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Metrics of this API.
+//! Counts the open subscriptions of the event store's HTTP API as a metric. Each response of server-sent events holds a
+//! [`Following`] for as long as it lasts.
 
 /// An event stream that is open.
 #[derive(Debug)]

@@ -1,4 +1,8 @@
-//! Adds the events that a writer has not seen to a refused append, so that it can decide again without another request.
+//! Adds the events that a writer has missed to the error of a refused append.
+//!
+//! Suppose that a client expects version 3 of a stream, but another writer has added versions 4 and 5. The client must
+//! read those before it can decide again. With `missed_events=true`, the error already contains them, which saves a
+//! request.
 
 use daybook_command::Stage;
 use daybook_event_store::{

@@ -1,4 +1,6 @@
-//! Parses the query string of a URL. The listener has refused the parameters that the route does not declare.
+//! Parses the query string of a request to the event store's HTTP API, such as `?from=10&limit=50`, and reports an
+//! invalid value as a problem document. The listener has already refused the parameters that the route does not
+//! declare.
 
 use std::str::FromStr;
 

@@ -1,4 +1,8 @@
-//! Lists persistent subscriptions and their parked events, and replays those. The rights are the same as over gRPC.
+//! The HTTP routes with which operators inspect persistent subscriptions, and list and replay their parked events.
+//!
+//! A persistent subscription is a work queue for KurrentDB's clients, which create and consume it over gRPC. An event
+//! is *parked* when its consumers cannot process it, and a *replay* delivers it again. The rights are the same as over
+//! gRPC.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;

@@ -1,4 +1,8 @@
-//! Read events of all streams in the order of their positions, filtered here; following them is in `follow`.
+//! The HTTP routes that read the events of all streams, in the order of their positions.
+//!
+//! A request can filter by category, stream, type and tags, in its URL or, for a long query, in its body. The response
+//! is one page, with the position at which the next begins. If the client asks to follow new events, `subscribe.rs`
+//! answers instead.
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, Uri};

@@ -1,4 +1,5 @@
-//! Reads pages of several streams in one request.
+//! The HTTP route that reads a page from each of several event streams in one request. A client that needs many streams
+//! for one decision then saves the round trips. The pages share one limit on their size.
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, Uri};

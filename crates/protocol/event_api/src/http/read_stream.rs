@@ -1,4 +1,5 @@
-//! Read a stream: a page of it, or one event as it is; following it is in `follow`.
+//! The HTTP routes that read one event stream: a page of its events as JSON, or the data of a single event exactly as
+//! it was written. If the client asks to follow new events, `subscribe.rs` answers instead.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};

@@ -1,4 +1,5 @@
-//! Shared request handling: the stream in the path, JSON bodies, headers and JSON responses.
+//! What the handlers of the event store's HTTP API share: reading the stream name from the path, receiving a JSON body
+//! within the limits on size and time, reading headers, and building a JSON response.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Starts, inspects and stops a scavenge, which frees the space of deleted events.
+//! The HTTP routes that start, inspect and stop a *scavenge*. Deleting a stream only hides its events, and a scavenge
+//! is the background job that removes them from the disk.
 
 use axum::http::StatusCode;
 use axum::response::Response;

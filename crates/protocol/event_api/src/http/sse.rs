@@ -1,4 +1,5 @@
-//! Encodes server-sent events according to the WHATWG specification.
+//! Encodes server-sent events, the text format in which an HTTP response delivers new events as they are appended. It
+//! follows the WHATWG specification, so a browser can read it with `EventSource`.
 
 /// Adds a message. Its data may have several lines; `name` and `id` have none.
 pub fn push(out: &mut Vec<u8>, name: Option<&str>, id: Option<u64>, data: &[u8]) {

@@ -1,4 +1,7 @@
-//! The acknowledgement stage that a write waits for.
+//! Lets an HTTP client choose how far its append must have come before it is answered.
+//!
+//! By default, the answer waits until the events are durable and visible. With a header, a client can ask for an
+//! earlier *stage*, such as `accepted`. That is faster, but the answer has no version, and the append can still fail.
 
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;

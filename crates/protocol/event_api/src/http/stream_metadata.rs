@@ -1,4 +1,5 @@
-//! The retention settings and other metadata of a stream.
+//! The HTTP routes that read and replace the metadata of an event stream. It has the retention settings, such as the
+//! maximum age or number of events, and any fields of the user.
 //!
 //! They are stored as the last event of the metadata stream, in KurrentDB's format. Fields that begin with `$` are
 //! reserved and have different names in this API; all others are user-defined.

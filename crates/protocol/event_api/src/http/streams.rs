@@ -1,4 +1,5 @@
-//! Lists, describes and deletes streams.
+//! The HTTP routes that list event streams and their categories, show the state of one stream, and delete a stream.
+//! Reading and appending events are in other files.
 
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;

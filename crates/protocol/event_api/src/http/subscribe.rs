@@ -1,4 +1,8 @@
-//! Event streams: existing events first, then new ones, until the client disconnects.
+//! Lets an HTTP client follow a stream, a category or all events. The response is a sequence of server-sent events:
+//! first the existing events, then new ones, until the client disconnects.
+//!
+//! Each message has the version or the position of its event as its id. A client that reconnects sends the last id in
+//! `Last-Event-ID`, and continues without a gap.
 
 use std::convert::Infallible;
 

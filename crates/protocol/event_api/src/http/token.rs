@@ -1,4 +1,8 @@
-//! Tokens, with which a client makes a read wait for an earlier write.
+//! Makes an HTTP read of events see an earlier write, even on another member of the cluster.
+//!
+//! Each write returns a *token*, such as `0:1042`, which names its entry in the log. A read that is given the token
+//! waits until this member has applied that entry. A read without one waits for all acknowledged writes, which needs a
+//! confirmation by the leader.
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;

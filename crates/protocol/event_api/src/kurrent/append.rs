@@ -1,4 +1,8 @@
-//! Append: one stream, all events or none.
+//! Handles KurrentDB's gRPC call `Append`, which adds events to one stream, all of them or none.
+//!
+//! The client sends the stream and the version that it expects, and then one message for each event. A wrong version is
+//! reported in the response, not as an error of the call. `BatchAppend` uses the same functions for each of its
+//! appends.
 
 use daybook_auth::Operation;
 use daybook_event_store::{

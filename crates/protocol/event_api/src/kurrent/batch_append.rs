@@ -1,4 +1,5 @@
-//! BatchAppend: many appends over one call, each answered when it is done.
+//! Handles KurrentDB's gRPC call `BatchAppend`. A client keeps this call open, and sends many independent appends over
+//! it. Each has a correlation id, and is answered when it is done.
 //!
 //! An append may arrive in parts, which are buffered until the last one arrives or the deadline passes. Appends are
 //! proposed in the order in which they became complete, and do not wait for each other.

@@ -1,4 +1,5 @@
-//! The streams `$ce-<category>` and `$et-<type>`.
+//! Provides KurrentDB's streams `$ce-<category>` and `$et-<type>`, which have all events of one category or of one
+//! type. A *link* is an event that refers to another one, and a *revision* is KurrentDB's word for a version.
 //!
 //! KurrentDB's system projections store these streams as links. Here they are not stored: a read builds the links from the events
 //! of the category or type. The revision of a link is the position of its event, so revisions increase with gaps, and a client

@@ -1,4 +1,5 @@
-//! Converts between the store's positions, which start at 0, and commit positions, which start at 1.
+//! Converts the number of an event in the global order to KurrentDB's form and back. The store's positions start at 0,
+//! and the *commit positions* that clients get start at 1.
 //!
 //! Clients use commit position 0 for "before the first event", and a subscription begins *after* its position. No event
 //! may therefore have commit position 0. The prepare position always equals the commit position.

@@ -1,4 +1,5 @@
-//! Delete and Tombstone.
+//! Handles KurrentDB's gRPC calls `Delete` and `Tombstone`. Both hide the events of a stream, if it has the expected
+//! version. After `Delete`, the stream can be written again. After `Tombstone`, it never can.
 
 use daybook_event_store::{Delete, DeleteKind, EventStore, Expected, StreamName};
 use tonic::Status;

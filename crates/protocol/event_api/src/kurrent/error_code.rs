@@ -1,4 +1,5 @@
-//! Errors of the first protocol: a status, a text and metadata, each as clients read them.
+//! Converts errors into the gRPC statuses that KurrentDB's clients expect: a code, a text and metadata. This is for the
+//! original services. Those of the package `v2` have their errors in `v2_error.rs`.
 //!
 //! Some clients find out what happened by the metadata's `exception`, some by the text: the shape of both is fixed.
 

@@ -1,4 +1,7 @@
-//! Events of the store as KurrentDB's clients see them.
+//! Converts a stored event into the message that KurrentDB's clients receive.
+//!
+//! The store allows more than their protocol, such as events without a stream and any content type. These get
+//! substitutes here. A *link* is an event that refers to another one, and a client can ask to get both together.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,8 @@
-//! Converts expected stream states from request messages, and to the numbers used in errors.
+//! Converts what a KurrentDB client expects of a stream before a write: a certain last version (its *revision*), that
+//! the stream exists, that it does not, or nothing.
+//!
+//! Each gRPC call has its own message type for this, and the newer calls use negative numbers for the special cases.
+//! All become the store's `Expected`. The reverse conversion gives the numbers for the error about a wrong version.
 
 use daybook_event_store::{Expected, StreamState};
 use daybook_types::StreamVersion;

@@ -1,4 +1,8 @@
-//! Which events of `$all` a client wants.
+//! Converts the filter with which a KurrentDB client reads `$all`, the sequence of all events. It is a regular
+//! expression or a list of prefixes, for the stream name or the event type.
+//!
+//! The event store applies most filters itself. Its regular expressions have no look-ahead or look-behind, which
+//! clients use for negation. Such an expression is applied here instead, with a limit on its work.
 
 use daybook_event_store::{Filter, Recorded};
 use regex::Regex;

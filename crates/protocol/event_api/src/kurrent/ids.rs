@@ -1,4 +1,7 @@
-//! Converts ids and names to and from messages.
+//! Converts event ids and stream names between KurrentDB's gRPC messages and the store.
+//!
+//! KurrentDB's ids are UUIDs, sent as a text or as two numbers. Other writers can use any text as an id, so such an id
+//! is mapped to a UUID that is always the same.
 
 use bytes::Bytes;
 use daybook_event_store::StreamName;

@@ -1,4 +1,8 @@
-//! One append of records to several streams, and checks of these or of others.
+//! Performs one atomic append to several streams, for KurrentDB's newer gRPC protocol (`v2`).
+//!
+//! The request has records, and *checks*, each of which expects a state of one stream. A stream can be checked without
+//! being written. This file converts the request into one append of the event store. If that is refused, it reports all
+//! failed checks by their index, as clients expect.
 
 use std::collections::HashMap;
 

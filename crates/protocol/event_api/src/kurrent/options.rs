@@ -1,4 +1,5 @@
-//! Options and per-client limits.
+//! The options of the services for KurrentDB's gRPC clients, and the constants that limit how much memory and time one
+//! call can use.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
-//! The service `event_store.client.persistent_subscriptions.PersistentSubscriptions`, over `daybook_queues`.
+//! The gRPC service `event_store.client.persistent_subscriptions.PersistentSubscriptions`, with which KurrentDB's
+//! clients manage and consume persistent subscriptions.
+//!
+//! A persistent subscription is a work queue: a named *group* of consumers shares the events of a source, and the
+//! server remembers their progress. `daybook_queues` implements that. This service converts the messages, checks the
+//! rights, and records changes in the audit topic.
 
 use std::fmt::Display;
 

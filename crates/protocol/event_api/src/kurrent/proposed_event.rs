@@ -1,4 +1,7 @@
-//! Validates and measures the events that clients propose, and converts them for the store.
+//! Collects the events of an append from a KurrentDB client, which the protocol calls *proposed* events.
+//!
+//! They arrive one by one. Each is validated and converted for the store, and its size is counted, so that an append
+//! that is too large is refused before all of it is in memory.
 
 use std::collections::HashMap;
 

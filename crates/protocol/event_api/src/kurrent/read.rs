@@ -1,4 +1,7 @@
-//! Parses a Read request and dispatches it.
+//! Handles KurrentDB's gRPC call `Read`, which serves several purposes. Its options choose one stream or `$all`, and
+//! either a number of events or a subscription that continues with new ones.
+//!
+//! This file parses the options, and passes the call to `read_stream.rs`, `read_all.rs` or `subscribe.rs`.
 
 use daybook_event_store::{AllFrom, Direction, EventStore, StreamFrom, StreamName};
 use daybook_types::StreamVersion;

@@ -1,4 +1,8 @@
-//! Reads of `$all`, and of the virtual streams that are made of it.
+//! Answers a KurrentDB client that reads a number of events from `$all`, the sequence of all events. It reads page
+//! after page from the store, and sends the events that pass the client's filter.
+//!
+//! The *virtual* streams `$ce-<category>` and `$et-<type>` are read here too, because they are not stored, but are
+//! `$all` with a filter.
 
 use daybook_event_store::{AllFrom, Direction, EventStore, StreamFrom, StreamName};
 use daybook_types::Position;

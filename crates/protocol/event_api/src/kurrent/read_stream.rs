@@ -1,4 +1,5 @@
-//! Reads of one stream.
+//! Answers a KurrentDB client that reads a number of events from one stream. It reads page after page from the store,
+//! and sends each event as one message. A missing stream is reported in a message too, as in KurrentDB.
 
 use daybook_event_store::{Direction, EventStore, ReadError, StreamFrom, StreamName};
 

@@ -1,4 +1,7 @@
-//! Streaming responses, produced as the client consumes them.
+//! Runs the work behind a gRPC call whose response is a stream of messages, such as a read or a subscription.
+//!
+//! The work sends its messages into a small buffer, and waits while that is full. So a slow client does not use more
+//! memory. The work ends when the client disconnects or the server shuts down.
 
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio::sync::{mpsc, watch};

@@ -1,4 +1,7 @@
-//! Errors of the second protocol: `google.rpc.Status` with a reason and details, carried in `grpc-status-details-bin`.
+//! Builds the errors of KurrentDB's newer gRPC protocol (`v2`), which uses Google's richer error model.
+//!
+//! Such an error is a `google.rpc.Status` in the metadata `grpc-status-details-bin`. It has a reason by which clients
+//! recognize it, and messages with details. This file has the encoding, and `v2_error.rs` has the individual errors.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,5 @@
-//! Lists the supported calls, from which clients choose.
+//! The gRPC service with which a KurrentDB client asks which calls the server supports. Clients use the answer to
+//! choose, for example, between `BatchAppend` and `Append`. A call that is not listed here may never be used.
 
 use tonic::{Request, Response, Status, async_trait};
 

@@ -1,4 +1,5 @@
-//! The service `event_store.client.streams.Streams`.
+//! The gRPC service `event_store.client.streams.Streams`, with which KurrentDB's clients read, append and delete
+//! events. Each method limits the event store to the rights of its client, and calls the module of that operation.
 
 use daybook_event_store::EventStore;
 use futures::stream::{self, BoxStream, StreamExt};

@@ -1,4 +1,8 @@
-//! The service `kurrentdb.protocol.v2.streams.StreamsService`: one append to several streams.
+//! The gRPC service `kurrentdb.protocol.v2.streams.StreamsService`, with which newer KurrentDB clients append to
+//! several streams atomically.
+//!
+//! It has two calls for that. `AppendSession` receives one message for each stream, and `AppendRecords` has everything
+//! in one message. Both become one append in `multi_stream_append.rs`.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,9 @@
-//! Catch-up subscriptions.
+//! Serves the *catch-up subscriptions* of KurrentDB's clients: the existing events of a stream or of `$all`, and then
+//! new ones as they are appended.
+//!
+//! The server stores nothing for such a subscription, so the client remembers its own position. With a filter, it could
+//! receive nothing for a long time. It is therefore also sent *checkpoints*, which say how far the server has searched.
+//! Further messages tell it when it has caught up or fallen behind.
 
 use std::time::SystemTime;
 

@@ -1,4 +1,7 @@
-//! Maps errors to those of the second protocol.
+//! The errors of KurrentDB's newer gRPC protocol (`v2`), which appends to several streams at once.
+//!
+//! Each function builds one error, with the reason and the details by which clients recognize it. The errors of the
+//! event store are mapped to these. `rich_error.rs` has the encoding.
 
 use daybook_event_store::{AppendError, ProposeError};
 use tonic::{Code, Status};

@@ -1,4 +1,5 @@
-//! Records of the second protocol as events of the store.
+//! Converts what a client appends over KurrentDB's newer gRPC protocol (`v2`), which calls it a *record*, into an event
+//! of the store.
 //!
 //! A record has typed properties where an event has metadata. They become metadata as readers of the first protocol see them: a JSON
 //! object, with what is known of the schema beside the record's own properties.

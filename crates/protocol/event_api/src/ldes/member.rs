@@ -1,4 +1,7 @@
-//! One event as a member of the event stream. Its metadata, tags and headers are not published.
+//! Converts one event into JSON-LD, as a *member* of a Linked Data Event Stream (LDES).
+//!
+//! The data is published as a literal. If it is simple enough that every client can parse it, it is also published as a
+//! graph. The metadata, tags and headers of the event are not published.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

@@ -1,4 +1,8 @@
-//! A published category, and its nodes as JSON-LD. All links are relative, so they also work behind a proxy.
+//! Builds the pages of a category that is published as a Linked Data Event Stream (LDES), in JSON-LD.
+//!
+//! The root page describes the stream and its retention. Every page is a *node* of a tree, and has either events or
+//! *relations*, which are links to the pages for smaller ranges of positions. All links are relative, so they also work
+//! behind a proxy.
 
 use std::sync::Arc;
 

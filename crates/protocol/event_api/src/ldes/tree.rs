@@ -1,4 +1,8 @@
-//! Divides the positions of the store into a tree of pages with fixed ranges.
+//! Divides the events of a Linked Data Event Stream (LDES) into a tree of pages.
+//!
+//! Clients and caches store the links to pages, so a page must keep its meaning when events are removed. Each page is
+//! therefore a fixed range of positions, such as `512-768`. A leaf has 256 positions, and the other pages link to
+//! smaller ranges.
 //!
 //! A page is complete when the store has passed the end of its range, because a position is never assigned later. Every
 //! page that can still change is reached from the root through such pages only, so a client can resume at the root.

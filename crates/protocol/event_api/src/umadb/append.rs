@@ -1,4 +1,8 @@
-//! Conditional appends, and the detection of repeated requests.
+//! Handles an append of a UmaDB client, which usually has a condition: no event after a given position may match a
+//! query.
+//!
+//! If the client repeats a request whose answer was lost, its own earlier events make the condition fail. This file
+//! recognizes that by their ids, and returns the original answer instead of an error.
 
 use daybook_event_store::{AllFrom, Append, AppendError, Condition, Direction, EventStore, Filter, NewEvent, Recorded};
 use tonic::Status;

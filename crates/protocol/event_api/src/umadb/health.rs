@@ -1,4 +1,5 @@
-//! gRPC health checking. The server is serving unless its shard has crashed; individual calls report other failures.
+//! The standard gRPC health service, which UmaDB's clients and load balancers call. The server counts as serving unless
+//! its shard has crashed. Other failures, such as a missing leader, are reported by the individual calls.
 
 use daybook_handle::ShardHandle;
 use futures::StreamExt;

@@ -1,5 +1,7 @@
-//! Read: returns events up to the store's end at the time of the first page, in messages within the client's size
-//! limit.
+//! Handles a read of a UmaDB client: the events that match a query of types and tags, forwards or backwards.
+//!
+//! The read ends where the store ended at its first page. That position is the *head*, which the client uses in the
+//! condition of its next append. The events are sent in messages that stay within the client's size limit.
 
 use std::collections::VecDeque;
 

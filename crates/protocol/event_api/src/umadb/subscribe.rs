@@ -1,4 +1,5 @@
-//! Subscribe: sends the events of a subscription, combining the available ones into one message.
+//! Handles a subscription of a UmaDB client: it sends the existing events that match a query, and then new ones as they
+//! are appended. The events that are available at once are combined into one message, up to the client's size limit.
 
 use std::collections::VecDeque;
 

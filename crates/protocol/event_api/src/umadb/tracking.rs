@@ -1,4 +1,7 @@
-//! Tracks the positions of upstream sources.
+//! Implements UmaDB's *tracking*, with which a client processes the events of another system exactly once.
+//!
+//! With each append, the client names that system, its *source*, and the position that it has reached there. The append
+//! is refused unless the position is higher than the stored one.
 //!
 //! Events appended with a source position are stored in that source's stream, with the last read version as the
 //! expected version. The position therefore only increases, and changes in the same entry as the events. The position

@@ -1,4 +1,6 @@
-//! The checks of contracts.
+//! The HTTP route `/distances/contracts`, which `daybook check` calls. A *contract* is a requirement in the configs of
+//! a topic, such as "records can be replayed for one day". The response says for each one whether the retention and the
+//! measured rates meet it.
 
 use daybook_distance::ContractCheck;
 use daybook_listen::route::{Client, Json, Page, Paging, Problem, Query, State, blocking};

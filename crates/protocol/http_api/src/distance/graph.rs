@@ -1,4 +1,5 @@
-//! The flow of data from sources through topics, tables and views to sinks and groups.
+//! The HTTP route for the console's diagram of the flow of data: from sources through topics, tables and views to sinks
+//! and consumer groups. Each node has its rate, and each reader its status.
 //!
 //! A large graph is reduced to the worst readers with some of their neighbors, and then the busiest topics.
 

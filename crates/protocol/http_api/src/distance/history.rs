@@ -1,4 +1,5 @@
-//! The history of this member, of a topic or of a reader, as columns for a plot.
+//! The HTTP route from which the console draws its plots. It returns the recent rates and lags of this member, of one
+//! topic or of one reader (such as a consumer group), as one list of values for each line of the plot.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,4 +1,9 @@
-//! Readers, their partitions, and what is stuck.
+//! The HTTP routes that show the lag of *readers*: consumer groups, subscriptions, sources, views, sinks and other
+//! members.
+//!
+//! One lists the readers, worst first, and one shows the partitions of a single reader. A third lists what is *stuck*
+//! until an operator acts, with a command for each item. All use the latest measurement of this member, without what
+//! the client may not see.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! The rates of topics, partitions and keys.
+//! The HTTP routes that show where writes go: the rate of each topic, the rates of its partitions, and its most
+//! frequent keys. Operators use them to find out why one partition is much busier than the others.
 
 use daybook_auth::{Identity, Operation, Resource};
 use daybook_distance::{FrequentKey, PartitionLoad, Sample, TopicLoad};

@@ -1,4 +1,8 @@
-//! Runs the requests of a tool within the limits. An error is a text for the model: a sentence or a problem document.
+//! Runs one call of a tool by an AI agent (MCP).
+//!
+//! A tool is a list of requests to the node's own HTTP routes. They are sent here, inside the process and with the
+//! identity of the agent's user, so a tool has no rights of its own. Their time and the size of the result are limited.
+//! An error is a text for the model to read: a sentence or a problem document.
 
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;

@@ -1,4 +1,7 @@
-//! Limits the size of a result by omitting the last items of its lists. Values are copied as text, so none is rounded or cut.
+//! Limits the size of a result for an AI agent (MCP), because a model can read only a limited amount of text.
+//!
+//! The last items of the result's lists are omitted, so that it stays valid JSON. Values are copied as text, so none is
+//! rounded or cut.
 
 use std::collections::BTreeMap;
 

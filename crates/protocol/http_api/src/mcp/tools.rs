@@ -1,4 +1,8 @@
-//! The tools. Each is the type of its arguments, and the doc comments of that type are what the model reads.
+//! The tools that AI agents can call over the Model Context Protocol, such as `query` and `read_stream`.
+//!
+//! Each tool is the struct of its arguments, and converts them into requests to the node's own HTTP routes. The doc
+//! comments of these structs and their fields are sent to the model as the description of the tool. So changing them
+//! changes what agents do.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! The requests to an OpenID Connect provider. The crate `openidconnect` builds them, and verifies the ID token.
+//! The requests to an OpenID Connect provider, at which people sign in to the console.
+//!
+//! This file discovers the provider's endpoints and keys, builds the address of its sign-in page, and exchanges the
+//! code that the browser brings back for the verified claims of the person. The crate `openidconnect` builds the
+//! requests, and verifies the ID token.
 
 use std::error::Error;
 use std::fmt;

@@ -1,4 +1,8 @@
-//! Groups the rows of one request into compressed batches. The trace id is the key, so a trace is in one partition.
+//! Packs the spans or log records of one OpenTelemetry request, which are already JSON *rows*, into compressed Kafka
+//! batches.
+//!
+//! The trace id is the key of each record, so all spans of a trace are in one partition. A row that is too large is
+//! rejected and counted, and the others are still stored.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};

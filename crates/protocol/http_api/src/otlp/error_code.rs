@@ -1,4 +1,5 @@
-//! Why a whole request fails, and its status in HTTP and gRPC.
+//! Why a request with OpenTelemetry's traces or logs fails as a whole, and its status in HTTP and in gRPC. The
+//! *exporter* is the program that has sent it.
 //!
 //! An exporter retries after 429, 503 and UNAVAILABLE. After any other status here, it discards its data.
 

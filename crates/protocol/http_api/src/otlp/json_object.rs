@@ -1,4 +1,7 @@
-//! Writes OTLP's values as plain JSON. As in Protobuf, most fields are omitted if they have their default value.
+//! Writes the fields of an OpenTelemetry span or log record as plain JSON.
+//!
+//! OTLP has attributes as lists of typed pairs. Here they become an ordinary object, such as `{"http.method":"GET"}`,
+//! so that SQL can address them by name. As in Protobuf, most fields are omitted if they have their default value.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

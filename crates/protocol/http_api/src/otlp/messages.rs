@@ -1,4 +1,5 @@
-//! The requests of OTLP 1, decoded from Protobuf or JSON within a limit on their memory.
+//! The messages in which OpenTelemetry's protocol (OTLP 1) sends traces and logs. They are declared by hand, and
+//! decoded from Protobuf or JSON within a limit on their memory.
 //!
 //! Strings are decoded as bytes. This avoids a copy, and one string with invalid UTF-8 does not fail a whole request.
 

@@ -1,4 +1,6 @@
-//! Authorizes an export, limits its memory and its waiting time, and appends its records.
+//! Handles one *export*, which is a request with OpenTelemetry's traces or logs. It checks the client's right to the
+//! topic, creates the topic if needed, converts the request on one of a limited number of threads, and appends the
+//! records to the log.
 //!
 //! All records of a request are in one entry. A failed request has therefore written nothing, unless its outcome is unknown.
 

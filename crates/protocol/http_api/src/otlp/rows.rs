@@ -1,4 +1,7 @@
-//! Converts each span or log record into one JSON object that includes its resource and its scope.
+//! Converts each span or log record of an OpenTelemetry request into one JSON object, a *row*.
+//!
+//! A request nests its items under their *resource* (the sending service) and *scope* (the library). Each row repeats
+//! both, so that it can be read alone.
 //!
 //! The names of the fields are a stored format: `tables.sql` and the consumers of users read them.
 

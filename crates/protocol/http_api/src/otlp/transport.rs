@@ -1,4 +1,5 @@
-//! The bodies and responses of OTLP's three transports.
+//! Receives the body of an OpenTelemetry request and builds its response, for the three transports of OTLP: gRPC, HTTP
+//! with Protobuf, and HTTP with JSON.
 //!
 //! A unary gRPC call differs from HTTP only in a prefix and in the place of its status. Both use the same code here, so
 //! that memory is reserved as bytes arrive, and decompression does not run on the threads of connections.

@@ -1,4 +1,7 @@
-//! What all handlers share: the parameters of a request, its body, its rights and its audit record.
+//! What all handlers of the schema registry's REST API share.
+//!
+//! Each handler gets a [`Call`], which is one request: its client, the subject and version in its path, and its query
+//! parameters. Its methods read the body, check the client's rights, and record a change in the audit topic.
 
 use std::fmt::Display;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! `/config` and `/mode`, for one subject or for the whole registry.
+//! The routes `/config` and `/mode` of the schema registry, for one subject or for the whole registry.
+//!
+//! The *config* has the level of compatibility that a new schema must meet. The *mode* says whether schemas can be
+//! registered, are read-only, or are being imported with their own ids. A subject without its own value uses that of
+//! the registry.
 
 use axum::body::Body;
 use daybook_auth::{Operation, Resource};

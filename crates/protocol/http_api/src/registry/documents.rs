@@ -1,4 +1,5 @@
-//! The JSON documents of requests and answers.
+//! The JSON objects of the schema registry's REST API that only its handlers need. Their field names are those of
+//! Confluent's registry, because its clients depend on them.
 
 use serde::Serialize;
 use utoipa::ToSchema;

@@ -1,4 +1,6 @@
-//! Errors with Confluent's codes. The first three digits of a code are the HTTP status.
+//! Converts the errors of the schema registry into the responses that Confluent's clients expect: a JSON object with a
+//! message and a numeric code. The first three digits of a code are the HTTP status, so 40401 is a 404 for an unknown
+//! subject.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};

@@ -1,4 +1,5 @@
-//! The routes of the schema registry.
+//! Declares the routes of the schema registry, with their paths, permissions and handlers. The paths are those of
+//! Confluent's REST API, so that existing serializers and tools work unchanged.
 
 use daybook_handle::ShardHandle;
 use daybook_listen::route::Permission::{self, ByHandler, SignedIn};

@@ -1,4 +1,8 @@
-//! `/schemas`: schemas by id or GUID. A client needs READ on one of the subjects that have the schema.
+//! The routes below `/schemas` of the schema registry. With them, a consumer fetches the schema whose id or GUID it has
+//! found in a record.
+//!
+//! Rights belong to *subjects*, which are named lists of schemas. So a client needs READ on one of the subjects that
+//! have the schema.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! `/subjects` and `/compatibility`.
+//! The routes below `/subjects` and `/compatibility` of the schema registry.
+//!
+//! A *subject* is a named list of versions of a schema, such as `orders-value`. These handlers list, show, register and
+//! delete versions, and test whether a new schema would be compatible. They check the rights and convert the JSON, and
+//! `daybook_registry` does the work.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
-//! `/groups`: all four kinds of Kafka's groups in one form. Only the leader knows their members.
+//! The HTTP routes below `/groups`, which list, show and delete Kafka's groups, with their members, offsets and lag.
+//!
+//! Kafka has separate requests for classic, consumer, streams and share groups. These routes show all four kinds in one
+//! form. Only the leader knows the members of a group.
 
 mod reset;
 mod state;

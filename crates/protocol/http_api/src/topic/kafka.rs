@@ -1,4 +1,6 @@
-//! Calls the handlers of the Kafka protocol, and converts their error codes into problem documents.
+//! Lets the HTTP routes for topics and groups make their changes through the handlers of the Kafka protocol, inside the
+//! process. So both protocols have the same validation, rights and audit records. Kafka's error codes are converted
+//! into problem documents here.
 
 use axum::http::StatusCode;
 use daybook_auth::Identity;

@@ -1,4 +1,5 @@
-//! `/topics/{topic}/records`: reads, searches, follows and writes records.
+//! Declares the HTTP routes of `/topics/{topic}/records`, with which the console and scripts read, search, follow and
+//! write records without a Kafka client. The handlers are in `records/browse.rs` and `records/produce.rs`.
 
 mod browse;
 mod merge;

@@ -1,4 +1,8 @@
-//! `/topics`: lists, creates, deletes, trims and configures topics.
+//! The HTTP routes below `/topics`, which list, describe, create, delete and configure topics, and *trim* them by
+//! deleting their oldest records.
+//!
+//! Lists read the state of the log directly. Changes are passed to the handlers of the Kafka protocol, which validate,
+//! authorize and audit them.
 
 use std::collections::BTreeMap;
 

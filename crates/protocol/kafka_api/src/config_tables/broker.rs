@@ -1,4 +1,8 @@
-//! Dynamic (KIP-226) and static broker configs. Names and defaults are those of Apache Kafka 4.4.
+//! The broker configs that Kafka's tools can describe and set, with the names and defaults of Apache Kafka 4.4.
+//!
+//! Tools expect these names to exist, although most have no meaning in Daybook. A *dynamic* config can be set while the
+//! server runs (KIP-226), and those that are defaults for topic configs take effect. A *static* config is refused, as
+//! in Kafka.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

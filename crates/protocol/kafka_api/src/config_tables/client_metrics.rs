@@ -1,4 +1,8 @@
-//! Subscriptions of client metrics (KIP-714): which metrics, how often, of which clients. Checks as Kafka's `ClientMetricsConfigs`.
+//! The configs of a subscription to client metrics (KIP-714), and their validation.
+//!
+//! With such a subscription, an operator tells Kafka clients to push their own metrics to the broker. Its configs say
+//! which metrics, how often, and which clients, by patterns on properties such as the client id. The checks are those
+//! of Kafka's `ClientMetricsConfigs`.
 
 use std::collections::BTreeMap;
 

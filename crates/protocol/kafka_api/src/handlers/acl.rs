@@ -1,4 +1,8 @@
-//! Shared by the ACL requests: Kafka's filters, and the layout of an ACL.
+//! What the handlers of CreateAcls, DescribeAcls and DeleteAcls share. An ACL is an access rule, such as "the user
+//! `shop` may write the topic `orders`".
+//!
+//! This file converts Kafka's numeric codes for the fields of a rule, and finds the rules that match a filter in a
+//! request.
 
 use daybook_auth::{Acl, Operation, PatternType, Permission, ResourceType};
 

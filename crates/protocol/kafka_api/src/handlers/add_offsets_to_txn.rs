@@ -1,4 +1,7 @@
-//! AddOffsetsToTxn: a group whose offsets a producer is about to commit in its transaction.
+//! Handles Kafka's AddOffsetsToTxn request.
+//!
+//! A transactional producer can commit the offsets of a consumer group as part of its transaction. With this request it
+//! first adds the group to the transaction. The offsets follow in TxnOffsetCommit.
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::AddToTransaction;

@@ -1,4 +1,8 @@
-//! AddPartitionsToTxn: partitions that a producer is about to write to in its transaction. All of a request are added, or none.
+//! Handles Kafka's AddPartitionsToTxn request, with which a transactional producer announces the partitions that it is
+//! about to write to.
+//!
+//! The transaction must know them, so that its end reaches all of its records. All partitions of a request are added,
+//! or none.
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{AddToTransaction, TransactionalProducer};

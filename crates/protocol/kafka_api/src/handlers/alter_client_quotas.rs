@@ -1,4 +1,7 @@
-//! AlterClientQuotas: quotas of users, client ids and IP addresses are set and removed. The checks are those of Kafka's
+//! Handles Kafka's AlterClientQuotas request, with which an administrator sets or removes the rate limits of users,
+//! client ids and IP addresses.
+//!
+//! The quotas are stored in the log, and the module `quota` enforces them. The checks are those of Kafka's
 //! `ClientQuotaControlManager`.
 
 use std::collections::{HashMap, HashSet};

@@ -1,5 +1,7 @@
-//! AlterConfigs: a resource's configs become those of the request, all others their defaults. Deprecated in favour of
-//! IncrementalAlterConfigs (KIP-339).
+//! Handles Kafka's AlterConfigs request, which replaces all configs of a topic or another resource. Those that the
+//! request omits return to their defaults.
+//!
+//! Kafka has deprecated it in favor of IncrementalAlterConfigs (KIP-339). `config_change.rs` does the work for both.
 
 use crate::broker::{Broker, Caller};
 use crate::handlers::config_change::{Asked, Mode, RequestedChange, alter, reported};

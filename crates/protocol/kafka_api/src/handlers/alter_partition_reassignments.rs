@@ -1,4 +1,7 @@
-//! AlterPartitionReassignments: the cluster places its replicas itself, so the current assignment is the only valid one.
+//! Handles Kafka's AlterPartitionReassignments request, with which tools move the replicas of partitions to other
+//! brokers.
+//!
+//! Daybook places its replicas itself. So the request changes nothing, and only the current assignment is accepted.
 
 use daybook_catalog::Catalog;
 

@@ -1,4 +1,6 @@
-//! AlterReplicaLogDirs: there is one directory, so it is the only valid target.
+//! Handles Kafka's AlterReplicaLogDirs request, with which tools move a partition to another directory of a broker.
+//!
+//! A Daybook node has one data directory. So the request changes nothing, and only that directory is accepted.
 
 use daybook_auth::{Operation, Resource};
 

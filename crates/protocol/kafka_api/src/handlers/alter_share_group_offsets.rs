@@ -1,4 +1,5 @@
-//! AlterShareGroupOffsets: sets the start offsets of an empty share group.
+//! Handles Kafka's AlterShareGroupOffsets request, with which an administrator makes a share group continue at other
+//! offsets. The group must have no members. All records from the new offsets on are delivered again.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,8 @@
-//! ApiVersions: lists the supported APIs and their versions.
+//! Handles Kafka's ApiVersions request, which a client sends first, to learn which APIs and versions the server
+//! supports.
+//!
+//! The list comes from the table in `handlers.rs`. The response also has the levels of Kafka's features, by which
+//! clients choose among the protocols for groups and transactions.
 
 use daybook_command::ResourceKind;
 use tracing::debug;

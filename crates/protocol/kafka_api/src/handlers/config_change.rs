@@ -1,5 +1,9 @@
-//! Changes the configs of topics, brokers, groups and subscriptions of client metrics, for the two requests that do. The checks and
-//! their order are those of Kafka's `ConfigAdminManager` and `ControllerConfigurationValidator`.
+//! Changes the configs of topics, brokers, groups and subscriptions to client metrics. The handlers of AlterConfigs and
+//! IncrementalAlterConfigs both call this.
+//!
+//! For each resource, it checks the client's rights, computes the resulting configs, validates them, and proposes a
+//! command. The checks and their order are those of Kafka's `ConfigAdminManager` and
+//! `ControllerConfigurationValidator`, so that tools get the errors that they expect.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 

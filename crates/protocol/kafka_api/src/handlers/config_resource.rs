@@ -1,4 +1,8 @@
-//! Shared by the config requests: resource types and value sources.
+//! What the handlers that describe and change configs share.
+//!
+//! In Kafka, configs belong to a *resource*: a topic, a broker, a group or a subscription to client metrics. This file
+//! has the numeric codes for these types and for the origin of a value. It also finds the resource that a request
+//! names, and the access rules that apply to it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
-//! ConsumerGroupDescribe (KIP-848): the state, members and assignments of consumer groups.
+//! Handles Kafka's ConsumerGroupDescribe request (KIP-848), with which tools show a group of the newer consumer
+//! protocol: its state, its members, and the partitions that each has and should get. The group coordinator supplies
+//! the description, and this file converts it.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -1,4 +1,7 @@
-//! ConsumerGroupHeartbeat (KIP-848): members of consumer groups join, stay, change their subscriptions and leave.
+//! Handles Kafka's ConsumerGroupHeartbeat request (KIP-848). In the newer consumer protocol, this one request lets a
+//! member join, stay, change its subscription and leave, and the response has its partitions.
+//!
+//! This file converts the messages, and adds the configs of the group. The coordinator in `daybook_groups` decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! CreateAcls: adds access rules. The valid rules of a request take effect together.
+//! Handles Kafka's CreateAcls request, which adds access rules. Each rule is validated and gets its own result. The
+//! valid rules of a request take effect together.
 
 use daybook_auth::{Acl, Operation, Resource};
 

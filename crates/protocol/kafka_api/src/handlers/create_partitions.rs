@@ -1,4 +1,5 @@
-//! CreatePartitions: adds partitions to topics.
+//! Handles Kafka's CreatePartitions request, which raises the number of partitions of existing topics. Each topic is
+//! checked separately, and gets its own result. A request can also ask only for this validation.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
-//! CreateTopics. The checks and their order are those of Kafka's `ReplicationControlManager`.
+//! Handles Kafka's CreateTopics request.
+//!
+//! Each topic is checked separately: the client's rights, the name, the number of partitions and replicas, and the
+//! configs. The valid ones are then proposed to the log, unless the request asks only for validation. The checks and
+//! their order are those of Kafka's `ReplicationControlManager`, so that tools get the errors that they expect.
 
 use std::collections::{BTreeMap, BTreeSet};
 

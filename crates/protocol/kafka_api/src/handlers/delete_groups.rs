@@ -1,4 +1,5 @@
-//! DeleteGroups: deletes empty groups and their offsets.
+//! Handles Kafka's DeleteGroups request, which deletes groups together with their committed offsets. A group that still
+//! has members is refused.
 
 use daybook_auth::{Operation, Resource};
 use daybook_types::GroupId;

@@ -1,5 +1,8 @@
-//! DeleteRecords: advances the start offsets of partitions. Earlier records become unreadable, and their files are
-//! removed.
+//! Handles Kafka's DeleteRecords request, which advances the start offsets of partitions. Earlier records become
+//! unreadable, and their files are removed.
+//!
+//! Tables, views and sinks may still need those records. So the request first waits a limited time for such readers. It
+//! is refused if it would remove the input of a table or a view that the voting members do not have yet.
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{TrimPartition, TrimRefusal};

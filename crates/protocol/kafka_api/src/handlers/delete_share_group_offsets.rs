@@ -1,4 +1,5 @@
-//! DeleteShareGroupOffsets: deletes the progress of an empty share group in the given topics.
+//! Handles Kafka's DeleteShareGroupOffsets request, with which an administrator makes a share group forget its progress
+//! in some topics. The group must have no members.
 
 use daybook_auth::{Operation, Resource};
 use daybook_queues::share_group::ShareError;

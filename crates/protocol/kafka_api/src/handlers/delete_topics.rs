@@ -1,4 +1,5 @@
-//! DeleteTopics, by name or by id.
+//! Handles Kafka's DeleteTopics request, which deletes topics with all their records. Newer versions can name a topic
+//! by its id. Each topic is authorized separately, and gets its own result.
 
 use std::collections::HashSet;
 

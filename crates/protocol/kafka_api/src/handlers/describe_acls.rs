@@ -1,4 +1,5 @@
-//! DescribeAcls: the access rules that match a filter, by resource.
+//! Handles Kafka's DescribeAcls request, with which tools such as `kafka-acls` list access rules. The response has the
+//! rules that match the request's filter, grouped by their resource.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! DescribeClientQuotas: the quotas of users, client ids and IP addresses that a filter lets through (KIP-546, KIP-612).
+//! Handles Kafka's DescribeClientQuotas request (KIP-546, KIP-612), which lists the configured rate limits. A quota
+//! belongs to an *entity*: a user, a client id, a combination of both, or an IP address. The request has a filter on
+//! these parts.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,8 @@
-//! DescribeCluster: the brokers and the controller.
+//! Handles Kafka's DescribeCluster request, which lists the brokers and names the controller. In Daybook, the
+//! controller is the leader of the main shard.
+//!
+//! Our own command line adds a tagged field to the request, and then also gets the addresses of the node's HTTP and SQL
+//! listeners.
 
 use daybook_auth::Resource;
 

@@ -1,4 +1,5 @@
-//! DescribeLogDirs: the data directory, and how many bytes each partition with a replica here takes of it.
+//! Handles Kafka's DescribeLogDirs request, with which tools show disk usage. The response has one directory, the
+//! node's data directory, with its free space and the size of each partition that this node stores.
 
 use std::collections::BTreeSet;
 

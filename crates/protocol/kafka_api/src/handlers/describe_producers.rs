@@ -1,4 +1,5 @@
-//! DescribeProducers: the producers of a partition and their open transactions (KIP-664).
+//! Handles Kafka's DescribeProducers request (KIP-664), which lists the idempotent and transactional producers of a
+//! partition. Operators use it to find an open transaction that blocks consumers.
 
 use daybook_auth::Operation;
 use daybook_types::Offset;

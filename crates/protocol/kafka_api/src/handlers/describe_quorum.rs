@@ -1,4 +1,7 @@
-//! DescribeQuorum: the shard's log in the place of Kafka's metadata log. Only the leader knows the progress of other members.
+//! Handles Kafka's DescribeQuorum request, with which tools show the Raft group of Kafka's controllers.
+//!
+//! Daybook has no separate log for metadata, so the response describes the log of the main shard. Only the leader knows
+//! the progress of the other members.
 
 use daybook_command::Role;
 use daybook_types::Lsn;

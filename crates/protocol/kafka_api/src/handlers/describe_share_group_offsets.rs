@@ -1,4 +1,5 @@
-//! DescribeShareGroupOffsets: the progress of share groups.
+//! Handles Kafka's DescribeShareGroupOffsets request, with which tools show the progress of share groups. For each
+//! partition, that is the *start offset*, below which all records are finished, and the lag.
 
 use daybook_auth::{Operation, Resource};
 use daybook_queues::share_group::{ShareError, StoredShareOffset};

@@ -1,4 +1,5 @@
-//! DescribeTopicPartitions (KIP-966): lists partitions in pages; the response has a cursor for the next page.
+//! Handles Kafka's DescribeTopicPartitions request (KIP-966), which lists the leaders and replicas of partitions.
+//! Unlike Metadata, it returns a limited number, with a cursor for the next page.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! DescribeTransactions: the state of transactional ids by name (KIP-664).
+//! Handles Kafka's DescribeTransactions request (KIP-664). For each transactional id that it names, the response has
+//! the producer, the state of its transaction, and the partitions in that transaction.
 
 use std::collections::BTreeMap;
 

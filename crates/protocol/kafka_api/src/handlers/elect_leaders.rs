@@ -1,4 +1,7 @@
-//! ElectLeaders: the cluster chooses and balances its leaders itself, so there is never an election to hold.
+//! Handles Kafka's ElectLeaders request, with which tools move the leadership of partitions to their preferred brokers.
+//!
+//! Daybook chooses and balances its leaders itself. So the request changes nothing, and the answer is that no election
+//! is needed.
 
 use daybook_auth::{Operation, Resource};
 

@@ -1,4 +1,7 @@
-//! EndTxn: all of a transaction becomes visible at once, or none of it ever does.
+//! Handles Kafka's EndTxn request, with which a producer commits or aborts its transaction.
+//!
+//! All partitions are ordered by one log, so this is one command, and needs none of Kafka's two phases. All records and
+//! offsets of the transaction become visible at once, or none ever do.
 
 use daybook_command::{EndTransaction, Stage, TransactionRefusal};
 

@@ -1,4 +1,9 @@
-//! Fetch: records from many partitions, now or when there are some.
+//! Handles Kafka's Fetch request, with which consumers read records.
+//!
+//! 1. The request is combined with its *fetch session*, which remembers the partitions of earlier requests.
+//! 2. `route` finds each partition, checks the right to read it, and decides whether this member serves it.
+//! 3. `read_partitions` reads them. If there are too few bytes, the request waits for new records, and reads again.
+//! 4. `encode` builds the response.
 //!
 //! The response refers to the log's buffers and file ranges without copying. Only the bytes between them are encoded
 //! here.

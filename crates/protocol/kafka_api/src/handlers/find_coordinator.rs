@@ -1,4 +1,7 @@
-//! FindCoordinator: the leader is the coordinator for every key.
+//! Handles Kafka's FindCoordinator request, with which a client asks which broker manages its group or its
+//! transactional id.
+//!
+//! Kafka spreads these over its brokers. In Daybook, the answer is always the leader of the main shard.
 
 use daybook_auth::{Operation, Resource};
 

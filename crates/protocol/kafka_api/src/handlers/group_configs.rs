@@ -1,4 +1,8 @@
-//! Group configs, for the generic config requests.
+//! The configs of groups, for the handlers that describe and change configs.
+//!
+//! One of them needs special care. A share group can have a dead-letter topic, to which the server copies the records
+//! that its members cannot process. A user could misuse that to copy records without the right to read them. So this
+//! file checks the rights of the user who sets that config, and records that user for later checks.
 
 use std::collections::BTreeMap;
 

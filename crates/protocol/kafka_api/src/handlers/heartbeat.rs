@@ -1,4 +1,5 @@
-//! Heartbeat: keeps the session of a member alive.
+//! Handles Kafka's Heartbeat request, which a member of a classic consumer group sends every few seconds. It keeps the
+//! member from timing out. The error code of the response tells the member when a rebalance has begun.
 
 use super::member_ref::{claim, group_id};
 use crate::broker::{Broker, Caller};

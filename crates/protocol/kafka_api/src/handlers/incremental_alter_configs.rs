@@ -1,4 +1,6 @@
-//! IncrementalAlterConfigs: sets, deletes, appends to or subtracts from individual configs of a resource (KIP-339).
+//! Handles Kafka's IncrementalAlterConfigs request (KIP-339), which changes single configs of a topic or another
+//! resource, and leaves the others as they are. A config can be set or reset, and items can be added to a list or
+//! removed from it. `config_change.rs` does the work.
 
 use crate::broker::{Broker, Caller};
 use crate::handlers::config_change::{Asked, Mode, RequestedChange, alter, reported};

@@ -1,4 +1,7 @@
-//! JoinGroup: become a member and wait for the next generation.
+//! Handles Kafka's JoinGroup request, with which a consumer enters a classic group or takes part in a rebalance.
+//!
+//! The response waits until all members have joined and the next *generation* of the group begins. This file only
+//! converts the messages of each version. The coordinator in `daybook_groups` decides.
 
 use daybook_groups::{GroupError, JoinRefused, JoinRequest, Joined, JoinedMember, MemberId, Protocol};
 

@@ -1,4 +1,5 @@
-//! LeaveGroup: removes members from a group.
+//! Handles Kafka's LeaveGroup request. A member of a classic group sends it when it stops, so that the others get its
+//! partitions without waiting for a timeout. An administrator can also remove members with it.
 
 use daybook_groups::{GroupError, Leaver, Left};
 

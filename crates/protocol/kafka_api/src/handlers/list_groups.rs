@@ -1,4 +1,7 @@
-//! ListGroups: every group that has members or offsets.
+//! Handles Kafka's ListGroups request, which lists the groups of all kinds.
+//!
+//! A group can have members, which the coordinators know, or only committed offsets, which are in the log. Both lists
+//! are merged, and then filtered by the request and by the client's rights.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
-//! ListOffsets: the offset at a timestamp, or at the start or end of a partition.
+//! Handles Kafka's ListOffsets request, with which a consumer finds where to begin in a partition.
+//!
+//! The request has a timestamp, and the answer is the offset of the first record at or after it. Negative timestamps
+//! have special meanings, such as the start or the end of the partition.
 
 use std::collections::HashSet;
 

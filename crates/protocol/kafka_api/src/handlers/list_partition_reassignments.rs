@@ -1,4 +1,5 @@
-//! ListPartitionReassignments: the list is always empty.
+//! Handles Kafka's ListPartitionReassignments request, which lists the partitions that an administrator is moving
+//! between brokers. Daybook accepts no such moves, so the list is always empty.
 
 use crate::broker::{Broker, Caller};
 use crate::wire::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};

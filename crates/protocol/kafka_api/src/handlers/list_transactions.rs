@@ -1,4 +1,5 @@
-//! ListTransactions: transactional ids by state, producer, duration and pattern (KIP-664, KIP-994, KIP-1152).
+//! Handles Kafka's ListTransactions request (KIP-664, KIP-994, KIP-1152), with which operators find transactions that
+//! stay open. It lists the transactional ids, and can filter them by state, producer, duration and a pattern.
 
 use daybook_auth::Resource;
 use daybook_handle::Transactional;

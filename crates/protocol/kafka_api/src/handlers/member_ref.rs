@@ -1,4 +1,5 @@
-//! Converts group and member names in requests to the coordinator's types.
+//! Converts the names of groups and members between Kafka's messages and the types of the group coordinator. All
+//! handlers of group requests use these functions.
 
 use std::sync::Arc;
 

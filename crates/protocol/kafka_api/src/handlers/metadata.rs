@@ -1,4 +1,8 @@
-//! Metadata: lists topics and the leaders of their partitions.
+//! Handles Kafka's Metadata request, from which a client learns the brokers, the topics, and the leader of each
+//! partition.
+//!
+//! The request can also create the topics that it names, if both the client and the server allow that. A request that
+//! names `__consumer_offsets` creates that topic, which only monitoring tools read.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
-//! OffsetCommit: stores the offsets of a group.
+//! Handles Kafka's OffsetCommit request, with which a consumer stores how far its group has read each partition.
+//!
+//! The offsets are validated one by one. The group coordinator then checks that the sender is still a member, and
+//! writes the valid ones to the log together.
 
 use daybook_command::CommitOffsets;
 use daybook_groups::{Generation, InstanceId, MemberClaim, MemberId};

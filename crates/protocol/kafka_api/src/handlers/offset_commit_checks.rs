@@ -1,4 +1,7 @@
-//! Shared by OffsetCommit and TxnOffsetCommit: validates offsets and collects the results by topic.
+//! Validates the offsets that a consumer group commits, for the handlers of OffsetCommit and TxnOffsetCommit.
+//!
+//! Each partition can fail separately, for example because it does not exist or the client may not read it. The valid
+//! offsets are committed together, and [`Outcomes`] then combines both kinds of results for the response.
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::OffsetToCommit;

@@ -1,4 +1,7 @@
-//! OffsetFetch: the committed offsets of groups.
+//! Handles Kafka's OffsetFetch request, with which a consumer learns where its group has stopped in each partition.
+//!
+//! The offsets are read from the state of the log. A consumer can ask for *stable* offsets. A partition whose offset an
+//! open transaction may still change then gets an error, and the consumer asks again.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 

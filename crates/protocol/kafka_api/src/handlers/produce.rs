@@ -1,4 +1,14 @@
-//! Produce: batches are checked here and handed to the log; the answer comes at the requested stage.
+//! Handles Kafka's Produce request, with which producers write batches of records.
+//!
+//! The session pipelines these requests, so the work has separate steps:
+//!
+//! 1. [`begin`] finds each partition, checks the rights, validates its batch, and makes a command of it without copying
+//!    the bytes.
+//! 2. [`Waiting::propose`] hands the commands to the log. The session can now read the next request.
+//! 3. [`Waiting::outcome`] waits until the write has reached the requested *stage*. By default, that is when it is
+//!    durable and applied, and so has its offsets.
+//!
+//! A partition is *spread* if a data shard stores its records. Its batches take the path in `produce/spread.rs`.
 //!
 //! All partitions of a request that one shard stores are in one entry, unless they have very many events to index. As in
 //! Kafka, a partition that fails validation does not affect the others.

@@ -1,4 +1,5 @@
-//! PushTelemetry (KIP-714): a client's metrics, which are counted and not kept.
+//! Handles Kafka's PushTelemetry request (KIP-714), with which a client sends its own metrics to the broker. Daybook
+//! validates and counts the request, so that clients work as with Kafka, but does not keep the metrics.
 
 use crate::broker::{Broker, Caller};
 use crate::error_code;

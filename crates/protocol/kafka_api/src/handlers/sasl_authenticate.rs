@@ -1,4 +1,8 @@
-//! SaslAuthenticate (KIP-152): carries one SASL message in each direction.
+//! Handles Kafka's SaslAuthenticate request (KIP-152), the second step of signing in, after SaslHandshake has chosen
+//! the mechanism.
+//!
+//! The request and its response each carry one SASL message, which `sasl.rs` interprets. After a failure, the
+//! connection is closed.
 
 use crate::error_code;
 use crate::sasl::{Sasl, SaslError};

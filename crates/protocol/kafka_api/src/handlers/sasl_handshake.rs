@@ -1,4 +1,5 @@
-//! SaslHandshake (KIP-43): the client chooses a mechanism.
+//! Handles Kafka's SaslHandshake request (KIP-43), the first step of signing in. The client names a mechanism, such as
+//! `SCRAM-SHA-256`, and the response lists the supported ones. The credentials follow in SaslAuthenticate.
 
 use crate::error_code;
 use crate::sasl::{MECHANISMS, Sasl, SaslError};

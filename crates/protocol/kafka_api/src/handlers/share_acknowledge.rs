@@ -1,4 +1,5 @@
-//! ShareAcknowledge: acknowledges acquired records. The response is sent when the result is stored.
+//! Handles Kafka's ShareAcknowledge request (KIP-932). With it, a member of a share group accepts, releases or rejects
+//! the records that it has fetched, without fetching more. The response is sent when the result is stored in the log.
 
 use std::collections::HashMap;
 

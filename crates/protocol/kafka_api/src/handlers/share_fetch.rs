@@ -1,4 +1,8 @@
-//! ShareFetch: acknowledgements of what was acquired before, then records to acquire, now or when there are some.
+//! Handles Kafka's ShareFetch request (KIP-932), with which a member of a share group gets records.
+//!
+//! The request can first acknowledge records that the member has received earlier. It then *acquires* available
+//! records, which locks them for this member for a limited time. If there are none, it waits. `daybook_queues` keeps
+//! the locks, and this file converts the messages and checks the rights.
 
 mod encode;
 

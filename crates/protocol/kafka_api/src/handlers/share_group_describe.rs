@@ -1,4 +1,5 @@
-//! ShareGroupDescribe: state and members of share groups. One that has kept offsets and has no members is Empty.
+//! Handles Kafka's ShareGroupDescribe request, with which tools show the state and the members of share groups
+//! (KIP-932). A group that has stored progress but no members is reported as `Empty`.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -1,4 +1,6 @@
-//! ShareGroupHeartbeat: a member joins a share group, stays in it or leaves it (KIP-932).
+//! Handles Kafka's ShareGroupHeartbeat request (KIP-932), with which a consumer joins a share group, stays in it or
+//! leaves it. The response names the partitions from which it should fetch. A name that another kind of group already
+//! uses is refused.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! StreamsGroupDescribe (KIP-1071): the topology, members and tasks of streams groups.
+//! Handles Kafka's StreamsGroupDescribe request (KIP-1071), with which tools show a Kafka Streams application: its
+//! *topology* (the topics that its parts read and write), its members, and the tasks of each. The group coordinator
+//! supplies the description, and this file converts it.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

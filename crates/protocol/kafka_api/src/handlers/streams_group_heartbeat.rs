@@ -1,4 +1,8 @@
-//! StreamsGroupHeartbeat (KIP-1071): clients of Kafka Streams join, receive tasks and leave. Creates their internal topics.
+//! Handles Kafka's StreamsGroupHeartbeat request (KIP-1071), with which the threads of a Kafka Streams application join
+//! their group, receive their tasks, and leave.
+//!
+//! The coordinator in `daybook_groups` decides. If it reports that internal topics of the application are missing, this
+//! handler creates them with the rights of the client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

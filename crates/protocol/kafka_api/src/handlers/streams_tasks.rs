@@ -1,4 +1,6 @@
-//! Shared by StreamsGroupHeartbeat and StreamsGroupDescribe: tasks as their responses list them.
+//! Groups the tasks of a Kafka Streams client in the form that the responses of StreamsGroupHeartbeat and
+//! StreamsGroupDescribe need. A task is one partition number of one *subtopology*, which is a part of the application.
+//! The responses list the numbers for each subtopology.
 
 use std::collections::BTreeMap;
 

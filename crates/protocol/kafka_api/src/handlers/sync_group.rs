@@ -1,4 +1,8 @@
-//! SyncGroup: submits or waits for the assignment of a generation.
+//! Handles Kafka's SyncGroup request, the last step of a rebalance in a classic consumer group.
+//!
+//! The leading member submits the partitions of all members with it. The requests of the others wait for that, and each
+//! response has the member's own part. This file only converts the messages. The coordinator in `daybook_groups`
+//! decides.
 
 use bytes::Bytes;
 use daybook_groups::{GroupError, SyncRequest, Synced};

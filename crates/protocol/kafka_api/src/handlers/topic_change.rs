@@ -1,4 +1,8 @@
-//! Code shared by the requests that create and change topics.
+//! What the Kafka handlers share that create, change or delete topics.
+//!
+//! After a handler has validated its request, this file proposes the commands, writes the audit records, and returns a
+//! result for each topic. A very large request is split over several entries of the log, so that other writers need not
+//! wait for all of it. The automatic creation of topics is here too.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,4 +1,7 @@
-//! Shared by the transaction requests: producer identity and version-dependent error codes.
+//! What the handlers of Kafka's transaction requests share: reading the producer's id and epoch, proposing a step of
+//! its transaction, and choosing the error code that the version of the request knows.
+//!
+//! A producer is *fenced* when a newer one has taken over its transactional id.
 
 use daybook_command::{
     Proposable, ProposeError, SOURCE_TRANSACTION_PREFIX, SQL_TRANSACTION_PREFIX, TransactionRefusal,

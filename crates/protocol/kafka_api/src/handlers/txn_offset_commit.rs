@@ -1,4 +1,8 @@
-//! TxnOffsetCommit: offsets of a group that take effect when the transaction commits (KIP-98, KIP-447).
+//! Handles Kafka's TxnOffsetCommit request (KIP-98, KIP-447), which commits the offsets of a consumer group as part of
+//! a transaction.
+//!
+//! They take effect only when the transaction commits. So an application can store its results and its progress
+//! atomically. The group coordinator checks that the consumer is still a member, and apply checks the producer.
 
 use daybook_command::{CommitOffsets, CommitOffsetsInTransaction};
 use daybook_groups::{Generation, GroupError, InstanceId, MemberClaim, MemberId};

@@ -1,4 +1,5 @@
-//! UnregisterBroker: always refused. `daybook cluster remove` removes a member.
+//! Handles Kafka's UnregisterBroker request, with which tools remove a broker from a cluster. It is always refused,
+//! because a member of Daybook is removed with `daybook cluster remove`.
 
 use crate::broker::{Broker, Caller};
 use crate::brokers_and_leaders::Cluster;

@@ -1,5 +1,7 @@
-//! UpdateFeatures: feature levels cannot change at run time, so only the current levels are accepted. As in Kafka
-//! 4, one refused feature refuses the whole request, in every version.
+//! Handles Kafka's UpdateFeatures request, with which tools enable newer protocols in a cluster.
+//!
+//! In Daybook, the levels of these features cannot change at run time, so only the current ones are accepted. As in
+//! Kafka 4, one refused feature refuses the whole request, in every version.
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;

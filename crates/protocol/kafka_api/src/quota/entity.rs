@@ -1,4 +1,8 @@
-//! The entity that a quota applies to, and its encoding as a resource name.
+//! Says to whom a Kafka quota applies: a user, a client id, a client id of one user, or an IP address. Kafka calls that
+//! an *entity*.
+//!
+//! Quotas are stored in the catalog like other configs, under a resource name. So an entity is encoded as one text,
+//! such as `u+3:ann` for the user `ann`.
 //!
 //! A part is a letter (u user, c client id, i IP address), then `-` for the default of all that have none of their own, or `+`, the
 //! length of the name, a colon and the name.

@@ -1,5 +1,8 @@
-//! A rate per second over a sliding window of eleven one-second samples, like the defaults of Kafka's `Rate` and
-//! `SampledStat` (`quota.window.num`, `quota.window.size.seconds`).
+//! Measures the rate of one client for Kafka's quotas, and computes how long the client must pause if it is above its
+//! quota.
+//!
+//! The rate is taken over a sliding window of eleven one-second samples, like the defaults of Kafka's `Rate` and
+//! `SampledStat` (`quota.window.num`, `quota.window.size.seconds`). So clients are throttled as they would be by Kafka.
 
 use std::collections::VecDeque;
 

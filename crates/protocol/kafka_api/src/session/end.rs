@@ -1,4 +1,5 @@
-//! Why a connection ended.
+//! The reasons for which a Kafka connection ends, such as a disconnect, a timeout or a malformed request. The listener
+//! uses them to decide whether to log the end, and whether the fault is the client's or ours.
 
 use std::io;
 

@@ -1,4 +1,7 @@
-//! The requests that a connection may send before it has signed in, and the limits that apply until then.
+//! Handles a Kafka connection until its client has signed in.
+//!
+//! Only the requests that negotiate versions and SASL are answered in that phase. Anyone can open a connection, so the
+//! size and the number of its requests and its time are limited until the sign-in succeeds.
 
 use bytes::Bytes;
 use daybook_auth::SignInError;

@@ -1,7 +1,12 @@
-//! Which thread serves a connection (decisions 47 and 220).
+//! Moves the connection of a Kafka producer with small requests to the thread of the shard, and back.
 //!
-//! A writer that sends small requests spends more time in hand-overs between threads than in its own work.
-//! Such a connection moves to the shard's thread, and returns before any other kind of request.
+//! The shard's thread writes and applies the log. Normally another thread reads a request, wakes the shard's thread,
+//! and is woken for the answer. For a small request, these hand-overs take longer than the work itself. So after 16
+//! suitable Produce requests in a row, the connection continues on the shard's thread. It returns before any other kind
+//! of request, which could block the log.
+//!
+//! A connection needs a permit for that, because one thread cannot serve them all. A *heavy* connection, which
+//! pipelines or sends larger requests, needs a second permit, of which there are very few.
 
 use std::sync::Arc;
 
@@ -33,8 +38,10 @@ enum Demand {
     Heavy,
 }
 
+/// Whether a connection is on the shard's thread, and the recent requests that decide that.
 #[derive(Default)]
 pub(super) struct Placement {
+    /// The number of suitable requests in a row, since the last decision.
     run_requests: u32,
     /// The highest demand among those requests.
     run_demand: Demand,

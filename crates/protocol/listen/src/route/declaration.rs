@@ -1,4 +1,9 @@
-//! The declaration of one route.
+//! A [`Route`] describes one HTTP endpoint or gRPC method: its method and path, who may call it, and its parameters and
+//! responses.
+//!
+//! Each module builds these next to its handlers. The listener uses them to check a request before the handler runs,
+//! and to decide whether the leader must answer it. The OpenAPI document is generated from them too. A route cannot be
+//! created without a [`Permission`].
 
 use axum::extract::Query;
 use axum::http::{Method, Uri};

@@ -1,4 +1,8 @@
-//! The arguments and results of handlers. Unlike axum's own extractors, these report errors as problem documents.
+//! The types that HTTP handlers use as arguments and results: the signed-in client, the parameters of the path and the
+//! query, and JSON bodies.
+//!
+//! They replace axum's own extractors, which report errors as plain text. These report them as problem documents (RFC
+//! 9457), like all other errors of the API.
 
 use std::sync::LazyLock;
 use std::time::Duration;

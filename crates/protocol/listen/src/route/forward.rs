@@ -1,5 +1,8 @@
-//! A request on its way to the SQL process or to the leader. The sender has signed the client in and checked the permission of
-//! the route, so never accept one from a client.
+//! Carries an HTTP request to the place that must answer it, and the response back.
+//!
+//! A follower forwards some routes to the leader, and a node forwards the SQL routes to its SQL process. The sender has
+//! already signed the client in and checked the permission of the route, and the receiver trusts that. So never accept
+//! a [`ForwardedRequest`] from a client.
 
 use axum::Router;
 use axum::body::Body;

@@ -1,4 +1,7 @@
-//! Counts requests under their path template, so that the names in paths do not become metric labels.
+//! Records the status and the duration of HTTP requests as metrics.
+//!
+//! The label is the template of the route, such as `/topics/{topic}`. With the real path, every name that a client
+//! sends would create a new series.
 
 use std::time::Instant;
 

@@ -1,4 +1,7 @@
-//! The parameters and the response of a list.
+//! Paging for the HTTP routes that return a list, such as that of topics.
+//!
+//! [`Paging`] reads the parameters `search`, `offset` and `limit`, and selects the requested items. The response also
+//! has the total, so that a client can show the number of pages.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,8 @@
-//! Problem documents (RFC 9457): what went wrong, for programs by `type` and fields, for people by `detail`.
+//! The error responses of the HTTP API, which are *problem documents* (RFC 9457).
+//!
+//! Such a document is a JSON object. Programs use its `type`, which is a stable name, and its further fields. People
+//! read its `detail`. Handlers return a [`Problem`], and `problem/causes.rs` creates one from the errors of the lower
+//! layers.
 
 mod causes;
 

@@ -1,4 +1,8 @@
-//! Collects routes with their handlers, and finds the declaration for a request.
+//! Collects HTTP routes together with their handlers.
+//!
+//! Each API builds a [`Routes`], and the node merges them for its port. The result is both the router that calls the
+//! handlers, and a [`RouteTable`], in which the listener finds the permission of a request before it lets the router
+//! see it. A path without a declaration is normally open only to administrators.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};

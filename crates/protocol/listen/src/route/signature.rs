@@ -1,4 +1,7 @@
-//! Derives the parameters, the body and the response of a route from the signature of its handler.
+//! Derives the OpenAPI description of a route from the signature of its handler.
+//!
+//! Each type that a handler can take or return says what it adds: a `Query<T>` adds parameters, and a `Json<T>` adds a
+//! body or a response. So the document cannot differ from the code, and a route need not repeat its types.
 
 use axum::Extension;
 use axum::body::{Body, Bytes};

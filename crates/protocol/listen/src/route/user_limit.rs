@@ -1,4 +1,8 @@
-//! A limit that applies to each user separately.
+//! Limits how much of something each user can have at once, such as HTTP connections, so that one user cannot take all
+//! of it.
+//!
+//! Each user gets a semaphore. The maximum is passed with every call, because an administrator can change it while
+//! permits are taken.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Creates a CA and certificates for development and tests.
+//! Creates a certificate authority, and certificates for a node and its clients. `daybook cert dev` and the tests use
+//! this, so that trying TLS needs no other tool. It is not meant for production.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;

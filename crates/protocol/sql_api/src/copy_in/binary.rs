@@ -1,4 +1,8 @@
-//! Splits the binary format into typed columns. Values have the same bytes as binary parameters.
+//! Parses the data of `COPY … FROM STDIN` in PostgreSQL's binary format into Arrow columns.
+//!
+//! After a header, each row has its number of fields, and each field its length and its bytes. These bytes are the same
+//! as those of a binary parameter, so the same code decodes them. The input can end inside a row, which is then left
+//! for the next call.
 
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;

@@ -1,4 +1,7 @@
-//! Splits the formats `text` and `csv` into columns of texts.
+//! Splits the data of `COPY … FROM STDIN` in the formats `text` and `csv` into Arrow columns of text.
+//!
+//! It removes quotes and escapes, and recognizes NULL. The values are converted to the types of the table later. The
+//! input can end inside a row, which is then left for the next call.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
-//! Lists from the system catalog, which applies the client's rights and hides secrets.
+//! The HTTP routes that list sources, sinks, tables and views, and the range of the log that can be queried.
+//!
+//! Each list is a query of the system tables in the client's own session. So it shows only what the client may see, and
+//! hides secrets, without any checks of its own.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
-//! Parameters in JSON. The statement determines their types, as for a PostgreSQL client that sends text.
+//! Converts the JSON values that an HTTP client gives for `$1`, `$2` and so on into the parameters of a statement.
+//!
+//! Each value becomes PostgreSQL's text format, and the statement determines its type. So the rules are the same as for
+//! a PostgreSQL client that sends text.
 
 use datafusion::arrow::datatypes::Field;
 use datafusion::scalar::ScalarValue;

@@ -1,4 +1,4 @@
-//! `/sql/subscribe`: the changes of the results of queries, as server-sent events (decision 209).
+//! `/sql/subscribe`: sends an HTTP client the result of a query, and then its changes, as server-sent events.
 //!
 //! GET follows one query, and POST follows several in one response. The server keeps nothing between requests: a client
 //! continues from the positions in its last progress messages, on any member.

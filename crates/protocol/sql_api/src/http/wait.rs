@@ -1,4 +1,7 @@
-//! `WAIT FOR SINK` and `WAIT FOR SOURCE` over HTTP. The answer is the statement's row as a JSON object.
+//! The HTTP routes for `WAIT FOR SINK` and `WAIT FOR SOURCE`. With them, an application waits until a write has reached
+//! the target of a sink, or until a source has copied all that its database has committed.
+//!
+//! Each route builds that statement and runs it. The answer is the statement's row as a JSON object.
 
 use axum::Extension;
 use daybook_listen::route::{Client, Json, Path, Problem, Query};

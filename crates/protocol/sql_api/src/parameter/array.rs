@@ -1,4 +1,5 @@
-//! Arrays as parameters, of one dimension.
+//! Decodes an array that a PostgreSQL client sends as the parameter of a statement, in text (`{1,2,3}`) or in binary.
+//! Each element is decoded like a single parameter. Only arrays with one dimension are supported.
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;

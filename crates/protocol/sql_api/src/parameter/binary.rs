@@ -1,4 +1,6 @@
-//! Parameters in binary.
+//! Decodes a parameter that a PostgreSQL client sends in the binary format of its type, such as four big-endian bytes
+//! for an `integer`. The result is a value of the query engine. A wrong length or an unsupported type is an error of
+//! the statement.
 
 use datafusion::arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;

@@ -1,4 +1,7 @@
-//! Binary parameters of the types that the engine has as text: network addresses and ranges.
+//! Decodes binary parameters of PostgreSQL's network and range types.
+//!
+//! Tables that are captured from PostgreSQL can have such columns, and the engine stores their values as text. So a
+//! binary parameter is converted into the text that PostgreSQL would print for it.
 
 use std::net::IpAddr;
 

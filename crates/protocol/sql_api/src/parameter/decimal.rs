@@ -1,4 +1,7 @@
-//! Decimals as parameters: exact, whatever their scale.
+//! Decodes a `numeric` parameter from a PostgreSQL client without rounding it.
+//!
+//! The engine's decimals have a fixed scale, but a client can send any number of digits. So the value keeps its own
+//! scale, and is converted to the type that the statement expects only if that loses nothing.
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;

@@ -1,4 +1,5 @@
-//! Parameters in text.
+//! Decodes a parameter that a PostgreSQL client sends as text, such as `42` or `true`, into a value of the query
+//! engine. The PostgreSQL type of the parameter decides how the text is parsed.
 
 use std::str::FromStr;
 

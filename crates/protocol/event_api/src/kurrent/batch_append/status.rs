@@ -1,4 +1,7 @@
-//! Errors of a batch call: a status inside the answer, with one message that says what happened.
+//! Builds the errors of KurrentDB's gRPC call `BatchAppend`.
+//!
+//! That call carries many appends, so the failure of one must not end it. The error is instead a `Status` inside the
+//! response for that append, with a detail message by whose type clients recognize the cause.
 
 use daybook_event_store::{AppendError, Conflict, Expected, ProposeError, StreamName};
 use prost::Message;

@@ -1,4 +1,5 @@
-//! Converts the statistics of a subscription to protocol messages.
+//! Converts the statistics of a persistent subscription, such as its checkpoint, its consumers and its number of parked
+//! events, into the message that KurrentDB's calls `GetInfo` and `List` return.
 
 use daybook_queues::persistent_subscription::{Connection, Info, Rate, StartFrom};
 

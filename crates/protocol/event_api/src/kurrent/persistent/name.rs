@@ -1,4 +1,7 @@
-//! Extracts the subscription name from each kind of request.
+//! Finds out which persistent subscription a gRPC request of a KurrentDB client means.
+//!
+//! A subscription is named by its stream, or `$all`, and its group. Each call has its own generated message type for
+//! this, so each needs its own function.
 
 use daybook_queues::persistent_subscription::{ALL, SubscriptionName};
 use tonic::Status;

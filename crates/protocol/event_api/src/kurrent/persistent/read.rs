@@ -1,4 +1,5 @@
-//! The call of one consumer: sends events and receives acknowledgements.
+//! Serves one consumer of a persistent subscription over KurrentDB's gRPC call `Read`. The call stays open: the server
+//! sends events, and the client *settles* each by acknowledging it or asking for a retry.
 //!
 //! Clients settle events by id. Ids may repeat in `$all`; then the oldest that the consumer holds is meant.
 

@@ -1,4 +1,5 @@
-//! Errors of persistent subscriptions. Clients know them by code, by the metadata's `exception` and, one of them, by the text.
+//! Converts the errors of persistent subscriptions into gRPC statuses. KurrentDB's clients recognize an error by its
+//! code, by the metadata `exception`, and in one case by its text. So all three must be as in KurrentDB.
 
 use daybook_queues::persistent_subscription::{Ended, JoinError, ManageError, SubscriptionName};
 use tonic::{Code, Status};

@@ -1,4 +1,8 @@
-//! Converts client requests to subscription definitions.
+//! Converts the requests with which KurrentDB's clients create and update a persistent subscription into its
+//! definition: the source, the start, and the settings for timeouts, retries and buffers.
+//!
+//! Older and newer clients put the same setting into different fields, and some give times in ticks of 100 ns. Both
+//! forms are accepted.
 
 use daybook_queues::persistent_subscription::{
     ConsumerStrategy, Definition, FilterText, Settings, Source, StartFrom, SubscriptionName,

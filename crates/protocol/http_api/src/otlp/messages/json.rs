@@ -1,4 +1,7 @@
-//! OTLP's variant of Protobuf's JSON: ids are hexadecimal, numbers can be strings, and `null` is the default value.
+//! Reads the values of OpenTelemetry requests that are sent as JSON.
+//!
+//! OTLP uses its own variant of Protobuf's JSON: ids are hexadecimal, numbers can be strings, and `null` means the
+//! default value. The message types name these functions for their fields.
 
 use std::str::FromStr;
 

@@ -1,4 +1,8 @@
-//! Moves the offsets of a group that has no members, or shows where they would move.
+//! The HTTP route that makes a Kafka group continue at other offsets: at the start, at the end, at a time, or at a
+//! given offset.
+//!
+//! The group must have no members, because they would overwrite the new offsets with their next commit. A dry run only
+//! returns the old and the new offsets.
 
 use std::fmt::Display;
 use std::sync::Arc;

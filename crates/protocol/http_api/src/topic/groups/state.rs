@@ -1,4 +1,7 @@
-//! Reads a group of any kind from its coordinator and from the log.
+//! Collects the state of one Kafka group for the HTTP routes below `/groups`.
+//!
+//! The members and their partitions come from the coordinator of that kind of group, and the offsets come from the log.
+//! Both are combined into one form for all kinds, without the topics that the client may not describe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

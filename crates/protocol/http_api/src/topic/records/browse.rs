@@ -1,4 +1,8 @@
-//! Streams records as lines of JSON, with the progress between them.
+//! The HTTP route that reads, searches or follows the records of a topic.
+//!
+//! A search can scan a large topic, so the response is streamed as lines of JSON: records, with lines about the
+//! progress between them. The last line has a *cursor* with the offset in each partition, from which a later request
+//! can continue.
 //!
 //! The work is done in short steps on a few threads. It stops when the client disconnects or loses its right to read.
 

@@ -1,4 +1,6 @@
-//! Reads committed records of several partitions in either direction, merged by their timestamps. Reads files.
+//! Reads the committed records of several partitions as one sequence, ordered by their timestamps, forwards or
+//! backwards. The HTTP route that browses a topic uses this, for example to show its newest records. It reads files, so
+//! it can block.
 //!
 //! Within a partition, records are always in the order of their offsets. A partition is read in windows of offsets, which grow
 //! while records are small or missing, and shrink when they are large.

@@ -1,4 +1,8 @@
-//! Writes records as a Kafka producer with `acks=all` does: one batch per partition, each accepted or refused as a whole.
+//! The HTTP route that writes records to a topic.
+//!
+//! A key or a value is given as text or base64, or as JSON to be encoded with a registered schema. The records are then
+//! passed to the Kafka handler, as from a producer with `acks=all`. So there is one batch for each partition, which is
+//! accepted or refused as a whole.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -1,4 +1,8 @@
-//! The JSON form of a record. Decoded data is a string, so that no JSON parser rounds its numbers.
+//! Converts a Kafka record into the JSON that the HTTP API returns, and tests whether it matches a search.
+//!
+//! Keys and values can be any bytes. Each is shown with its format: JSON, text, Avro or Protobuf (decoded with its
+//! registered schema), or binary. Decoded data is returned as a string, so that the client's JSON parser does not round
+//! its numbers.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

@@ -1,4 +1,7 @@
-//! The registered schemas that one request uses. As in the registry, a client needs READ on a subject that has the schema.
+//! Finds the registered schemas with which one HTTP request decodes or encodes records, and parses each only once.
+//!
+//! Decoding reveals the field names of a schema, and any producer can write any schema id. So, as in the registry
+//! itself, the client needs READ on a subject that has the schema.
 
 use std::collections::HashMap;
 

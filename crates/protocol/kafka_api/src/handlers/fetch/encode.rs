@@ -1,4 +1,8 @@
-//! Encodes the parts of a fetch response around the records.
+//! Encodes the response to a Kafka Fetch request by hand.
+//!
+//! The message library would copy all records into one buffer. Here only the fields between the records are encoded.
+//! The result is a list of these pieces and of references to the records, which stay in the log's buffers or in segment
+//! files.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -1,4 +1,9 @@
-//! Reads the partitions of a fetch once, within the limits.
+//! Reads the records for a Kafka Fetch request: one pass over its partitions, within the limits on bytes. The handler
+//! repeats the pass while the request waits for more records.
+//!
+//! The records are not decoded. They are returned as references to memory or to ranges of files, with each partition's
+//! end offsets and aborted transactions. A partition is *spread* if a data shard stores its records. Its offsets are
+//! still decided by the main shard, so the two can briefly disagree.
 
 use std::sync::Arc;
 use std::time::Instant;

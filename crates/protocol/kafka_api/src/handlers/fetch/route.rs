@@ -1,4 +1,8 @@
-//! Decides for each partition of a fetch whether this member serves it, refuses it or names a nearer replica.
+//! Decides for each partition of a Kafka Fetch request what this member does with it.
+//!
+//! The partition must exist, and the client must have the right to read it. The leader of the partition serves it, or
+//! names a follower in the client's rack (KIP-392). Other members usually refuse it, so that the client asks the
+//! leader.
 
 use daybook_auth::Operation;
 use daybook_handle::ShardHandle;

@@ -1,5 +1,9 @@
-//! Validates a batch for a topic, with those checks of Kafka's `ProduceRequest` and `LogValidator` that need no decoded
-//! records. Records are inspected only if the topic or the batch requires it.
+//! Validates a batch of a Produce request against the configs of its topic, before it is proposed to the log.
+//!
+//! The checks are those of Kafka's `ProduceRequest` and `LogValidator`: the size, the format, the timestamps, and keys
+//! for a compacted topic. Decompressing is expensive, so the records of a compressed batch are inspected only if the
+//! topic or the batch requires it. A batch for an event topic also gets limits on the work of indexing it, because all
+//! other writers wait for that.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,8 @@
-//! Chooses the thread that checks a batch, so that no request keeps a protocol thread busy.
+//! Chooses the thread that validates a batch of a Produce request.
+//!
+//! A thread of the listener serves many connections, and a small compressed batch can expand to many megabytes. So a
+//! batch is checked on that thread only within a budget of expanded bytes. If it needs more, it is checked on one of
+//! the threads for decoding.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,8 @@
-//! Refuses keys and values whose schema id is not of the topic's subject. Only their prefixes are read.
+//! Refuses produced records that do not use a registered schema, if their topic is configured to validate that.
+//!
+//! A serializer with a schema registry begins each key or value with the id of its schema. That id must belong to the
+//! topic's *subject*, which is its list of schemas in the registry. Only these first bytes, the *head*, are read. The
+//! rest of the value is not validated.
 
 use daybook_catalog::{SchemaSettings, Topic};
 use daybook_format::split_prefix;

@@ -1,4 +1,8 @@
-//! Chooses the error for a sequence gap that the server has caused itself, by refusing an earlier request in flight.
+//! Keeps an idempotent producer from storing batches twice after a temporary error.
+//!
+//! Such a producer numbers its batches, and has up to five requests in flight. If the server refuses one of them, as
+//! during an election, the following ones have a gap in their sequence numbers. This file gives those a retriable error
+//! instead of the usual one.
 //!
 //! On OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka raises its epoch and sends all unanswered batches again. Those that an
 //! earlier leader has stored would then be stored twice. After a retriable error, it keeps their sequence numbers.

@@ -1,4 +1,8 @@
-//! The batches of one request that go to data shards (decision 122). They are answered when the main shard has ordered them.
+//! Writes the batches of a Produce request whose partitions are *spread*, which means stored in data shards.
+//!
+//! Such a batch is first *staged*: its data shard commits the bytes, without offsets. The main shard then orders it,
+//! and assigns the offsets. Only then is the producer answered. [`SpreadWrites`] collects the batches of one request by
+//! data shard, submits them, and returns the answers in the order of the request.
 
 use bytes::Bytes;
 use daybook_command::{AppendRefusal, Appended, ProposeError, StageBatch, StagedTransaction};

@@ -1,4 +1,7 @@
-//! The acknowledgement stage of a produce request (`docs/guides/cluster.md`).
+//! Finds out how far a Kafka producer wants its write to have come before it is answered (`docs/guides/cluster.md`).
+//!
+//! Daybook has more such *stages* than Kafka's `acks` can express, from `accepted` to `applied`. A producer chooses one
+//! with a suffix of its client id, or with a header of its records.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,5 @@
-//! The rights for the records of an event topic, beyond WRITE on the topic.
+//! Checks the rights of a Kafka producer that writes to an event topic, in which each record is an event of the stream
+//! that its key names. WRITE on the topic is not enough there.
 //!
 //! `$all` shows a record's key as its stream, and a record can delete a stream. A producer therefore needs the rights of an
 //! append with the same effect.

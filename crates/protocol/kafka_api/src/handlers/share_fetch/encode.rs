@@ -1,4 +1,7 @@
-//! Encodes the parts of a share fetch response around the records; versions 1 and 2 are the same.
+//! Encodes the response to a ShareFetch request by hand, so that the records need not be copied.
+//!
+//! Only the fields between the records are encoded, including the ranges of offsets that the member has locked.
+//! Versions 1 and 2 have the same format.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use daybook_queues::share_group::core::Acquired;

@@ -1,4 +1,8 @@
-//! The layout of StreamsGroupHeartbeat, and its conversion to the coordinator's types.
+//! Converts the heartbeat of a Kafka Streams client (KIP-1071) into the types of the group coordinator.
+//!
+//! Most of the work is the application's *topology*, which lists the topics that its parts read and write. Some of its
+//! fields refer to topics by their index in a list, and these are checked here. The file also has the *layout* of the
+//! request, by which its lengths are validated before it is decoded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! Maps the errors of the layers below to problem documents.
+//! Chooses the HTTP status and the problem document (RFC 9457) for each error of the lower layers, such as a denied
+//! right, a missing leader or a refused append.
+//!
+//! These are `From` conversions, so a handler only needs `?`, and the same error looks the same on every route.
 
 use axum::http::StatusCode;
 use daybook_auth::{AccessRefusal, ChangeError, Denied};

@@ -1,4 +1,5 @@
-//! The text of the server-sent events of one subscription.
+//! Formats what a SQL subscription sends to an HTTP client, as server-sent events: the changed rows, the progress from
+//! which the client can continue, resets, notices and errors.
 //!
 //! In a change, `row` is the last field, so that a client can use its text as the identity of the row.
 

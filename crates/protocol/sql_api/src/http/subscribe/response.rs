@@ -1,4 +1,8 @@
-//! One response of server-sent events: starts its subscriptions, queues their messages, and ends them.
+//! Runs the SQL subscriptions of one HTTP response, which stays open and carries their changes as server-sent events.
+//!
+//! A task starts the subscriptions, a few at a time, and puts their messages into a short queue. The body of the
+//! response reads that queue, so a slow client slows its subscriptions down. They end when the client disconnects, its
+//! sign-in ends, or the server stops.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Weak};
