@@ -1,4 +1,7 @@
-//! Command-line arguments.
+//! The top level of the command line of `daybook`: the flags that all commands share, and the list of commands.
+//!
+//! clap derives the parser from these types, and their doc comments are the texts of `--help`. The arguments of each
+//! command are in its own file below `commands/`.
 
 use clap::{Parser, Subcommand};
 use daybook_client::session::GlobalFlags;

@@ -1,4 +1,7 @@
-//! The commands, one per file.
+//! The commands of the `daybook` program. Each has one module with its arguments and the function that `main.rs` calls.
+//!
+//! Most commands are ordinary clients, which reach a running server over Kafka's protocol, HTTP or SQL. Some, such as
+//! `log` and `restore`, work on the files of a stopped node instead.
 
 pub mod acl;
 pub mod backup;

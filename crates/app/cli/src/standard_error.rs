@@ -1,6 +1,7 @@
-//! Standard error of a server process. One thread writes it, so a reader that hangs blocks nothing else (decision 74).
+//! Writes the log of a server process to standard error, through a buffer that one separate thread empties.
 //!
-//! Messages that do not fit in the buffer are dropped, and their number is reported when writing continues.
+//! If the program that reads standard error hangs, a direct write would block, and could stop the thread that writes
+//! the data. Here a message is dropped and counted instead, if the buffer is full.
 
 use std::io::{self, Write};
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,5 @@
-//! The flags with which every command encrypts its connections and signs in.
+//! The flags with which every command of `daybook` encrypts its connections and signs in: the certificates for TLS, and
+//! a user with a password or a token. They are converted here into what Kafka's protocol and HTTP each need.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

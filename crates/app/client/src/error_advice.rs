@@ -1,4 +1,6 @@
-//! Formats an error for the user: its causes and the next step.
+//! Turns the error of a failed command into what the user sees: the chain of its causes, and a hint about what to do
+//! next, such as checking the address or signing in. The hint is chosen from the kind of the underlying HTTP or Kafka
+//! error.
 
 use daybook_kafka_client::{ClientError, KafkaCode, WireError};
 

@@ -1,4 +1,7 @@
-//! A client of the HTTP API: JSON in and out, problem documents as errors.
+//! The blocking HTTP client with which commands call the server's API.
+//!
+//! It adds the credentials, sends and receives JSON, and can read all pages of a list. The server reports errors as
+//! *problem documents* (RFC 9457), which become an [`HttpError`] that says whether a retry can help.
 
 use std::io::BufReader;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Waits until a new topic takes writes.
+//! Waits until every partition of a new topic has a leader. In a cluster, that can take a moment after the topic was
+//! created, and the next command of a script would otherwise find partitions that accept no writes.
 
 use anyhow::bail;
 use daybook_kafka_client::{Cluster, KafkaCode, OffsetQuery, TopicPartition, TopicView};

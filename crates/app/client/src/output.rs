@@ -1,4 +1,5 @@
-//! Tables for people, JSON for programs.
+//! Prints the results of commands: aligned tables for people, or JSON for programs. It also has the small formatting
+//! functions that the commands share, for times, counts, and texts that can contain control characters.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,6 @@
-//! Where reading starts and ends.
+//! Converts what a user writes as the start of a read, such as `start`, `end`, `-10` or a time, into an offset for each
+//! selected partition. It asks the server for the ends of the partitions. `daybook consume` and `daybook group reset`
+//! use it, among others.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Code shared by all commands that connect to a server.
+//! The flags that all commands share, and the [`Session`] that is made from them. It knows which server to reach, as
+//! which user, and whether to print JSON. Commands open their connections through it.
 
 use std::future::Future;
 

@@ -1,4 +1,7 @@
-//! An SQL connection: TLS, sign-in, and the messages of the PostgreSQL protocol.
+//! A minimal blocking client of PostgreSQL's wire protocol, for the commands that send SQL.
+//!
+//! It connects, negotiates TLS and signs in. Afterwards it sends and receives single messages, so that the caller can
+//! print rows as they arrive. A [`Canceller`] lets another thread cancel the running statement.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};

@@ -1,4 +1,5 @@
-//! Parsers for command-line values.
+//! Parses the values of command-line flags that several commands share, such as `KEY=VALUE` pairs, times, sizes in
+//! bytes and `TOPIC:PARTITION`. clap calls these functions, and shows their errors as usage errors.
 
 use std::str::FromStr;
 

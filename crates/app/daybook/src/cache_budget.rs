@@ -1,4 +1,8 @@
-//! Divides the memory for caches (decision 43). `docs/guides/operations.md` lists the shares.
+//! Divides the one setting for cache memory, `memory.cache_bytes_max`, among the caches of a node.
+//!
+//! The shares are fixed. The index store cannot resize its cache, and with shares that followed the load, reads could
+//! delay writes. The records that are not in segment files yet get the largest, because they determine the peak under a
+//! write load. `docs/guides/operations.md` lists the shares.
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CacheBudget {

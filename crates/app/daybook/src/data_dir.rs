@@ -1,5 +1,8 @@
-//! The data directory. One process uses it at a time, it belongs permanently to one node, and its format version must
-//! be supported.
+//! Opens or creates the data directory of a node, before any of its shards is read.
+//!
+//! It takes a lock, because two processes would destroy each other's files. It also checks the file that identifies the
+//! directory: it belongs permanently to one node, and its format version must be supported. A directory with other
+//! files is not initialized.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};

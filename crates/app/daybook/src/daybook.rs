@@ -1,4 +1,7 @@
-//! The lifecycle of the engine. This module only connects components and delegates to them.
+//! [`Daybook`] is the running engine of one data directory, as an embedding program or the server uses it.
+//!
+//! Opening it locks the directory, recovers the main shard, and starts the event store and the background services.
+//! Closing it stops them in order. The methods for appending and reading only delegate to the event store.
 
 use std::path::Path;
 use std::sync::{Arc, Weak};

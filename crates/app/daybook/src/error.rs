@@ -1,4 +1,5 @@
-//! Why a directory can't be opened.
+//! Why the engine cannot open a data directory, for example because another process uses it, or because its files are
+//! damaged. `Daybook::open` returns this error.
 
 use std::path::PathBuf;
 

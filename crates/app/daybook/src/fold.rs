@@ -1,4 +1,4 @@
-//! Derived state: a fold over the events of a category, with one stored state for each key (decision 318).
+//! Derived state: a fold over the events of a category, with one stored state for each key.
 //!
 //! Suppose that a program needs the balance of an account. Reading the stream for each request gets slower with each
 //! event, and a map that a subscription fills is lost at a restart and lags behind the program's own appends. A fold

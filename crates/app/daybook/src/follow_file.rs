@@ -1,4 +1,5 @@
-//! `follow.toml` marks a data directory that follows the bucket of another cluster (decision 217).
+//! The file `follow.toml` marks a data directory that follows the bucket of another cluster. Such a node is a read-only
+//! copy, which applies the log that the other cluster uploads to object storage.
 //!
 //! Until it is promoted, no shard of such a directory may write an entry of its own.
 

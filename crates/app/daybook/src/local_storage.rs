@@ -1,4 +1,8 @@
-//! Connects scavenges and erasures to the checkpoints, the index store and the write-ahead log of a running shard.
+//! Gives scavenges and erasures access to the files of a running shard.
+//!
+//! Both remove data from the disk, and must also reach the copies in the write-ahead log and the index store. Their
+//! code is in a lower layer, which knows only the trait `LocalStorage`. This file implements it: it writes a
+//! checkpoint, replaces those files, and lists what still holds old ones.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};

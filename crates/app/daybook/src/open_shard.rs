@@ -1,4 +1,7 @@
 //! Opens one shard of a data directory: shard 0, or a replica of a data shard.
+//!
+//! It opens the shard's write-ahead log, index store and segments, restores its state from the last checkpoint, and
+//! starts its thread. All shards of a node share one budget for memory, so each is opened with its part of that.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

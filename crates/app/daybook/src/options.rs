@@ -1,4 +1,5 @@
-//! Engine options.
+//! The options with which a program or the server opens the engine, such as when the write-ahead log is synced and how
+//! much memory the caches get. This file has their defaults, and converts them into the options of each component.
 
 use std::path::PathBuf;
 use std::sync::Arc;

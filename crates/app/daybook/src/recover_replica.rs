@@ -1,4 +1,8 @@
-//! Makes a closed replica the only member of its data shard, as shard 0 has decided (decision 152).
+//! Makes a closed replica the only member of its data shard, after the other replicas were permanently lost.
+//!
+//! Without a majority, the shard can elect no leader. An operator then runs `daybook cluster recover-shard`, and shard
+//! 0 records a plan. This file carries it out on the files of the remaining replica. It applies all entries of the
+//! replica's log, makes it the only voter, and aligns its partitions with the offsets that shard 0 has assigned.
 //!
 //! The last checkpoint completes the change. Until then it can be repeated, and the replica cannot be elected, because
 //! its log ends before the term that shard 0 has recorded.

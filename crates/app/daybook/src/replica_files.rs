@@ -1,4 +1,7 @@
-//! The replicas of data shards in a data directory (`docs/formats/data-dir.md`).
+//! Creates, lists and deletes the replicas of data shards in a data directory (`docs/formats/data-dir.md`).
+//!
+//! A member can lose its replica of a shard, and later get a new one. The two must not be confused, because the new one
+//! has forgotten its votes in elections. So each has its own number, its *incarnation*.
 //!
 //! `shard-N.toml` is written before any other file of a replica and removed after all of them, so a log and a vote are
 //! never used under another incarnation.

@@ -1,4 +1,7 @@
-//! Raises the version of the apply rules at startup, before clients are served.
+//! Enables the newest rules of apply when the engine starts, before clients are served.
+//!
+//! A release can change how a command is applied. Old entries must still be replayed with the old rules, so the version
+//! of the rules is itself state of the log, and a command raises it. This file proposes that command.
 
 use daybook_command::{ProposeError, UpgradeRules};
 use daybook_handle::ShardHandle;

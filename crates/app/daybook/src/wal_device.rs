@@ -1,4 +1,5 @@
-//! Keeps the WAL on another device (decision 125). `shard-N/wal` is then a symbolic link, so every tool finds the log.
+//! Keeps the write-ahead log (WAL) on another device than the data directory, so that its fsyncs do not wait for other
+//! writes. `shard-N/wal` is then a symbolic link, so every tool finds the log.
 //!
 //! A move copies the log to `wal.new`. Renaming `wal` to `wal.old` commits it, and every open completes or discards it.
 //! A file beside the link's target names the data directory, so that a copy of the link is never used.

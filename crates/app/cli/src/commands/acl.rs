@@ -1,4 +1,8 @@
-//! `daybook acl`.
+//! `daybook acl` adds, deletes and lists access rules, through the HTTP API.
+//!
+//! A rule allows or denies a user one operation on a resource, so a command with several operations and resources
+//! creates one rule for each combination. The list for one user also shows the rules of its roles and its SQL
+//! privileges. `daybook user describe` and `daybook role describe` print the same list.
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};

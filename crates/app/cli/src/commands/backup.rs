@@ -1,4 +1,7 @@
-//! `daybook backup`.
+//! `daybook backup` copies the state of a running server into a directory on this machine, or verifies such a copy.
+//!
+//! The server *pins* a checkpoint, which keeps its files from being deleted, and this command downloads them over HTTP.
+//! An earlier backup in the directory is replaced only when the new one has been verified.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! `daybook category`.
+//! `daybook category` lists the categories of event streams, through the HTTP API. A category is the part of a stream's
+//! name before the first hyphen, such as `order` for `order-17`, and is also the topic that stores those streams.
 
 use clap::{Args, Subcommand};
 use daybook_client::http::Client;

@@ -1,4 +1,6 @@
-//! `daybook cert`.
+//! `daybook cert dev` creates a certificate authority, and certificates for a node and its clients, so that TLS can be
+//! tried without other tools. It needs no server. It can also copy the files that a server needs into a separate
+//! directory, without the key of the authority.
 
 use std::fs;
 use std::path::{Path, PathBuf};

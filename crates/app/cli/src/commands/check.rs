@@ -1,4 +1,7 @@
-//! `daybook check`.
+//! `daybook check` prints whether topics meet their contracts, and fails if one does not, so that scripts can use it.
+//!
+//! A *contract* is a requirement in the configs of a topic, such as "records can be replayed for one day". The server
+//! evaluates it, and this command only fetches and prints the results.
 
 use anyhow::ensure;
 use clap::Args;

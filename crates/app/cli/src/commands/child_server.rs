@@ -1,4 +1,5 @@
-//! A server that a command runs as its child process.
+//! Starts `daybook serve` as a child process, for the commands that need a temporary server, such as `demo` and `test`.
+//! The child prints its addresses in one *ready line*.
 //!
 //! The server stops when its standard input closes, so it never outlives this process.
 

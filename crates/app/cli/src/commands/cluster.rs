@@ -1,4 +1,8 @@
-//! `daybook cluster`.
+//! `daybook cluster` shows the members of a cluster, and changes them: it removes members, moves the leadership,
+//! creates data shards, and changes regions.
+//!
+//! This file has the list of subcommands, the simple ones, and the table that `status` prints. The others have their
+//! own files in `cluster/`. Most send a request to the HTTP routes below `/cluster`.
 
 mod can_stop;
 mod jobs;

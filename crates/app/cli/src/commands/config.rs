@@ -1,4 +1,7 @@
-//! `daybook config`, and the flags shared by all commands that need settings.
+//! `daybook config` prints the settings that a server would use and where each value came from, or lists all keys.
+//!
+//! This file also has the flags that `serve` and the other commands with settings share. A setting comes from a flag,
+//! or else from an environment variable, or else from the TOML file, or else has its default.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! `daybook connection`.
+//! `daybook connection` lists, shows and deletes *connections*: named SQL objects with the address and the credentials
+//! of another system, to which sources and sinks refer. Each subcommand is sent to the server as SQL.
 
 use clap::{Args, Subcommand};
 use daybook_client::output::Column::{self, Text};

@@ -1,4 +1,7 @@
-//! `daybook consume`: reads records without joining a group.
+//! `daybook consume` prints the records of a topic, up to its present end or continuously.
+//!
+//! It fetches over Kafka's protocol, without joining a consumer group. With `--group`, it still begins at that group's
+//! offsets and commits what it has printed, so the group must have no members.
 
 mod decode;
 pub(crate) mod format;

@@ -1,4 +1,7 @@
-//! `describe` and `delete` for the objects that SQL defines. A `kind` is the word for the object in SQL, in lower case.
+//! The subcommands `describe` and `delete`, which `daybook table`, `view`, `source`, `sink` and `connection` share.
+//!
+//! All these objects are defined in SQL. So `describe` prints the `CREATE` statement of one and its row in a system
+//! table, and `delete` sends `DROP`. A `kind` is the word for the object in SQL, in lower case.
 
 use anyhow::{Context, ensure};
 use clap::Args;

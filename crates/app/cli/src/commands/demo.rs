@@ -1,4 +1,8 @@
-//! `daybook demo`: a server in a child process, and a shop that uses it as any other client would.
+//! `daybook demo` starts a server with a small shop that keeps producing data, so that a new user has something to look
+//! at in the console.
+//!
+//! The server is a child process, and the shop uses it as any other client would. This file starts both, and repeats
+//! the work of each part of the shop until it is interrupted. The parts are in `demo/`.
 
 mod consumers;
 mod setup;

@@ -1,4 +1,8 @@
-//! `daybook dump`: prints the result of `SHOW DUMP`, which is a script, or writes the files of a project.
+//! `daybook dump` prints all SQL definitions, users and rights of a server as a script that creates them again. It
+//! contains no rows.
+//!
+//! The server builds the script, in `SHOW DUMP`. With `--folder`, the definitions are written as the files of a project
+//! for `daybook apply` instead.
 
 use std::path::PathBuf;
 

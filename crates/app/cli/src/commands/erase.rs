@@ -1,4 +1,9 @@
-//! `daybook erase` removes the data of people. `daybook erasure` shows how far that is, and exports the erasures for a restore.
+//! `daybook erase` permanently removes the records of people from a topic, and from everything that was derived from
+//! it.
+//!
+//! *Selectors*, such as keys or headers, say which records. The server then cleans its files in the background.
+//! `daybook erasure` shows the state of each *place* that can hold the data, such as a view or the bucket. It can also
+//! export all erasures to a file, so that the restore of an older backup repeats them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};

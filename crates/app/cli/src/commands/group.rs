@@ -1,4 +1,6 @@
-//! `daybook group`.
+//! `daybook group` lists, describes, configures, resets and deletes Kafka's consumer groups, over Kafka's protocol. The
+//! description combines the members, the committed offsets and the ends of the partitions, from which it computes the
+//! lag.
 
 mod reset;
 

@@ -1,7 +1,8 @@
-//! `daybook load`: loads files into a table, which it creates if necessary (decision 88).
+//! `daybook load` loads CSV, JSON or Parquet files into a table, which it creates if necessary.
 //!
-//! A first pass finds the columns. The second sends chunks of rows with `COPY`, each in one transaction with the progress of
-//! its file.
+//! It is an ordinary SQL client, so the server checks rights and constraints as for any `COPY`. A first pass over the
+//! files finds their columns. A second pass sends the rows in *chunks* of a few megabytes. Each chunk commits in one
+//! transaction with the progress of its file, so an interrupted load continues where it stopped.
 
 mod chunks;
 mod csv;

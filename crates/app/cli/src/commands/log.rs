@@ -1,4 +1,8 @@
-//! `daybook log`: inspect and repair the data directory of a stopped node.
+//! `daybook log` inspects and repairs the data directory of a stopped node. It reads the files itself, so it also works
+//! when the server cannot start.
+//!
+//! This file has the subcommands `verify`, which looks for damage, and `dump`, which prints the entries of the log with
+//! their commands. `repair`, `export` and `search` are in `log/`.
 
 mod export;
 mod repair;

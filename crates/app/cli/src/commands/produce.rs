@@ -1,4 +1,7 @@
-//! `daybook produce`: each line of the input is a record.
+//! `daybook produce` writes each line of its input to a topic as one record, over Kafka's protocol.
+//!
+//! A line can be split into a key and a value, and JSON can be encoded with a registered schema. Records are sent in
+//! batches, and also whenever the input pauses, so that typed lines arrive at once.
 
 mod encode;
 pub(crate) mod lines;

@@ -1,4 +1,5 @@
-//! `daybook profile`.
+//! `daybook profile` saves, lists and deletes *profiles*. A profile is a named set of addresses and credentials in a
+//! local file, so that `--profile production` can replace many flags. The command needs no server.
 
 use anyhow::Context;
 use clap::{Args, Subcommand};

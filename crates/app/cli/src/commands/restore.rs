@@ -1,4 +1,9 @@
-//! `daybook restore`, from a backup directory or from a bucket.
+//! `daybook restore` creates a new data directory from a backup, or from the bucket to which a cluster has uploaded its
+//! data.
+//!
+//! A bucket has *restore points*, which are complete states, and the log after them. So it can be restored up to a
+//! chosen LSN or time, or followed by a read-only server. The node's crate does the work. This file has the arguments,
+//! and prints the report.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! `daybook role`.
+//! `daybook role` creates, lists, describes and deletes roles, and changes their members, through the HTTP API. A role
+//! is a named set of rights. Its access rules and SQL privileges apply to all its members, in all protocols.
 
 use clap::{Args, Subcommand};
 use daybook_client::http::Client;

@@ -1,4 +1,5 @@
-//! `daybook schema`.
+//! `daybook schema` registers, lists, prints, checks and deletes the schemas of records, through the REST API of the
+//! schema registry. A *subject* is a named list of versions of a schema, usually `TOPIC-value`.
 
 use std::path::PathBuf;
 

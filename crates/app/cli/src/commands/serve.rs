@@ -1,4 +1,8 @@
-//! `daybook serve`.
+//! `daybook serve` runs the server.
+//!
+//! This file only resolves the settings, sets up logging, and starts the node, whose parts are in the crate
+//! `daybook_node`. The log goes to standard error. Standard output has the *ready line*, which gives scripts the
+//! addresses of the listeners. With `--members`, it runs a local cluster of child processes instead.
 
 mod members;
 

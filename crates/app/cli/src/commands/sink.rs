@@ -1,4 +1,6 @@
-//! `daybook sink`: inspects and repairs sinks. Each subcommand is one SQL statement, so it works on every member.
+//! `daybook sink` inspects and repairs *sinks*, the jobs that send tables and views to other systems. A *parked* row is
+//! one that the target has refused, and that the sink has set aside. Each subcommand is one SQL statement, so it works
+//! on every member.
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};

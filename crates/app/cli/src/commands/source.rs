@@ -1,4 +1,5 @@
-//! `daybook source`: inspects and controls sources of all kinds. It sends SQL, so it works on every member.
+//! `daybook source` inspects and controls *sources*, the jobs that copy a database, a Kafka cluster or an event store
+//! into Daybook. Each subcommand sends SQL and prints the result, so it works on every member.
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};

@@ -1,4 +1,8 @@
-//! `daybook sql`: an SQL client for interactive use and for scripts.
+//! `daybook sql` is a SQL client like psql, so that a user needs no other program.
+//!
+//! It runs the statements of its arguments, of files or of standard input, or starts an interactive shell on a
+//! terminal. This file has the arguments and runs one statement after another. The folder `sql/` splits the input,
+//! talks to the server, and prints the results.
 
 mod backslash_commands;
 mod client;

@@ -1,4 +1,8 @@
-//! `daybook status`: the first page of each list below `/distances`, and the data shards that are down.
+//! `daybook status` gives an operator an overview of a server: how far consumers, views and sinks are behind, what is
+//! stuck, which topics are busiest, and which data shards are down.
+//!
+//! It prints the first page of each list that the HTTP routes below `/distances` return. These are sorted with the
+//! worst or busiest item first.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
-//! `daybook subscription`.
+//! `daybook subscription` lists and describes persistent subscriptions, and replays their parked messages, through the
+//! HTTP API.
+//!
+//! A persistent subscription is a work queue of events for KurrentDB's clients. A message is *parked* if its consumers
+//! could not process it, and a *replay* delivers it again.
 
 use clap::{Args, Subcommand};
 use daybook_client::http::{Client, Target, encoded};

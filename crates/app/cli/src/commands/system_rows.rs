@@ -1,4 +1,5 @@
-//! Reads and prints the rows of system tables, for the commands that are SQL statements.
+//! Runs a query and prints its rows as a table or as JSON. Commands such as `daybook sink list` use this, because they
+//! only read a system table, like `daybook.sinks`.
 
 use daybook_client::output::{Column, TextTable, print_json};
 use daybook_client::session::Session;

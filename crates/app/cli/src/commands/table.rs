@@ -1,4 +1,5 @@
-//! `daybook table`. `describe` prints the definition of a table for Daybook, for Apache Flink or for Apache Spark.
+//! `daybook table` lists, describes and deletes SQL tables. `describe` prints the definition of a table for Daybook,
+//! for Apache Flink or for Apache Spark.
 //!
 //! Flink and Spark read the topic of the table through their Kafka connectors.
 

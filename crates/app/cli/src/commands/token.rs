@@ -1,4 +1,5 @@
-//! `daybook token`.
+//! `daybook token` creates, lists and deletes API tokens, through the HTTP API. With such a token, a program signs in
+//! as a user without knowing its password. The server stores only a hash, so a token is printed only once.
 
 use anyhow::Context;
 use clap::{Args, Subcommand};

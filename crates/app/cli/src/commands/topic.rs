@@ -1,4 +1,6 @@
-//! `daybook topic`.
+//! `daybook topic` creates, lists, describes, alters and deletes topics, with the admin requests of Kafka's protocol.
+//! `describe` also asks the HTTP API which SQL tables store the rows of the topic, because that protocol does not know
+//! tables.
 
 mod trim;
 

@@ -1,4 +1,7 @@
-//! `daybook transaction`.
+//! `daybook transaction` lists the open transactions of Kafka producers, and aborts one.
+//!
+//! An open transaction blocks the consumers that read only committed records. To abort it, the command initializes a
+//! new producer with the same transactional id, which *fences* the old one: its further requests are refused.
 
 use anyhow::Context;
 use clap::{Args, Subcommand};

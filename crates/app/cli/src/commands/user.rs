@@ -1,4 +1,7 @@
-//! `daybook user`. A new password is never an argument, because other users of the machine can read those.
+//! `daybook user` creates, changes, lists and deletes users, through the HTTP API. With `--data`, it changes the
+//! directory of a stopped node instead, for example after the administrator's password was lost.
+//!
+//! A new password is never an argument, because other users of the machine can read those.
 
 use std::io::{BufRead, IsTerminal, Read};
 use std::path::PathBuf;

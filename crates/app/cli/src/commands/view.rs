@@ -1,4 +1,5 @@
-//! `daybook view`: plain and materialized views.
+//! `daybook view` lists, describes and deletes plain and materialized views. Each subcommand is sent to the server as
+//! SQL.
 
 use clap::{Args, Subcommand};
 use daybook_client::output::Column::{self, Number, Text};

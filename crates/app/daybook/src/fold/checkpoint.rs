@@ -1,4 +1,6 @@
-//! The stored states of one version of a fold (`docs/formats/folds.md`).
+//! Stores the states of a *fold*, which is a function of the embedding program that computes one state for each key
+//! from the events of a category. Each version of the fold has its own store (`docs/formats/folds.md`). Its
+//! *checkpoint* says up to which event the states are computed.
 //!
 //! Each commit has the changed states and the checkpoint that describes them. A power failure can lose the latest
 //! commits, but never a part of one.

@@ -1,4 +1,5 @@
-//! Why a fold cannot be registered or read.
+//! Why a *fold* cannot be registered or read. A fold is a function of the embedding program that computes a stored
+//! state for each key from the events of a category.
 
 use std::path::{Path, PathBuf};
 

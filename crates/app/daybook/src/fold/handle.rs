@@ -1,4 +1,5 @@
-//! Reads the states of a running fold.
+//! The handle with which a program reads the states of a running *fold*, such as the balance of each account, which the
+//! engine computes from the events of a category.
 //!
 //! A read notes where the log ends, and waits until the fold has published its states as of that point or a later one.
 

@@ -1,4 +1,5 @@
-//! Starts and stops folds.
+//! Starts and stops *folds*, the functions of the embedding program that compute a stored state from events. Each
+//! running fold has a task, and a directory with its states.
 //!
 //! The directory of a fold has one user at a time. That is the holder of the [`Claim`] on its name. If the name has no
 //! claim, it is the holder of the lock of all claims.

@@ -1,4 +1,5 @@
-//! One running fold. It works in steps, each of which blocks and folds at most one block of events.
+//! One running *fold*: it passes each new event of a category to the program's function, and stores the resulting state
+//! of the event's key. It works in steps, each of which blocks and folds at most one block of events.
 //!
 //! The fold notes the end of the log as its goal, and publishes its states only when it has reached that goal. A block
 //! can end within an append, but a goal cannot, so readers never see a part of an append.

@@ -1,4 +1,8 @@
-//! `daybook cluster can-stop`.
+//! `daybook cluster can-stop` tells an operator or a script whether one member can be stopped now, as during a rolling
+//! restart.
+//!
+//! The server decides: every shard must keep a majority of replicas that have all its data. The command fails with the
+//! reasons if that is not so, or with `--wait` asks again until it is.
 
 use std::io::{self, Write};
 use std::thread::sleep;

@@ -1,4 +1,6 @@
-//! Shows the moves of replicas and the removals of members.
+//! Prints the *jobs* of a cluster, for `daybook cluster jobs` and `daybook cluster status`. A job is a long change that
+//! the server carries out in the background: the move of a replica of a data shard to another member, or the removal of
+//! a member.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

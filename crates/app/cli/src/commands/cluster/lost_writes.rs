@@ -1,4 +1,8 @@
-//! `daybook cluster lost-writes`.
+//! `daybook cluster lost-writes` shows, exports, replays or deletes the writes that a promotion has lost.
+//!
+//! In a *promotion*, a second region takes over without the latest writes of the first. When a member of the first
+//! region returns, it saves those writes in its data directory. This command reads them there, so that an operator can
+//! decide what to do with them.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};

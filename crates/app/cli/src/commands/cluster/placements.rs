@@ -1,4 +1,7 @@
-//! The part of `daybook cluster status` that shows which members have what is placed by a label.
+//! The part of `daybook cluster status` that shows where views and other SQL definitions run.
+//!
+//! A user can *place* a definition on the members that have a certain label. The table lists each such definition with
+//! those members and its state on them.
 
 use super::{ClusterStatus, Number, Text, TextTable, cell, print_line};
 

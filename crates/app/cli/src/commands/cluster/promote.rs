@@ -1,4 +1,8 @@
-//! `daybook cluster promote`.
+//! `daybook cluster promote` makes a standby region take over after the primary region was lost.
+//!
+//! The standbys can lack the latest writes, which are then lost. So the command first only reports what would be kept,
+//! and acts only if the operator confirms that the primary region is stopped. It then waits until the members have
+//! restarted in their new roles.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,8 @@
-//! `daybook cluster recover`.
+//! `daybook cluster recover` makes a new cluster from the data directory of one stopped member.
+//!
+//! It is the last resort when a majority of the members is permanently lost, so that no leader can be elected. Writes
+//! that this member had not received are lost too. Without `--accept-loss`, the command therefore only reports what the
+//! member has.
 
 use std::path::PathBuf;
 

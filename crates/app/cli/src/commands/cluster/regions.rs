@@ -1,4 +1,5 @@
-//! The part of `daybook cluster status` that shows regions, labels and lags in time.
+//! The part of `daybook cluster status` for a cluster with several regions or with labels. It prints the region, the
+//! rack and the labels of each member, and how far behind the leader it is in time.
 
 use super::{ClusterStatus, MemberRole, Number, Text, TextTable, cell, print_line};
 

@@ -1,4 +1,8 @@
-//! `daybook cluster resume`. It sends SQL, so it needs the same rights as `ALTER SOURCE` and `ALTER SINK`.
+//! `daybook cluster resume` continues the sources and sinks that a promotion has paused.
+//!
+//! In a *promotion*, a standby region takes over, and can lack the latest writes. Connectors are paused then, so that
+//! an operator can check the other systems first. The command sends SQL, so it needs the same rights as `ALTER SOURCE`
+//! and `ALTER SINK`.
 
 use daybook_client::output::{Column, print_json, print_line};
 use daybook_client::session::Session;

@@ -1,4 +1,9 @@
-//! The parts of `daybook cluster` that concern data shards. The server does the work; a command only waits for it.
+//! The subcommands of `daybook cluster` that concern *data shards*, which store the records of some partitions on three
+//! members instead of on all.
+//!
+//! They create shards, move all replicas away from a member that is removed, and give up or recover a shard that has
+//! lost its majority. The server does the work. A command sends the request, and then polls the status and prints the
+//! progress. The table of shards in `daybook cluster status` is here too.
 
 use std::io::{self, Write};
 use std::sync::mpsc::{self, RecvTimeoutError};

@@ -1,4 +1,7 @@
-//! `daybook cluster switchover`. The servers do the work, and the command only waits for it.
+//! `daybook cluster switchover` moves a cluster to its standby region without losing a write.
+//!
+//! Both regions must be running. The *standbys*, which have received the log without voting, exchange their roles with
+//! the voters. The servers do the work, and the command only requests it and prints the progress.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

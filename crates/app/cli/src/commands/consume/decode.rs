@@ -1,4 +1,8 @@
-//! Shows keys and values as JSON, if the registry has a subject for them.
+//! Lets `daybook consume` print Avro and Protobuf records as JSON.
+//!
+//! Such a key or value begins with the id of its schema. If the schema registry has a subject for the topic, each
+//! schema is fetched once and used to decode them. Otherwise the bytes are printed as they are, because other data can
+//! begin in the same way.
 
 use std::collections::HashMap;
 

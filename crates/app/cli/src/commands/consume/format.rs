@@ -1,4 +1,5 @@
-//! How a record is printed.
+//! Prints one record for `daybook consume`: by a format string such as `%k %s\n` (the key, a space and the value), or
+//! as one line of JSON.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,5 @@
-//! The consumer groups of the demo. Each has one member, which processes a limited number of records in a step.
+//! The consumer groups of `daybook demo`. Each has one member, which processes only a limited number of records in each
+//! step. So one of them can be made too slow, and the console has a reader that falls behind.
 
 use daybook_client::positions::{self, Start};
 use daybook_client::session::Session;

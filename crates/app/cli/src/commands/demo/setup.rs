@@ -1,4 +1,5 @@
-//! The users, topics, schemas and SQL definitions of the demo.
+//! Creates what the shop of `daybook demo` needs on the new server: a read-only user, topics, schemas, and SQL tables
+//! and views.
 
 use std::net::SocketAddr;
 

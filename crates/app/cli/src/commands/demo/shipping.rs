@@ -1,4 +1,8 @@
-//! The persistent subscription of the demo. It parks a paid order that has no city, and accepts it after a replay.
+//! The shipping department of the shop in `daybook demo`. It consumes the events of orders through a persistent
+//! subscription, as a KurrentDB client would.
+//!
+//! It *parks* (sets aside) a paid order that has no city, and accepts it when a user replays it. So the console has
+//! parked events to show.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,6 @@
-//! The writers of the demo: orders as events, payments in Avro, and page views in JSON.
+//! Writes the data of `daybook demo`. In each step, it places an order and advances earlier ones as events, writes
+//! payments in Avro, and writes page views in JSON. So the demo shows event streams, the schema registry and plain
+//! topics.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,4 +1,8 @@
-//! `daybook group reset`: commits other offsets for a group that has no members.
+//! `daybook group reset` makes a consumer group continue at other offsets, in order to read records again or to skip
+//! them.
+//!
+//! It finds the offsets for the requested position or time, and commits them for the group. The group must have no
+//! members, because they would overwrite these with their next commit.
 
 use anyhow::bail;
 use clap::Args;

@@ -1,4 +1,9 @@
-//! Converts rows to the text format of `COPY`, in chunks that are committed separately.
+//! Converts the rows of a file into the text format of `COPY`, for `daybook load`.
+//!
+//! The rows are divided into *chunks*, each small enough for the server to commit with one entry of its log. A load
+//! that continues after an interruption skips the rows that were already loaded, and checks by a checksum that the file
+//! still begins with them. If the server refuses a row, its number in the chunk is translated back into a line of the
+//! file.
 
 use anyhow::{Context, ensure};
 use daybook_client::sql::ServerError;

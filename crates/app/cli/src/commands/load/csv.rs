@@ -1,4 +1,5 @@
-//! Reads CSV (RFC 4180). As in PostgreSQL, an empty field is NULL unless it has quotes.
+//! Reads the rows of a CSV file (RFC 4180) for `daybook load`. As in PostgreSQL, an empty field is NULL unless it has
+//! quotes.
 //!
 //! The `csv` crate reports neither that difference nor a quote that is never closed.
 

@@ -1,4 +1,8 @@
-//! Finds the columns of the inputs. A column gets a type only if all its values have it.
+//! Finds the names and the SQL types of the columns in the files of `daybook load`, so that it can create a table for
+//! them.
+//!
+//! A column gets a type only if all its values have it, because otherwise the load would fail halfway. The columns of
+//! several files are then merged.
 
 use anyhow::ensure;
 use daybook_client::progress::{ProgressDisplay, Unit};

@@ -1,4 +1,5 @@
-//! Opens a file, and recognizes its compression and format by its first bytes.
+//! Opens a file for `daybook load`, and recognizes its compression and its format by its first bytes. The load reads
+//! each input twice: once to find its columns, and once to send its rows.
 //!
 //! Every input can be read more than once: a pipe is first copied to a temporary file.
 

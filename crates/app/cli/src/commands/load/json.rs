@@ -1,4 +1,8 @@
-//! Reads JSON objects that follow each other or are the elements of an array. Only one object is in memory at a time.
+//! Reads the rows of a JSON file for `daybook load`. Each object is a row, and its fields are the columns, so later
+//! objects can add columns.
+//!
+//! The objects can follow each other or be the elements of one array. Only one is in memory at a time, so the file can
+//! have any size.
 
 use std::borrow::Cow;
 use std::collections::HashMap;

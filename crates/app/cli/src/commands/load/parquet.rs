@@ -1,4 +1,5 @@
-//! Reads Parquet. A list of simple values becomes an array, and other nested values become `jsonb`.
+//! Reads the rows of a Parquet file for `daybook load`. The file declares its types, which are mapped to SQL types. A
+//! list of simple values becomes an array, and other nested values become `jsonb`.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,5 @@
-//! The table `daybook_loads`, which records how many rows of each file are in a topic.
+//! Lets `daybook load` continue after an interruption. The SQL table `daybook_loads` records how many rows of each file
+//! are already in the topic of the target table. The rows are sent in *chunks*, each in its own transaction.
 //!
 //! A chunk commits together with the change of its file's row, and only if that row is unchanged. So neither a lost answer
 //! nor a second command can load a row twice.

@@ -1,4 +1,5 @@
-//! A row of any input format.
+//! The form in which `daybook load` handles one row, whether it came from CSV, JSON or Parquet. The reader of each
+//! format implements [`RowReader`], and fills the same [`Row`] again and again, so that no row needs an allocation.
 
 use std::ops::Range;
 

@@ -1,4 +1,6 @@
-//! The table that receives the rows: its name, its creation, and which field belongs to which column.
+//! The table into which `daybook load` writes. This file chooses its name, creates it if it is missing, and checks an
+//! existing one against the arguments. It also matches the fields of a file to the columns, and builds the `COPY`
+//! statement.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! `daybook log export`.
+//! `daybook log export` prints all records that can still be read from the data directory of a stopped node, as lines
+//! of JSON. It saves the data of a directory that is too damaged for a repair.
 
 use std::io::{self, BufWriter, Write};
 

@@ -1,4 +1,7 @@
-//! `daybook log repair`.
+//! `daybook log repair` removes damage from the files of a stopped node, so that a server can start on them again.
+//!
+//! Damaged entries and records are lost by that. So without `--accept-loss`, a repair that would lose data is only
+//! reported. The node's crate does the repair, and this file prints its report, as text or JSON.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! `daybook log search`: finds text in every file of a directory, or in every object of a bucket.
+//! `daybook log search` finds a text in every file of a directory, or in every object of a bucket. An operator uses it
+//! after an erasure, to verify that the data of a person is really gone.
 //!
 //! It uses no index and no list of valid files, so it also finds what the server regards as deleted. It changes nothing,
 //! and never prints the content of a file.

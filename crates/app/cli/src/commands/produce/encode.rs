@@ -1,4 +1,6 @@
-//! Converts JSON lines with the latest schemas of the topic's subjects.
+//! Implements `daybook produce --encode`. Each line is JSON, and is converted with the latest schema that the registry
+//! has for the topic, such as one in Avro or Protobuf. The result begins with the id of that schema, as consumers with
+//! a registry expect.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,7 @@
-//! Reads lines from a file or standard input on a separate thread, because both block.
+//! Reads the lines of a file or of standard input for the commands that send one record or event for each line.
+//!
+//! Reading blocks, so it runs on a separate thread, which passes on *chunks* of lines through a short queue. An empty
+//! queue tells the command that the input has paused, and that it should send what it has collected.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};

@@ -1,4 +1,8 @@
-//! Collects records into one batch per partition and sends them.
+//! The Kafka producer behind `daybook produce`.
+//!
+//! It chooses the partition of each record, collects the records in one batch for each partition (a *lane*), and sends
+//! a batch when it is full. It uses an idempotent producer if it can, so that a retry stores nothing twice. After a
+//! failure, it can tell the user which lines were written.
 
 use anyhow::{Context, bail};
 use daybook_client::output::counted;

@@ -1,4 +1,5 @@
-//! `EXPECT relation | (query) VALUES (…), … | EMPTY`: the rows that a view must have, in any order.
+//! Implements `EXPECT` in the SQL tests that `daybook test` runs. The statement
+//! `EXPECT relation | (query) VALUES (…), … | EMPTY` lists the rows that a view must have, in any order.
 //!
 //! The server compares them. The expected rows are inserted into a temporary table with the columns of the view, so they
 //! need no casts, and `4.5` equals `4.50`.

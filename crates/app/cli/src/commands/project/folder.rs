@@ -1,4 +1,9 @@
-//! Reads the files of a project, sends them to the server as one script, and finds the file and the line of an error.
+//! Reads a *project*, which is a folder of SQL files that define tables, views and connectors, for `daybook plan`,
+//! `apply` and `test`.
+//!
+//! The files are joined into one script, with variables and included files filled in, and sent to the server in
+//! `APPLY PROJECT`. The server reports an error by its position in that script, so this file also finds the original
+//! file and line.
 
 use std::path::{Path, PathBuf};
 

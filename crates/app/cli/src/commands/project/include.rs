@@ -1,4 +1,5 @@
-//! Replaces a line `#include "path"` in the body of a function by a file, such as a bundle of JavaScript.
+//! Replaces a line `#include "path"` in the body of a SQL function by the contents of that file, before `daybook apply`
+//! sends the definitions to the server. So a function can be a bundle of JavaScript that another tool has built.
 //!
 //! The server stores the complete code, so a changed file is a changed function.
 

@@ -1,4 +1,5 @@
-//! One test of a project: SQL statements, and three statements that only tests have.
+//! Parses and runs one test file of `daybook test`, which checks the views of a project on a temporary server. The file
+//! has SQL statements, and three statements that only tests have: `SET CLOCK`, `APPEND` and `EXPECT`.
 //!
 //! ```sql
 //! SET CLOCK '2027-01-04 10:00';

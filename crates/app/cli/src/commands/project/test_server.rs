@@ -1,4 +1,7 @@
-//! The temporary server of one test, whose clock changes only when the test sets it.
+//! The temporary server on which `daybook test` runs one test of a project's SQL.
+//!
+//! It is a child process with its own directory. Views can depend on the time, so the server reads its clock from a
+//! file, which changes only when the test sets it.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;

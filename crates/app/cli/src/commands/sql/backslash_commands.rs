@@ -1,4 +1,5 @@
-//! Commands of the shell itself: a backslash and a word.
+//! The commands of the `daybook sql` shell that begin with a backslash, as in psql. They are not sent to the server as
+//! they are. They change the output, end the shell, or run a query of the catalog.
 
 use std::ops::ControlFlow;
 

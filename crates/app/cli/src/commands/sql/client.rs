@@ -1,4 +1,7 @@
-//! Runs one query at a time and passes results to the printer as they arrive.
+//! The connection of `daybook sql`, which other commands that send SQL use too.
+//!
+//! It runs one query at a time in PostgreSQL's simple query protocol. Rows are passed to the printer as they arrive, so
+//! a large result or an endless subscription needs little memory.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! Ctrl-C cancels the running statement, or exits if none is running.
+//! Handles Ctrl-C in `daybook sql`. While a statement runs, it sends a cancel request to the server, and the shell
+//! continues. If none is running, it ends the program.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

@@ -1,4 +1,6 @@
-//! Writes a result to standard output as a Parquet file. A value is written exactly, or the command fails.
+//! Writes the result of a query to standard output as a Parquet file, for `daybook sql --format parquet`. The server
+//! sends each value as text, which is converted to the Parquet type for its column. A value is written exactly, or the
+//! command fails.
 //!
 //! The file has no footer, and so cannot be read, until the query has succeeded.
 

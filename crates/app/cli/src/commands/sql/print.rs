@@ -1,4 +1,8 @@
-//! Prints results to standard output as they arrive.
+//! Prints the results of `daybook sql` as an aligned table, as CSV, as JSON or as Parquet.
+//!
+//! Rows are printed as they arrive, because a result can be very large, and a subscription never ends. An aligned table
+//! needs the widths of its columns first, so it collects a limited number of rows. Other commands use the same printer
+//! to collect rows for their own use.
 
 use std::io::{self, BufWriter, Stdout, Write};
 use std::time::Instant;

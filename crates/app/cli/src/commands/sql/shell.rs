@@ -1,4 +1,5 @@
-//! The shell: lines from a terminal, statement by statement.
+//! The interactive shell of `daybook sql`. It reads lines from the terminal until a statement is complete, and runs it.
+//! An error is printed as psql does, with a mark at its position, and the shell continues.
 
 use std::ops::ControlFlow;
 

@@ -1,4 +1,7 @@
-//! Splits input into statements. A semicolon ends a statement unless it is in quotes or a comment.
+//! Splits the input of `daybook sql` into statements, so that each can be sent and reported separately.
+//!
+//! A semicolon ends a statement, unless it is in a string, a quoted name, a dollar quote or a comment. The input
+//! arrives line by line, so an incomplete statement waits for more text.
 
 /// Buffers text and returns it one statement at a time.
 #[derive(Debug, Default)]

@@ -1,4 +1,5 @@
-//! Formats rows as psql does: aligned, or one line per column.
+//! Formats the rows of a query result for `daybook sql`, as psql does: in aligned columns below a header, or
+//! *expanded*, with one line for each column.
 
 /// Types that are right-aligned: numbers. Dates have equal lengths anyway.
 const RIGHT_OIDS: [u32; 8] = [20, 21, 23, 26, 700, 701, 790, 1700];

@@ -1,4 +1,5 @@
-//! Reads lines from a terminal, with a history that persists across sessions.
+//! Reads the lines of the `daybook sql` shell from the terminal, with line editing and a history that is kept in a
+//! file. An `ERASE` statement is not added to the history, because its condition identifies the person who is erased.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;

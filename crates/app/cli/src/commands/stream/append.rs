@@ -1,4 +1,8 @@
-//! `daybook stream append`.
+//! `daybook stream append` appends one event for each line of its input to a stream, through the HTTP API.
+//!
+//! The lines are sent in several appends, unless `--atomic` is given. If the user expects a version, each later append
+//! expects the version that the previous one has written. Events get their ids here, so a request can be repeated after
+//! a lost answer without storing anything twice.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

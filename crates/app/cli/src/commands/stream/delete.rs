@@ -1,4 +1,5 @@
-//! `daybook stream delete`.
+//! `daybook stream delete` deletes an event stream through the HTTP API, if it has the expected version. By default the
+//! stream can be written again later. With `--tombstone`, it never can.
 
 use clap::Args;
 use daybook_client::http::{Client, Target};

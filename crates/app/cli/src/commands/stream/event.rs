@@ -1,4 +1,5 @@
-//! An event as returned by the server, and its display format.
+//! An event as the HTTP API returns it to `daybook stream read` and `subscribe`, and how it is shown in one line. Its
+//! data comes from other clients, so control characters are escaped before they reach the terminal.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -1,4 +1,5 @@
-//! `daybook stream list`.
+//! `daybook stream list` prints the names and the states of event streams, of all categories or of one. It requests
+//! pages from the HTTP API until it has reached the end or the limit.
 
 use clap::Args;
 use daybook_client::http::{Client, Target};

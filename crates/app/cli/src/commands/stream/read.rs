@@ -1,4 +1,5 @@
-//! `daybook stream read`.
+//! `daybook stream read` prints the existing events of one stream, of a category or of all streams. It requests pages
+//! from the HTTP API until it has reached the end or the limit, and prints a table or lines of JSON.
 
 use std::io::{self, BufWriter, Write};
 

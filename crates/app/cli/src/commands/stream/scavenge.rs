@@ -1,4 +1,6 @@
-//! `daybook stream scavenge`.
+//! `daybook stream scavenge` starts, shows or stops a *scavenge*. Deleting a stream only hides its events, and a
+//! scavenge is the job of the server that removes them from the disk. By default, the command waits for its end and
+//! prints its report.
 
 use std::thread::sleep;
 use std::time::Duration;

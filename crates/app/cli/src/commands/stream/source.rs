@@ -1,4 +1,5 @@
-//! Selects the events to read or follow: a stream, a category or all events, with filters.
+//! The arguments with which `daybook stream read` and `subscribe` select their events: one stream, a category or all
+//! events, with optional filters. They are converted into the path and the query of the HTTP request.
 
 use anyhow::bail;
 use clap::Args;

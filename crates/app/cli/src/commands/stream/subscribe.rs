@@ -1,4 +1,8 @@
-//! `daybook stream subscribe`.
+//! `daybook stream subscribe` prints the events of a stream, a category or all streams as they are appended, until it
+//! is interrupted.
+//!
+//! The HTTP API sends them as server-sent events. If the connection breaks, the command connects again and continues
+//! after the last event that it has received, so none is missed or repeated.
 
 use std::io::{self, BufRead, Write};
 use std::time::{Duration, Instant};

@@ -1,4 +1,7 @@
-//! A table as a `CREATE TABLE` statement of Flink SQL.
+//! Implements `daybook table describe --flink`, which prints a `CREATE TABLE` statement of Flink SQL.
+//!
+//! With it, Flink reads and writes the topic of a Daybook table through its Kafka connector. Columns, types, the key
+//! and the watermark are translated as far as Flink supports them, and notes say what differs.
 
 use arrow::datatypes::DataType;
 use daybook_table::{Column, ColumnOrigin, Envelope, Format, TableDefinition, TimeUnit};

@@ -1,4 +1,7 @@
-//! A table as a streaming DataFrame of Spark. The expression is the same in Python and in Scala.
+//! Implements `daybook table describe --spark`, which prints an expression for a streaming DataFrame of Apache Spark.
+//!
+//! With it, Spark reads the topic of a Daybook table through its Kafka connector, and parses the JSON into the table's
+//! columns. The expression is the same in Python and in Scala.
 
 use arrow::datatypes::DataType;
 use daybook_table::{Column, ColumnOrigin, Envelope, Format, TableDefinition, TimeUnit};

@@ -1,4 +1,6 @@
-//! `daybook topic trim`: moves the start of partitions forward.
+//! `daybook topic trim` permanently deletes the oldest records of a topic: all of them, or those before an offset or a
+//! time. It moves the start of each partition forward with Kafka's DeleteRecords request. That has no field for an
+//! error message, so the command finds out the possible causes of a refusal itself.
 
 use anyhow::{bail, ensure};
 use clap::Args;

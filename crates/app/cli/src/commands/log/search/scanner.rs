@@ -1,5 +1,8 @@
-//! Finds text in the forms in which Daybook stores it. Batches and blocks are recognized by their headers, at any byte
-//! of any file, so that the remains in a recycled file are found too.
+//! Searches one file for texts, for `daybook log search`, which verifies that erased data is gone.
+//!
+//! A plain search of the bytes would miss most copies. So this also looks for each text with the escapes of JSON and in
+//! the encodings of stored rows, and inside compressed batches and blocks. These are recognized by their headers at any
+//! byte of any file, so that the remains in a reused file are found too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
