@@ -25,12 +25,13 @@ use crate::{Access, Origin, Resource};
 
 const WAITING_MAX: usize = 32_768;
 const WAITING_REFUSALS_MAX: usize = 1024;
-/// For each class. Further events lose their statement.
+/// The total size of the SQL texts that may wait in the queue, for each class of events. Further events are recorded
+/// without their statement.
 const WAITING_STATEMENT_BYTES_MAX: usize = 16 << 20;
 const TEXT_BYTES_MAX: usize = 512;
 const STATEMENT_BYTES_MAX: usize = 64 << 10;
 pub(crate) const SIGN_IN: &str = "sign_in";
-/// Well below the default fetch size of clients.
+/// The size of a batch of audit records. It is well below the default fetch size of clients.
 const BATCH_BYTES: usize = 256 * 1024;
 /// The pause between writes, which limits what denied clients can make the log write.
 const WRITE_INTERVAL: Duration = Duration::from_millis(250);

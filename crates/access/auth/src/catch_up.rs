@@ -16,7 +16,8 @@ use crate::{Access, SignInError};
 
 const WAIT_MAX: Duration = Duration::from_secs(1);
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
-/// As long as the limit on password guessing remembers a failure.
+/// How long a failure to catch up counts as recent. That is as long as the limit on password guessing remembers a
+/// failure.
 const RECENT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Default)]

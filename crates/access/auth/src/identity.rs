@@ -42,7 +42,7 @@ struct SignIn {
     name: String,
     /// The role or user as which `name` acts.
     role: Option<String>,
-    /// Of the current user.
+    /// `User:NAME` of the current user, which is the role after `SET ROLE`. Rules are matched against this.
     principal: String,
     proof: Proof,
     roles: Mutex<Option<Arc<Roles>>>,
@@ -563,19 +563,22 @@ fn can_cover_subjects(acl: &Acl, prefix: &str) -> bool {
     acl.covers(prefix) || suffixes.iter().any(|suffix| format!("{}{suffix}", acl.name).starts_with(prefix))
 }
 
-/// Only administrators may, because a rule for all topics must not let its holder remove evidence.
+/// Whether the operation would change the audit topic. Only administrators may do that, because a rule for all topics
+/// must not let its holder remove evidence.
 fn changes_audit_topic(operation: Operation, resource: Resource<'_>) -> bool {
     resource == Resource::topic(AUDIT_TOPIC)
         && !matches!(operation, Operation::Read | Operation::Describe | Operation::DescribeConfigs)
 }
 
-/// No end user may, whichever role its token names. Otherwise it could create users and rules that outlast the token.
+/// Whether the operation controls the cluster. No end user may do that, whichever role its token names. Otherwise it
+/// could create users and rules that outlast the token.
 fn controls_cluster(operation: Operation, resource: Resource<'_>) -> bool {
     resource.resource_type == ResourceType::Cluster
         && matches!(operation, Operation::Alter | Operation::AlterConfigs | Operation::ClusterAction)
 }
 
-/// Only administrators may use such a topic, because the rules for its final name cannot apply to it yet.
+/// Whether the resource is a topic that does not have its final name yet. Only administrators may use such a topic,
+/// because the rules for that name cannot apply to it.
 fn is_uncommitted_topic(resource: Resource<'_>) -> bool {
     resource.resource_type == ResourceType::Topic && resource.name.starts_with(UNCOMMITTED_TOPIC_PREFIX)
 }

@@ -95,7 +95,7 @@ impl RoleLimits {
     }
 }
 
-/// Enough for one person with several open pages.
+/// The limit of an end user for whom no role sets one. It is enough for one person with several open pages.
 fn default_of_end_users(limit: Limit) -> usize {
     match limit {
         Limit::EndUser | Limit::TemporaryBytes => 0,

@@ -33,10 +33,10 @@ const ACCEPTED_MAX: usize = 16_384;
 const WAITING_MAX: usize = 4096;
 
 pub(crate) struct PasswordChecks {
-    /// Leaves half of the processors to clients that are signed in.
+    /// Limits the threads that hash passwords, so that half of the processors remain for clients that are signed in.
     threads: Arc<Semaphore>,
     queue: Arc<Semaphore>,
-    /// Exists only in this process.
+    /// A random key that exists only in this process. It is used for `accepted`, and for decoys if the log has no key.
     key: [u8; 32],
     /// Keyed hashes of correct passwords together with their verifiers, because Basic repeats the password in every request.
     /// After a password change, the old entry can no longer match.

@@ -19,7 +19,7 @@ pub(crate) struct Roles {
     made_in: Weak<AccessState>,
     /// The roles of the current user, without that user itself.
     pub names: BTreeSet<String>,
-    /// The same as principals.
+    /// The same roles in the form `User:NAME`, in which rules name them.
     pub principals: Vec<String>,
     /// While a user acts as a role, its own principal and those of its other roles. Their denials still apply. So do
     /// those for the name that an end user has in SQL.

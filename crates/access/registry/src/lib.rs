@@ -30,7 +30,7 @@ pub use document::SchemaDocument;
 pub use error::RegistryError;
 pub use register::{Registered, Registration};
 
-/// An attempt fails only because another change has succeeded.
+/// How often a change is tried. An attempt fails only because another change of the subject has succeeded meanwhile.
 const ATTEMPTS_MAX: usize = 100;
 
 /// Limits the processors and the memory that parsing and comparing can take.

@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use crate::{Registry, RegistryError, SubjectReader, WhichVersion};
 
-/// After this many, earlier versions are not compared.
+/// After this many incompatibilities, the earlier versions are not compared.
 const PROBLEMS_MAX: usize = 10;
 
 #[derive(Clone, Debug, Default)]

@@ -14,7 +14,7 @@ use daybook_types::{PartitionId, SchemaKey};
 
 use crate::{RegistryError, SubjectReader};
 
-/// After expansion. The client waits for the search.
+/// The search gives up after this many decompressed bytes, because the client waits for it.
 const SEARCHED_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// The byte 0 and an id, or the byte 1 and a GUID.
 const PREFIX_BYTES: [usize; 2] = [5, 17];

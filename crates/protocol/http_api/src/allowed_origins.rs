@@ -15,7 +15,8 @@ use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, Any, CorsLayer};
 /// How long a browser may omit further preflight requests. The origin of each request is still checked.
 const PREFLIGHT_AGE_MAX: Duration = Duration::from_secs(2 * 3600);
 
-/// Its text is a list of origins, such as `https://shop.example.com`, separated by commas.
+/// The origins whose pages may call the HTTP port. In the settings, this is a list such as `https://shop.example.com`,
+/// separated by commas.
 #[derive(Clone, Debug, Default)]
 pub struct AllowedOrigins(Vec<HeaderValue>);
 

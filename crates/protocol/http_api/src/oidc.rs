@@ -20,7 +20,8 @@ use self::provider::{Attempt, OidcError};
 pub use self::provider::{InvalidOidcOptions, OidcOptions, OidcProvider};
 use crate::browser_session::{SessionRequest, WithCookie, cookies};
 
-/// It has one segment, so that a browser gives the cookies of this path and of `/session` the same scope.
+/// The path of the routes. It has one segment, so that a browser gives the cookies of this path and of `/session` the
+/// same scope.
 pub(crate) const PATH: &str = "/oidc";
 const ATTEMPT_COOKIE: &str = "daybook_oidc";
 const ATTEMPT_SECONDS_MAX: u32 = 900;

@@ -6,7 +6,7 @@
 //! main shard.
 //!
 //! Other members do not list a serving member or a standby, because a producer asks any listed broker for its id and for
-//! metadata, and would wait for a slow one (decision 212). A standby that has lost the primary region
+//! metadata, and would wait for a slow one. A standby that has lost the primary region
 //! describes a cluster of one broker, which leads all partitions and serves only reads.
 
 use std::borrow::Cow;

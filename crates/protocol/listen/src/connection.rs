@@ -34,7 +34,8 @@ pub struct Transport {
     /// Maximum connections of one address that have not signed in. At most half of all connections apply. A client that has
     /// the server's own address, such as a local proxy, is not limited.
     pub pending_per_address_max: usize,
-    /// These are not limited either, because each connects for many clients.
+    /// The addresses of trusted proxies. The limit for each address does not apply to them, because each connects for
+    /// many clients.
     pub proxies: TrustedProxies,
 }
 

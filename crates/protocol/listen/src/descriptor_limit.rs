@@ -16,10 +16,11 @@ static IN_USE: AtomicUsize = AtomicUsize::new(0);
 /// Whom a listener or a descriptor serves. This decides who is refused first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Callers {
-    /// They leave a quarter of the clients' share, so that operators and services can connect.
+    /// End users leave a quarter of the clients' share free, so that operators and services can connect.
     EndUsers,
     Clients,
-    /// They use the reserved descriptors, and are never refused. The size of the cluster limits their connections.
+    /// Other members use the reserved descriptors, and are never refused. The size of the cluster limits their
+    /// connections.
     Members,
 }
 

@@ -13,7 +13,8 @@ use thiserror::Error;
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
-/// Its text is a list of addresses and networks, separated by commas.
+/// The proxies whose `X-Forwarded-For` is believed. In the settings, this is a list of addresses and networks,
+/// separated by commas.
 #[derive(Clone, Debug, Default)]
 pub struct TrustedProxies(Vec<IpNet>);
 

@@ -19,12 +19,12 @@ use quick_cache::sync::Cache;
 
 use crate::recorded::Recorded;
 
-/// For a larger event, finding it costs little compared with sending it.
+/// Larger events are not cached. Finding such an event costs little compared with sending it.
 const EVENT_BYTES_MAX: usize = 64 * 1024;
 /// Memory of an entry apart from its variable parts: its fields, its slot, and the rounding of its allocations.
 const EVENT_OVERHEAD_BYTES: usize = 500;
 const STREAM_OVERHEAD_BYTES: usize = 300;
-/// The same for a tag or a header.
+/// The memory of a tag or a header, apart from its text.
 const PART_OVERHEAD_BYTES: usize = 64;
 
 #[derive(Debug)]

@@ -26,11 +26,12 @@ const YIELD_AFTER: Duration = Duration::from_micros(200);
 /// How a read uses the disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DiskUse {
-    /// Memory has its records.
+    /// The records of the read are in memory.
     None,
-    /// It reads one stream, or the events with certain tags. A writer does that before it appends, so it must not pause.
+    /// The read is of one stream, or of the events with certain tags. A writer does that before it appends, so the read
+    /// must not pause for writers.
     Lookup,
-    /// It reads many old events in order, and yields to writers.
+    /// The read is of many old events in order, and yields to writers.
     Scan,
 }
 

@@ -120,7 +120,7 @@ impl EventStore {
         self.run_blocking(move |store| store.is_hidden_now(&event)).await
     }
 
-    /// The same. May read the index store.
+    /// Like [`Self::is_hidden`], but on the calling thread. May read the index store.
     pub(crate) fn is_hidden_now(&self, event: &Recorded) -> Result<bool, ReadError> {
         let Some(name) = &event.stream else { return Ok(false) };
         Ok(self.stream_in(event.partition.topic, name)?.is_some_and(|stream| self.hides(&stream, event)))
@@ -132,7 +132,8 @@ impl EventStore {
             .is_some_and(|version| self.shard.visible_events(stream, self.now()).hides(version, event.recorded))
     }
 
-    /// `None` if the index store must be read. Otherwise also returns the first version whose location is in memory.
+    /// Finds a stream without blocking. Returns `None` if the index store must be read. Otherwise it also returns the
+    /// first version whose location is in memory.
     fn look_up_in_memory(&self, name: &StreamName) -> Result<Option<(LookedUp, StreamVersion)>, ReadError> {
         if is_stream_of_streams(name) {
             return Ok(None);
@@ -156,7 +157,7 @@ impl EventStore {
         Ok(Some((self.looked_up(Some(topic), name, Some(&stream))?, located_from)))
     }
 
-    /// May read the index store.
+    /// Finds a stream in the index. May read the index store.
     pub(crate) fn look_up(&self, name: &StreamName) -> Result<LookedUp, ReadError> {
         if is_stream_of_streams(name) {
             return Ok(LookedUp { topic: None, id: None, info: self.info_of_streams(name)? });
@@ -166,7 +167,7 @@ impl EventStore {
         self.looked_up(Some(topic), name, self.stream_in(topic, name)?.as_ref())
     }
 
-    /// May read the index store.
+    /// Finds the stream `name` in one topic. May read the index store.
     fn stream_in(&self, topic: TopicId, name: &StreamName) -> Result<Option<Stream>, ReadError> {
         let index = self.shard.streams();
         let key = name.as_str().as_bytes();

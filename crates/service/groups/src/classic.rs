@@ -94,10 +94,11 @@ pub struct Group {
     generation: Generation,
     /// The protocol type of the last members, if the group ever had any.
     protocol_type: Option<Arc<str>>,
-    /// While there is a generation with members.
+    /// The protocol, such as an assignor, that the members have chosen. It is set while there is a generation with
+    /// members.
     protocol_name: Option<Arc<str>>,
     member_list: MemberList,
-    /// While the group's first rebalance gathers members.
+    /// Set while the first rebalance of the group waits for further members.
     gathering: Option<InitialDelay>,
     timers: Timers,
     effects: Vec<Effect>,

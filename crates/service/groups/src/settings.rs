@@ -24,7 +24,7 @@ pub struct Settings {
     pub groups_max: usize,
     /// The maximum size of the member metadata and assignments of one group.
     pub group_bytes_max: usize,
-    /// The same over all groups.
+    /// The maximum size of the member metadata and assignments of all groups together.
     pub total_bytes_max: usize,
     /// Settings for the consumer group protocol.
     pub consumer: ConsumerSettings,

@@ -55,7 +55,7 @@ pub(crate) struct StreamsGroup {
     /// The member that asked all clients to stop. The request ends when they have left.
     shutdown_by: Option<MemberId>,
     members: BTreeMap<MemberId, Member>,
-    /// A cache; `None` after a change.
+    /// Caches which instance of the application has which partitions. It is `None` after a change.
     endpoints: Option<Arc<Endpoints>>,
     timers: Timers<Timer>,
     changes: Changes,

@@ -13,7 +13,8 @@ const RESOLUTIONS: [u32; 3] = [1, 12, 120];
 const POINTS_MAX: usize = 180;
 /// The worst readers and the busiest topics are always recorded, this many of each.
 const ALWAYS_RECORDED: usize = 500;
-/// The others remain until their room is needed. A full series takes 11 KB.
+/// The limit on all series. Those that are not always recorded remain until their room is needed. A full series takes
+/// 11 KB.
 const SERIES_MAX: usize = 2000;
 
 const NODE_COLUMNS: &[&str] = &[

@@ -33,11 +33,13 @@ use crate::{frequent_keys, stuck};
 
 /// Up to this many partitions and positions, a request gets a new sample.
 const ON_REQUEST_SIZE_MAX: usize = 2000;
-/// Further requests get the last sample. A sample needs a free blocking thread, so those that wait for it must not take all.
+/// How many requests may wait for a new sample. Further ones get the last sample. Taking a sample needs a free blocking
+/// thread, so the waiting requests must not occupy all of them.
 const WAITING_REQUESTS_MAX: usize = 32;
 /// How long one sample asks other members for the layouts of partitions. The next one continues.
 const REQUESTS_TIME_MAX: Duration = Duration::from_millis(250);
-/// The interval is multiplied for each this many, so that sampling takes a constant share of the time.
+/// The interval between samples is multiplied for each this many partitions and positions, so that sampling takes a
+/// constant share of the time.
 const INTERVAL_SIZE_MAX: usize = 50_000;
 /// A reader that another task or process reports costs as much as this many positions.
 const REPORTED_READER_SIZE: usize = 20;
@@ -100,7 +102,7 @@ struct Latest {
     sample: Arc<Sample>,
     begun: Option<Instant>,
     size: usize,
-    /// The SQL process let this sample wait.
+    /// Whether this sample had to wait for the SQL process.
     was_slow: bool,
     /// The applied LSN of each shard before this sample, if all topics and readers were idle.
     idle_at: Option<Vec<Lsn>>,

@@ -107,7 +107,8 @@ fn parked(reader: &Observation) -> Stuck {
     item(reader, StuckKind::ParkedMessages, problem, command)
 }
 
-/// Of a chain of views that are all behind, only the first is listed.
+/// The item for a table or a view that is far behind. Of a chain of views that are all behind, only the first is
+/// listed.
 fn slow(reader: &Observation) -> Option<Stuck> {
     let delay = reader.delay.filter(|delay| delay.is_own && delay.is_long())?;
     let problem = format!(

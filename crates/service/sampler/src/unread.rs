@@ -13,7 +13,7 @@ use crate::partition::Partition;
 const BATCHES_MAX: usize = 256;
 /// Finding a batch in a file costs as much as reading this many headers.
 const LOOKUP_COST: usize = 8;
-/// Likewise, a request to another member.
+/// A request to another member costs as much as reading this many headers.
 const REQUEST_COST: usize = 256;
 
 /// The batches in `from..next`.

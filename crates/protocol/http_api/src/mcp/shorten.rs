@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use serde_json::value::{RawValue, to_raw_value};
 
-/// They describe the complete page. A client that followed `next` would skip the omitted items.
+/// These fields are removed from a shortened result, because they describe the complete page. A client that followed
+/// `next` would skip the omitted items.
 const PAGE_FIELDS: [&str; 2] = ["next", "at_end"];
 const NOTE: &str = "items were omitted because of mcp.result_bytes_max; ask for fewer or smaller ones";
 

@@ -178,10 +178,12 @@ async fn wait_for_records(
     }
 }
 
-/// A partition that doesn't exist doesn't end the wait, or its consumer would ask without a pause.
+/// Whether a fetch should be answered now instead of waiting for more records.
 ///
-/// Whole batches usually add up to less than the limit of a partition. If that limit equals `bytes_min`, a consumer with
-/// a backlog never gets `bytes_min` bytes. So a partition whose records did not all fit also ends the wait.
+/// A partition that does not exist does not end the wait, or its consumer would ask again without a pause.
+///
+/// Whole batches usually add up to less than the limit of a partition. If that limit equals `bytes_min`, a consumer
+/// with a backlog never gets `bytes_min` bytes. So a partition whose records did not all fit also ends the wait.
 fn is_enough(targets: &[Target], gathered: &[PartitionReadResult], bytes_min: usize) -> bool {
     let is_urgent = |(target, gathered): (&Target, &PartitionReadResult)| match target.partition {
         Ok(_) => gathered.found().is_error,

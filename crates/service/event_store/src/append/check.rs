@@ -9,7 +9,7 @@ use daybook_record::event::{INDEX_ENTRIES_MAX, NewEvent, StreamSettings, header}
 
 use super::{Append, AppendError, StreamAppend, new_event_id};
 
-/// Apply looks up each stream in the index store.
+/// The number of streams in one append is limited, because apply looks up each of them in the index store.
 const STREAMS_MAX: usize = 10_000;
 
 /// Also assigns ids to events that have none.

@@ -51,7 +51,7 @@ pub(super) struct ScavengeFilter<'a> {
 pub(super) struct ViewPosition {
     /// They have retracted the events that were hidden at this cut.
     pub cut: HidingCut,
-    /// Whether that cut is before the beginning of the run.
+    /// Whether the views have not yet reached the point at which this scavenge began.
     pub is_behind: bool,
 }
 

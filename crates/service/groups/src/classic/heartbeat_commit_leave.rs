@@ -100,7 +100,8 @@ impl Group {
         Ok(())
     }
 
-    /// The instance first: a static member whose id is no longer known must learn that it was replaced.
+    /// Fails unless `id` is a current member. The instance id is checked first, because a static member whose id is no
+    /// longer known must learn that it was replaced.
     pub(super) fn check_member(&self, id: &MemberId, instance: Option<&InstanceId>) -> Result<(), GroupError> {
         if let Some(instance) = instance {
             let current = self.member_list.of_instance(instance).ok_or(GroupError::UnknownMemberId)?;

@@ -64,7 +64,8 @@ impl Group {
         }
     }
 
-    /// KIP-394: a client that times out during its first join and retries must not become two members.
+    /// Refuses the first join of a client, and gives it the id with which to join again (KIP-394). So a client that
+    /// times out during its first join and retries does not become two members.
     fn hand_out_id(&mut self, id: MemberId, request: &JoinRequest, waiter: WaiterId, now: MonotonicMs) {
         if self.member_list.pending_count() >= self.settings.group_size_max {
             self.refuse_join(waiter, GroupError::GroupMaxSizeReached, MemberId::none());

@@ -31,7 +31,7 @@ pub(crate) struct Member {
     /// waiting joins.
     #[codec(skip)]
     pub(super) join_waiter: Option<WaiterId>,
-    /// The sync that waits for the leader's. Only while the group completes a rebalance.
+    /// The member's SyncGroup request, while it waits for the leader to submit the assignment.
     #[codec(skip)]
     pub sync_waiter: Option<WaiterId>,
     /// The member's first join is still waiting. It may expire anyway: its client does not know its id, cannot

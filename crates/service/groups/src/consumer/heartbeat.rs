@@ -367,7 +367,8 @@ enum SenderStatus {
     New,
 }
 
-/// The epoch must be the member's, or the one before if the member shows that it only missed an answer.
+/// Checks the epoch in a heartbeat. It must be the member's current one. The previous one is accepted too, if the
+/// partitions that the member reports show that it has only missed a response.
 fn check_epoch(member: &Member, request: &ConsumerHeartbeat) -> Result<(), GroupError> {
     let missed_an_answer =
         request.epoch == member.previous_epoch && has_at_most(request.owned.as_ref(), &member.assigned);

@@ -21,7 +21,7 @@ const REBALANCE_TIMEOUT_MS: u64 = 300_000;
 /// Kafka's states of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub(super) enum MemberState {
-    /// It has its target, or could have it at once.
+    /// The member has all partitions of its target, or could get them at once.
     #[codec(tag = 0)]
     Stable,
     /// The member was asked to release partitions and may still be using them.

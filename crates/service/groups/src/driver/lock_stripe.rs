@@ -30,11 +30,13 @@ use crate::settings::Settings;
 use crate::stored::Records;
 use crate::streams::StreamsGroup;
 
+/// Receives the answer to a JoinGroup or SyncGroup request that waits for a rebalance.
 pub(super) enum Waiter {
     Join(oneshot::Sender<Result<Joined, JoinRefused>>),
     Sync(oneshot::Sender<Result<Synced, GroupError>>),
 }
 
+/// The groups that share one lock of the coordinator.
 pub(super) struct LockStripe {
     settings: Arc<Settings>,
     topics: TopicsNow,
@@ -130,8 +132,8 @@ impl LockStripe {
         }
     }
 
-    /// Evicts an empty group when the group limit is reached. Only this stripe is searched, because another stripe's lock
-    /// must not be taken while this one is held.
+    /// Evicts an empty group when the group limit is reached. Only this stripe is searched, because the lock of another
+    /// one must not be taken while this one is held.
     fn make_room(&mut self) -> Result<(), GroupError> {
         if self.held.groups.load(Ordering::Relaxed) < self.settings.groups_max {
             return Ok(());

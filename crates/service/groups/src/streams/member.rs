@@ -48,14 +48,15 @@ pub struct Member {
     pub rack: Option<Arc<str>>,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
-    /// The same for all threads of one application instance.
+    /// The id of the application instance. All its threads have the same one.
     pub process: Arc<str>,
     pub endpoint: Option<Endpoint>,
     pub tags: BTreeMap<Arc<str>, Arc<str>>,
     pub(super) session_timeout_ms: u64,
     pub(super) rebalance_timeout_ms: u64,
     pub epoch: Generation,
-    /// Still accepted, because the response with `epoch` may have been lost.
+    /// The epoch that the member had before. It is still accepted, because the response with `epoch` may have been
+    /// lost.
     pub(super) previous_epoch: Generation,
     pub(super) assigned: BTreeMap<Task, Held>,
     pub(super) to_revoke: BTreeMap<Task, Held>,

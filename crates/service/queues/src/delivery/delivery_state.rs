@@ -23,22 +23,23 @@ pub enum DeliveryStatus<H> {
     Ready,
     /// Held by a consumer, with or without a deadline.
     Held { by: H, until: Option<MonotonicMs> },
-    /// The item is being written to the parked items.
+    /// The item is not delivered again, and is being written to a parked stream or a dead-letter topic.
     Parking,
 }
 
 /// Consecutive numbers with the same delivery state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run<H> {
-    /// The last number, included; the first is the key.
+    /// The last number of the run. Its first number is the key under which it is stored.
     last: u64,
-    /// Runs with different affinity are never merged.
+    /// The hash that keeps related items with one consumer, if any. Runs with different affinities are never merged.
     pub affinity: Option<u64>,
     /// How often it was delivered, the present delivery included.
     pub deliveries: u32,
     pub status: DeliveryStatus<H>,
 }
 
+/// The unfinished items of one queue. `H` identifies the consumer that holds an item.
 #[derive(Debug)]
 pub struct DeliveryState<H> {
     open: BTreeMap<u64, Run<H>>,

@@ -46,7 +46,7 @@ pub struct ShareDelivery {
 
 struct Inner {
     settings: Settings,
-    /// The main shard, not fenced.
+    /// The main shard. This handle is not tied to a term, because delivery continues across changes of its leader.
     shard: ShardHandle,
     access: Access,
     sessions: Mutex<Sessions>,

@@ -17,7 +17,8 @@ use super::check::{CheckedBatch, Refusal, check, needs_records};
 use crate::broker::Caller;
 use crate::error_code::ErrorCode;
 
-/// Without decompression, the size of a batch limits its work. This includes all batches of the default maximum size.
+/// The largest batch that is checked on the connection's thread if it needs no decompression. Its size then limits the
+/// work. This includes all batches of the default maximum size.
 const STORED_BYTES_MAX: usize = 2 * INLINE_BYTES_MAX;
 /// A larger compressed batch rarely fits into the budget, so the first attempt would be wasted.
 const COMPRESSED_BYTES_MAX: usize = INLINE_BYTES_MAX / 16;

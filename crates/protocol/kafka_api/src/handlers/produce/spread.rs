@@ -88,8 +88,9 @@ impl SpreadWrites {
     }
 }
 
-/// Whether the producer has records of an open transaction in the partition. If that is outdated, the batch is refused as
-/// late and sent again, and the sequence numbers keep later batches behind it. A first batch has no such protection.
+/// Whether this member knows that the producer has records of an open transaction in the partition. The member need not
+/// catch up then. If its knowledge is outdated, the batch is refused as late and sent again, and the sequence numbers
+/// keep later batches behind it. The first batch of a transaction has no such protection.
 fn has_written(main: &ShardHandle, id: &TransactionalId, partition: PartitionId, batch: &Bytes) -> bool {
     let Ok(header) = BatchHeader::read(batch) else { return false };
     main.inspect_transactions(|all| all.get(id).is_some_and(|known| known.epoch == header.producer_epoch))

@@ -74,9 +74,9 @@ pub struct NotHeld;
 /// Statistics for monitoring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// Waiting for their first delivery.
+    /// The items that wait for their first delivery.
     pub fresh: usize,
-    /// Waiting for another one, replayed items included.
+    /// The items that wait for a repeated delivery, including replayed ones.
     pub retrying: usize,
     pub held: usize,
     pub parking: usize,

@@ -29,7 +29,7 @@ pub struct Backlog {
     pub uncertainty: u64,
     /// Events that were acknowledged, skipped or parked since the subscription started.
     pub finished: Option<u64>,
-    /// Known if all of them are in the buffer.
+    /// The number of unfinished events. It is known only if the subscription has all of them in its buffer.
     pub unfinished: Option<u64>,
     pub consumers: Option<usize>,
     pub parked: u64,

@@ -103,7 +103,7 @@ pub(super) struct Task {
     seats: HashMap<ConsumerId, ConsumerSlots>,
     next_consumer: u64,
     departures: Arc<Notify>,
-    /// For consumers; weak, so that the task ends with the last handle.
+    /// Gives new consumers a way to reach the task. It is weak, so that the task ends with the last handle.
     requests: mpsc::WeakSender<Request>,
     parked: Parked,
     /// The reason that a consumer gave, held until parking of its items starts.

@@ -182,7 +182,7 @@ impl Inner {
         has_archived
     }
 
-    /// Reads the ranges that have available records.
+    /// Reads the batches of one partition that have available records, without locking any.
     async fn look(
         self: &Arc<Self>,
         target: &Arc<SharePartition>,

@@ -271,7 +271,8 @@ impl Task {
     }
 }
 
-/// Returns once it is durable, however long that takes. `false`: the store is closed.
+/// Stores the checkpoint of a subscription in the log, and waits without a time limit until that is durable. Returns
+/// false if the store is closed.
 async fn keep(store: &EventStore, name: &str, progress: SubscriptionProgress, definition: &Definition) -> bool {
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
