@@ -1,4 +1,4 @@
-//! JSON Web Tokens against a JWKS file.
+//! Tests signing in with JSON Web Tokens, whose issuer's public keys are in a file (JWKS).
 
 use std::time::Duration;
 

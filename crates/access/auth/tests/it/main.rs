@@ -1,4 +1,4 @@
-//! Access control over a real shard.
+//! The integration tests of sign-in, authorization and auditing. They run on a real shard, without a listener.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! A pipe that is read late.
+//! Tests that a log whose reader is slow loses no part of a message: each is written whole, or counted as dropped.
 
 use std::io::{BufRead, BufReader};
 

@@ -1,4 +1,4 @@
-//! Tests of parsing input lines.
+//! Tests how `daybook produce` divides its input into lines, and a line into a key and a value.
 
 use bytes::BytesMut;
 

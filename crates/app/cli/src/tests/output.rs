@@ -1,4 +1,4 @@
-//! Tests of output formats.
+//! Tests how `daybook consume` prints a record, with a format string and as JSON.
 
 use bytes::Bytes;
 use daybook_kafka_client::TopicPartition;

@@ -1,4 +1,4 @@
-//! The command line as a whole.
+//! Tests which command lines the parser accepts, and which it refuses as wrong usage. No command is run.
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};

@@ -1,4 +1,5 @@
-//! Which server a command acts on.
+//! Tests that a command acts on the server that the user has named. If only one port of that server is given, the
+//! command asks it for the others, and must never fall back to another server.
 
 use crate::harness::{Server, daybook, dir, output};
 

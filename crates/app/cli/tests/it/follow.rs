@@ -1,4 +1,4 @@
-//! `daybook consume --follow`.
+//! Tests `daybook consume --follow`, which keeps printing new records, against a running server.
 
 use rustix::process::Signal;
 

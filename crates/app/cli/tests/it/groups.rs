@@ -1,4 +1,4 @@
-//! `daybook group`.
+//! Tests `daybook group` against a running server: describing, resetting and deleting a consumer group.
 
 use crate::harness::{Server, dir};
 

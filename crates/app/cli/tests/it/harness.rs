@@ -1,4 +1,4 @@
-//! Runs the binary and captures its output.
+//! What the tests of the command line share: it runs the built `daybook` program, and captures its output.
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Write};

@@ -1,4 +1,5 @@
-//! Contracts, trimming, group configs and open transactions.
+//! Tests commands for operators against a running server: checking the contracts of topics, trimming a topic, setting
+//! the configs of a group, and aborting an open transaction.
 
 use std::collections::BTreeMap;
 use std::io::read_to_string;

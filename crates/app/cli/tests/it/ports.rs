@@ -1,4 +1,5 @@
-//! The order in which ports are tried.
+//! Tests what `daybook serve` does if one of its ports is in use. Only a member of a cluster takes another one, and
+//! only if the user has not set that port.
 
 use daybook_membership::Remembered;
 use daybook_node::member::Port;

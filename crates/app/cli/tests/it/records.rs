@@ -1,4 +1,4 @@
-//! `daybook produce` and `daybook consume`.
+//! Tests that what `daybook produce` writes to a running server is what `daybook consume` prints.
 
 use crate::harness::{Server, dir};
 

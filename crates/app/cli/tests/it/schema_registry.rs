@@ -1,4 +1,4 @@
-//! `daybook schema`.
+//! Tests `daybook schema` against a running server: registering, checking and deleting the schemas of records.
 
 use crate::harness::{Server, dir};
 

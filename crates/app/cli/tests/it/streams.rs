@@ -1,4 +1,4 @@
-//! `daybook stream` and `daybook category`.
+//! Tests `daybook stream` and `daybook category`, which append, read and list events, against a running server.
 
 use std::process::Output;
 

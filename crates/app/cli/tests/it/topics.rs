@@ -1,4 +1,4 @@
-//! `daybook topic`.
+//! Tests `daybook topic` against a running server: creating, describing, changing and deleting topics.
 
 use crate::harness::{Server, dir};
 

@@ -1,4 +1,5 @@
-//! Streams whose name is only a UUID.
+//! Tests event streams whose name is only a UUID. The part before their first hyphen is not a category, so they must
+//! share one topic instead of each creating its own.
 
 use daybook::Daybook;
 use uuid::Uuid;

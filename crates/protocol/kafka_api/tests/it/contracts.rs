@@ -1,4 +1,5 @@
-//! The lowest acknowledgement stage of a topic.
+//! Tests the topic config `daybook.contract.acknowledge`, which makes a write wait for a certain stage, such as an
+//! fsync, even if its producer asks for less.
 
 use daybook_command::{
     AddToTransaction, AppendBatch, Command, CommitWrites, EndTransaction, Stage, TransactionalProducer,

@@ -1,4 +1,4 @@
-//! Samples of the requests of share groups.
+//! Builds a sample of each request of Kafka's share groups, for the tests that send every API in every version.
 
 use bytes::Bytes;
 use kafka_protocol::messages::*;

@@ -1,4 +1,5 @@
-//! Topics whose records are in data shards.
+//! Tests producing to and fetching from *spread* topics, whose records are stored in data shards instead of the main
+//! shard.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Samples of the requests of streams groups.
+//! Builds a sample of each request of Kafka Streams groups, for the tests that send every API in every version.
 
 use kafka_protocol::messages::streams_group_heartbeat_request::{
     CopartitionGroup, Endpoint, KeyValue, Subtopology, TaskOffset, TopicInfo, Topology,

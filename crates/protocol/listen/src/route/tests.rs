@@ -1,4 +1,5 @@
-//! What is derived from a declaration.
+//! Tests what is derived from the declaration of an HTTP route: the OpenAPI document, paging, the lookup of its
+//! permission, and the accepted parameters.
 
 use axum::body::{Body, to_bytes};
 use axum::http::{Method, Request};

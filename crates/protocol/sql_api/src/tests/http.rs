@@ -1,4 +1,4 @@
-//! Changes over HTTP.
+//! Tests SQL subscriptions over HTTP, which send the changes of a query's result as server-sent events.
 
 use axum::body::{Body, BodyDataStream, to_bytes};
 use axum::http::{Request, StatusCode};

@@ -1,4 +1,4 @@
-//! Protocol behavior that drivers rely on.
+//! Tests the behavior of PostgreSQL's wire protocol that drivers rely on, by sending raw messages.
 
 use super::harness::{TestServer, bind, execute, message, parse, query, startup, startup_packet, text};
 

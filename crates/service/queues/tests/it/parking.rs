@@ -1,4 +1,5 @@
-//! Parking and replaying events.
+//! Tests how a persistent subscription *parks* the events that its consumers cannot process, and delivers them again in
+//! a *replay*.
 
 use daybook_event_store::{Append, NewEvent};
 use daybook_queues::persistent_subscription::{FilterText, Nack, Settings};

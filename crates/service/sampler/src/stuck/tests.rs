@@ -1,4 +1,4 @@
-//! The entries for failed readers.
+//! Tests which failed or slow sources, sinks and views are listed as stuck, and which command is suggested for each.
 
 use super::*;
 use crate::observe::{Counted, Delay, ReaderProgress};

@@ -1,4 +1,4 @@
-//! The format of errors.
+//! Tests that the errors of the event store's HTTP API are problem documents that name their cause.
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode};

@@ -1,4 +1,5 @@
-//! Server-sent events.
+//! Tests subscriptions over the event store's HTTP API, which deliver existing and then new events as server-sent
+//! events.
 
 use std::time::Duration;
 

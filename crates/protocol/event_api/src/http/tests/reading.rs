@@ -1,4 +1,5 @@
-//! Pages, single events, filters, tokens.
+//! Tests reading events over the HTTP API: pages of a stream or of all events, single events, filters, and the tokens
+//! that make a read wait for a write.
 
 use std::time::Duration;
 

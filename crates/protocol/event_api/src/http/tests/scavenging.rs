@@ -1,4 +1,4 @@
-//! Scavenging over HTTP.
+//! Tests the HTTP routes that start and show a scavenge, which removes deleted events from the disk.
 
 use std::time::Duration;
 

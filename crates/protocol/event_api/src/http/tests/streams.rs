@@ -1,4 +1,4 @@
-//! Stream lists, states and settings.
+//! Tests the HTTP routes that list event streams, show their state, and replace their retention settings.
 
 use axum::http::StatusCode;
 use serde_json::{Value, json};

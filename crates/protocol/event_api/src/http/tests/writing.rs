@@ -1,4 +1,4 @@
-//! Append and delete.
+//! Tests appending events and deleting streams over the HTTP API, including expected versions and repeated requests.
 
 use axum::body::{Body, Bytes};
 use axum::http::{Request, StatusCode};

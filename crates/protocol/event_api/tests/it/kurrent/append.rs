@@ -1,4 +1,4 @@
-//! Append, with every expectation.
+//! Tests KurrentDB's gRPC call `Append`, with each state that a client can expect of the stream, and with retries.
 
 use daybook_event_api::proto::event_store::client::Empty;
 use daybook_event_api::proto::event_store::client::streams::append_resp::Result as Answer;

@@ -1,4 +1,4 @@
-//! BatchAppend.
+//! Tests KurrentDB's gRPC call `BatchAppend`, which carries many independent appends that can each arrive in parts.
 
 use daybook_event_api::proto::event_store::client::streams::batch_append_req::options::{
     DeadlineOption, ExpectedStreamPosition,

@@ -1,4 +1,4 @@
-//! The second protocol: several streams in one append.
+//! Tests KurrentDB's newer gRPC protocol (`v2`), which appends to several streams atomically.
 
 use daybook_event_api::kurrent::{Options, routes};
 use daybook_event_api::proto::kurrentdb::protocol::v2::streams::errors::{

@@ -1,4 +1,4 @@
-//! Subscriptions: existing events, then new ones.
+//! Tests the subscriptions of KurrentDB's gRPC call `Read`, which deliver the existing events and then new ones.
 
 use daybook_event_api::kurrent::{Options, routes};
 use daybook_event_api::proto::event_store::client::Empty;

@@ -1,4 +1,5 @@
-//! Dead-letter topics (KIP-1191).
+//! Tests the dead-letter topic of a share group (KIP-1191), which gets exactly one record for each record that the
+//! members could not process.
 
 use daybook_auth::Operation::{AlterConfigs, Read, Write};
 use daybook_auth::Resource;

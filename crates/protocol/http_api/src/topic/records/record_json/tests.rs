@@ -1,4 +1,4 @@
-//! Searching in a record.
+//! Tests the search for a text in a record, which the HTTP route that browses a topic uses.
 
 use super::*;
 
