@@ -35,6 +35,8 @@ UPCAST = """CREATE SINK upcast FROM (
 COLLECT = """CREATE SINK collect FROM (
                  SELECT 'digest-all' AS stream, type, data, stream AS cause, position AS cause_position FROM events('cart') WHERE type = 'Noted'
              ) INTO EVENTS (category = 'digest')"""
+CHECK = "CREATE OR REPLACE FUNCTION checked(data jsonb) RETURNS jsonb LANGUAGE javascript AS $$ {} $$"
+COLLECT_CHECKED = COLLECT.replace("type, data,", "type, checked(data) AS data,").replace("'Noted'", "'Noted' AND checked(data) IS NOT NULL")
 NUMBER = """CREATE SINK numbered FROM (
                 SELECT 'number-' || split_part(stream, '-', 2) AS stream, type, to_jsonb(number) AS data, stream AS cause, position AS cause_position
                 FROM (SELECT stream, type, position, {call} AS number FROM {events} WHERE type = 'Noted') AS numbers
@@ -49,6 +51,10 @@ def note(store, order, event_type, minutes):
 
 def orders_of(events):
     return [json.loads(event.data)["order"] for event in events]
+
+
+def digest_of(app):
+    return [label for (label,) in app.sql("SELECT data FROM events('digest') ORDER BY position")]
 
 
 def create_expiry(execute):
@@ -136,18 +142,53 @@ def test_an_event_out_of_order_stalls_the_query_of_the_sink():
         app.wait_for_rows("SELECT state FROM daybook.views WHERE reason LIKE '%stream IS NOT NULL%'", [("stalled",)])
 
 
-def test_the_events_of_failing_rows_are_not_lost_when_the_function_is_corrected():
-    define = "CREATE OR REPLACE FUNCTION checked(data jsonb) RETURNS jsonb LANGUAGE javascript AS $$ {} return data $$".format
-    copy = COLLECT.replace("type, data,", "type, checked(data) AS data,")
+def correct_a_function(fault, restarts=False):
+    """The first function runs the code `fault` for the event "b". The correction returns capitals, which shows the function that made each event."""
+    with event_store() as (app, store):
+        append(store, "cart-1", "a", "hidden")
+        app.sql(CHECK.format(f"if (data === 'b') {{ {fault} }} return data === 'hidden' ? null : data"), COLLECT_CHECKED, "WAIT FOR SINK collect")
+        append(store, "cart-1", "b", "c")
+        app.wait_for_rows("SELECT state FROM daybook.sinks", [("failed",)])
+        append(store, "cart-1", "d")
+        assert labels_of(store.get_stream("digest-all")) == ["a"]
+
+        if restarts:
+            app.restart()
+        assert "nothing was changed" in str(app.refusal(CHECK.format("if (data === 'c') throw new Error('wrong too'); return data")))
+        app.sql(CHECK.format("return data.toUpperCase()"), "WAIT FOR SINK collect")
+        assert digest_of(app) == ["a", "B", "C", "D"]
+        app.expect("SELECT count(*) FROM daybook.parked_rows", [(0,)])
+
+
+def test_a_corrected_function_appends_the_events_of_its_failing_rows_in_order():
+    correct_a_function("throw new Error('not yet')")
+
+
+def test_a_corrected_function_continues_after_a_restart():
+    correct_a_function("throw new Error('not yet')", restarts=True)
+
+
+def test_a_corrected_function_continues_a_sink_that_is_stalled_at_a_limit():
+    correct_a_function("const deeper = () => 1 + deeper(); deeper()")
+
+
+def test_a_corrected_function_appends_the_first_batch():
+    with event_store() as (app, store):
+        append(store, "cart-1", "a", "b")
+        app.sql(CHECK.format("if (data === 'b') throw new Error('not yet'); return data"), COLLECT_CHECKED)
+        app.wait_for_rows("SELECT state FROM daybook.sinks", [("failed",)])
+        app.sql(CHECK.format("return data"), "WAIT FOR SINK collect")
+        assert digest_of(app) == ["a", "b"]
+
+
+def test_another_appending_sink_must_be_dropped_to_get_its_failing_rows():
+    copy = "CREATE SINK copy FROM (SELECT DISTINCT checked(data) AS data FROM events('cart')) INTO TOPIC (topic = 'copies', mode = 'append')"
     with event_store() as (app, store):
         append(store, "cart-1", "a")
-        app.sql(define("if (data === 'b') throw new Error('not yet');"), copy)
+        app.sql(CHECK.format("if (data === 'b') throw new Error('not yet'); return data"), copy)
         append(store, "cart-1", "b", "c")
-        app.sql("WAIT FOR SINK collect")
-
-        assert "has failed for some rows" in str(app.refusal(define("")))
-        app.sql("DROP SINK collect", define(""), copy, "WAIT FOR SINK collect")
-        assert labels_of(store.get_stream("digest-all")) == ["a", "c", "b"]
+        app.sql("WAIT FOR SINK copy")
+        assert "has failed for some rows" in str(app.refusal(CHECK.format("return data")))
 
 
 def test_a_longer_timeout_does_not_expire_an_order_again():

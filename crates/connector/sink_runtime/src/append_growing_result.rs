@@ -106,8 +106,8 @@ impl Batches {
         self.writer.progress.batch = None;
         self.writer.position.offsets = vec![batch.next().0];
         self.writer.park_notice(format!(
-            "records of the input were erased or compacted while a batch was interrupted, so that batch was sent again; \
-             the target can have up to {} rows twice",
+            "records of the input were erased or compacted, or the query was replaced, while a batch was interrupted, so \
+             that batch was sent again; the target can have up to {} rows twice",
             batch.digest.rows
         ))?;
         self.writer.commit().await?;
@@ -132,6 +132,10 @@ impl Batches {
         }
 
         let has_failures = self.input.view.failing_count() > 0;
+        if has_failures && batch.is_none() {
+            // The view of a sink of events does not omit failing rows. Report that even if no other row is waiting.
+            self.input.view.check_rows()?;
+        }
         let remark = has_failures.then_some("the target lacks the rows over which the query fails; see daybook.errors");
         self.writer.report(SinkState::Running, remark.map(str::to_owned)).await?;
         Ok(batch.is_some())

@@ -21,8 +21,8 @@ use crate::context::engine_context::EngineContext;
 use crate::execute::pending::draft::view_in_message;
 use crate::execute::session_state::SessionState;
 
-const FAILED_ROWS_HINT: &str = "to get them, drop the sink, make the change, and create the sink again; a sink of events then \
-    omits those that it has appended, and any other sends all rows; to omit them, SET daybook.allow_data_loss = on";
+const FAILED_ROWS_HINT: &str = "to get them, drop the sink, make the change, and create the sink again, which then sends all \
+    rows; to omit them, SET daybook.allow_data_loss = on";
 
 pub(super) async fn refuse_loss(session: &mut SessionState, replacements: &[Replacement]) -> Result<(), SqlError> {
     for name in replacements.iter().filter_map(|replacement| replacement.discards.as_ref()) {
@@ -60,14 +60,17 @@ pub(super) async fn refuse_loss(session: &mut SessionState, replacements: &[Repl
 }
 
 /// The sink that appends the rows of `view`, if that has failing rows or is stalled. A replacement would omit them.
+///
+/// A sink of events does not count, because it stops before such rows and gets them from the replacement.
 pub(crate) fn sink_with_failed_rows<'v>(shared: &EngineContext, view: &'v str) -> Option<&'v str> {
     let name = daybook_connector_statements::sink::sink_of_view(view)?;
-    let appends = shared.definitions().get(name)?.sink().ok()?.requires_appends();
+    let definitions = shared.definitions();
+    let sink = definitions.get(name)?.sink().ok()?;
     let handle = shared.views.view(view)?;
     let has_failed = handle.failing_count() > 0
         || matches!(handle.status().state, ViewState::Stalled { .. })
         || shared.views.has_failing_rows_elsewhere(view);
-    (appends && has_failed).then_some(name)
+    (sink.requires_appends() && !sink.appends_events() && has_failed).then_some(name)
 }
 
 /// Fails if `changes` drop a materialized view that the log cannot produce again, directly or by a cascade.

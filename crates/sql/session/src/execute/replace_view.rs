@@ -68,6 +68,9 @@ pub(super) async fn build_replacements(
 /// Waits until the sinks that append the rows of a replaced view are between two batches, and keeps them there.
 ///
 /// The old and the new view can have different rows for one batch, so a sink could not continue it after the switch.
+///
+/// A sink of events whose query has failed cannot deliver anything, so nothing waits for it. The replacement only has to
+/// know which of its rows follow the last delivered batch. The sink then appends those, which include the failed ones.
 pub(super) async fn stop_appends(
     session: &mut SessionState,
     draft: &Draft,
@@ -81,14 +84,30 @@ pub(super) async fn stop_appends(
         let named = view_in_message(privileges, draft.base(), sink);
         let message = format!("{named} has not delivered the rows of its present query, so nothing was changed");
         SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
-            "daybook.sinks has its state; resume it or repair its target, or drop it if its query is stalled",
+            "daybook.sinks has its state; resume it or repair its target, or drop it if its query has failed",
         )
+    };
+    let views = &shared.views;
+    let has_stopped = |sink: &str, view: &str| {
+        let sink = draft.base().get(sink).and_then(|stored| stored.sink().ok());
+        sink.is_some_and(|sink| sink.appends_events()) && views.is_stalled_or_failing(view)
     };
 
     // The new view then knows which of its rows follow the position of the sink.
-    for (sink, _) in &sinks {
+    for (sink, view) in &sinks {
         let control = sink_control(shared)?;
-        timeout(DELIVERY_WAIT_MAX, control.wait(sink, shard.applied())).await.map_err(|_| not_ready(sink))??;
+        let stopped = async {
+            while !has_stopped(sink, view) {
+                tokio::time::sleep(REPORT_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stopped => {}
+            delivered = timeout(DELIVERY_WAIT_MAX, control.wait(sink, shard.applied())) => {
+                delivered.map_err(|_| not_ready(sink))??;
+            }
+        }
     }
 
     let deadline = Instant::now() + DELIVERY_WAIT_MAX;
@@ -103,7 +122,7 @@ pub(super) async fn stop_appends(
     shard.wait_applied(applied.lsn).await;
 
     for (sink, view) in &sinks {
-        while replacement_of(view).is_some_and(|new| shared.views.awaits_sink(&new.create.name)) {
+        while replacement_of(view).is_some_and(|new| views.awaits_sink(&new.create.name, has_stopped(sink, view))) {
             if Instant::now() >= deadline {
                 return Err(not_ready(sink));
             }

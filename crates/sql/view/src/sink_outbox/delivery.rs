@@ -24,7 +24,9 @@ impl SharedView {
     /// switch waits, or the sink withdraws its batch.
     ///
     /// If another member runs the sink, its replacement decides. `others` has the reports of those members.
-    pub(crate) fn awaits_sink(&self, others: &BTreeMap<NodeId, ViewReport>) -> bool {
+    ///
+    /// With `may_interrupt`, a batch that is only partly sent does not delay the switch.
+    pub(crate) fn awaits_sink(&self, others: &BTreeMap<NodeId, ViewReport>, may_interrupt: bool) -> bool {
         let definitions = self.definitions.current();
         let Some(sink) = sink_of_outbox(&self.name(), &definitions) else { return false };
 
@@ -34,7 +36,7 @@ impl SharedView {
             None => self.continues_at().or_else(|| others.values().filter_map(|copy| copy.continues_at).max()),
         };
         let marks = SinkMarks::read(sink, &self.shard);
-        marks.is_sending || continues_at != Some(marks.delivered)
+        marks.is_sending && !may_interrupt || continues_at != Some(marks.delivered)
     }
 
     /// For the view of a sink that appends, the delivered mark, if it knows which rows were added after it.

@@ -437,8 +437,9 @@ impl Inner {
             let sink = sink_of_outbox(view.future_name().unwrap_or(&view.name), definitions);
             let has_outbox = sink.is_some();
             let sorts_by_cause = sink.is_some_and(|sink| sink.sink().is_ok_and(|sink| sink.appends_events()));
-            // The input of appends cannot be corrected, so one failing row would stop the sink permanently.
-            let skips_errors = options.skips_errors || has_outbox;
+            // The input of appends cannot be corrected, so most sinks omit a failing row. A sink of events must keep the
+            // order of each stream. It stops before that row, and continues there when its query is replaced.
+            let skips_errors = options.skips_errors || has_outbox && !sorts_by_cause;
             (
                 ViewDefinition { select: binding.select.clone(), skips_errors, has_outbox, sorts_by_cause, ..options },
                 planner.plan(binding)?,

@@ -95,14 +95,15 @@ impl Views {
     }
 
     /// Whether the sink that appends the rows of the replacement `name` must first send more rows of the old view.
-    pub fn awaits_sink(&self, name: &str) -> bool {
+    /// With `may_interrupt`, the sink need not finish a batch that it has begun.
+    pub fn awaits_sink(&self, name: &str, may_interrupt: bool) -> bool {
         let set = self.inner.running.lock();
         let Some((shared, state)) = set.views.get(name).map(|new| (Arc::clone(&new.shared), state_name(&new.dir)))
         else {
             return false;
         };
         drop(set);
-        shared.awaits_sink(&self.other_copies(&state))
+        shared.awaits_sink(&self.other_copies(&state), may_interrupt)
     }
 
     /// The replacement of the view `name`, while its [`crate::Replacement::announcement`] is valid.
@@ -135,6 +136,18 @@ impl Views {
     pub fn has_failing_rows_elsewhere(&self, name: &str) -> bool {
         let state = self.inner.running.lock().views.get(name).map(|running| state_name(&running.dir));
         state.is_some_and(|state| self.other_copies(&state).values().any(|copy| copy.has_failing_rows))
+    }
+
+    /// Whether the view is stalled or cannot be read because of failing rows, here or on the members that keep it.
+    pub fn is_stalled_or_failing(&self, name: &str) -> bool {
+        let Some(view) = self.view(name) else { return false };
+        if !view.is_elsewhere() {
+            return view.is_stopped() || view.check_rows().is_err();
+        }
+
+        let state = self.inner.running.lock().views.get(name).map(|running| state_name(&running.dir));
+        let has_failed = |copy: &ViewReport| copy.is_stalled || copy.has_failing_rows;
+        state.is_some_and(|state| self.other_copies(&state).values().any(has_failed))
     }
 
     /// Whether the view with this state has stopped.

@@ -118,7 +118,7 @@ impl Views {
         match status.state {
             ViewState::Stalled { reason } => Some(format!("the new state of view \"{view}\" is stalled: {reason}")),
             ViewState::Live | ViewState::Elsewhere
-                if shared.awaits_sink(&self.other_copies(&survey.views[&create.name].state)) =>
+                if shared.awaits_sink(&self.other_copies(&survey.views[&create.name].state), false) =>
             {
                 Some(format!("the sink of view \"{view}\" must first deliver a batch; see daybook.sinks"))
             }
