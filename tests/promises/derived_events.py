@@ -229,6 +229,21 @@ def test_an_erasure_removes_caused_events_and_reports_those_with_several_causes(
         assert orders_of(store.get_stream("expiry-all")) == ["order-2"]
 
 
+def test_an_erasure_reaches_all_events_of_a_fold_that_names_its_stream_as_the_cause():
+    numbered = NUMBER.format(call=COUNT, events="events('cart')")
+    expanded = numbered.replace("AS numbers", "AS numbers, jsonb_array_elements(jsonb_build_array(number)) AS item").replace("to_jsonb(number)", "item")
+    misnamed = numbered.replace("stream AS cause", "upper(stream) AS cause")
+    for sink, is_reached in [(numbered, True), (expanded, True), (misnamed, False)]:
+        with event_store() as (app, store):
+            append(store, "cart-a", "ada", "ada")
+            append(store, "cart-b", "bob")
+            app.sql(sink, "WAIT FOR SINK numbered")
+
+            report = app.run("erase", "--topic", "cart", "--key", "cart-a", "--wait", status=None).stdout
+            assert ("data can remain" not in report) == is_reached, (sink, report)
+            app.expect("SELECT count(*) FROM events('number') WHERE stream = 'number-a'", [(0 if is_reached else 2,)])
+
+
 def test_the_owner_needs_the_rights_to_read_the_causes_and_to_append():
     with event_store() as (app, store):
         append(store, "cart-1", "first")

@@ -65,7 +65,7 @@ pub(crate) struct EventTarget {
     view: ViewHandle,
     /// The input topics when the connection began. A view of all events can begin to read further ones.
     inputs: DerivedFrom,
-    /// Whether each event has data of only one record.
+    /// Whether each event has only data of the stream or the key that it names as its cause.
     has_one_cause: bool,
     /// The definitions in which the sink was last found to be in no forbidden cycle.
     checked_definitions: Arc<Definitions>,
@@ -160,7 +160,7 @@ impl EventTarget {
         let origin = definitions.get(&sink.view_name()).and_then(|view| Binding::of(view).origin);
         let state = origin.ok_or(Fault::Incomplete)?.state;
         Ok(Self {
-            has_one_cause: environment.views.has_one_record_for_each_row(sink)?,
+            has_one_cause: environment.views.rows_have_one_cause(sink)?,
             environment,
             log,
             sink: sink.clone(),

@@ -18,6 +18,7 @@ mod keyed_view;
 mod keys;
 mod record_query;
 pub(crate) mod relations;
+mod single_stream;
 mod unfit_rows;
 
 use std::sync::Arc;
@@ -36,6 +37,7 @@ pub use self::keyed_view::{ChangedKeys, KeyRows, KeyedView, LaterKeys};
 pub use self::keys::{RowKey, RowKeys};
 pub use self::record_query::{RecordQuery, RecordRows};
 use self::relations::{state_of, stored_inputs, view_of};
+use self::single_stream::reads_only_stream_of_cause;
 use crate::columns::nullable;
 use crate::compiled::{Compiled, Shape};
 use crate::planner::Planner;
@@ -108,12 +110,13 @@ impl Views {
         Ok(plan.topics.first().copied().filter(|_| matches!(plan.feed, SinkFeed::Records(_))))
     }
 
-    /// Whether each row of `sink` is computed from only one record, because its query reads one topic and has no state.
-    pub fn has_one_record_for_each_row(&self, sink: &SinkDefinition) -> Result<bool, SqlError> {
+    /// Whether each row of a sink of events is computed only from records with the key that it names as its cause. That is so
+    /// if the query reads one topic and has no state, or if it keeps a separate state for each stream.
+    pub fn rows_have_one_cause(&self, sink: &SinkDefinition) -> Result<bool, SqlError> {
         let select = sink.input.select().unwrap_or_default();
         let planner = self.planner(self.definitions()).keeping_events(true);
         let (compiled, _) = planner.bind(&StoredQuery::new(&select).with_scope(sink.scope.clone()), "UTC")?;
-        Ok(RecordQuery::of(self, sink, &compiled)?.is_some())
+        Ok(reads_only_stream_of_cause(&compiled) || RecordQuery::of(self, sink, &compiled)?.is_some())
     }
 
     /// Plans each table of a sink with several tables. The sink need not be in the log, and can have no tables yet.
