@@ -98,6 +98,8 @@ struct RunningNode {
     /// An empty batch per input, used when that input is unchanged.
     nothing: Vec<ZBatch>,
     may_defer: bool,
+    /// Whether its input is events in the order of their streams. If its rows are final, they rely on that order.
+    reads_ordered_events: bool,
     /// The deferred input that it processes in this step.
     resumed: Option<Piece>,
     failed_rows: failing_rows::FailedRows,
@@ -191,10 +193,22 @@ pub fn compile(
 fn running(mut nodes: Vec<Node>) -> Vec<RunningNode> {
     let may_defer = deferring_nodes(&mut nodes);
     let schemas = nodes.iter().map(|node| Arc::clone(&node.schema)).collect::<Vec<_>>();
+    let has_stream_order = Vec::from_iter(nodes.iter().map(|node| node.finality.has_stream_order()));
     let start = |(node, may_defer): (Node, bool)| {
         let nothing = node.inputs.iter().map(|input| ZBatch::empty(Arc::clone(&schemas[*input]))).collect();
+        let reads_ordered_events = node.inputs.iter().any(|input| has_stream_order[*input]);
         let failed_rows = Vec::new();
-        RunningNode { node, nothing, may_defer, resumed: None, failed_rows, rows_in: 0, rows_out: 0, meter: None }
+        RunningNode {
+            node,
+            nothing,
+            may_defer,
+            reads_ordered_events,
+            resumed: None,
+            failed_rows,
+            rows_in: 0,
+            rows_out: 0,
+            meter: None,
+        }
     };
     nodes.into_iter().zip(may_defer).map(start).collect()
 }
@@ -527,7 +541,13 @@ impl RunningNode {
         }
 
         let change = change.consolidate(&RowCodec::of_schema(&self.node.schema)?)?;
-        if retracts(&change) { Err(DataflowError::RetractedFinalRow { operator: self.node.name }) } else { Ok(change) }
+        if !retracts(&change) {
+            Ok(change)
+        } else if self.reads_ordered_events {
+            Err(DataflowError::EventOutOfOrder)
+        } else {
+            Err(DataflowError::RetractedFinalRow { operator: self.node.name })
+        }
     }
 
     fn has_backlog(&self) -> bool {

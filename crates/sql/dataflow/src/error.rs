@@ -53,6 +53,9 @@ pub enum DataflowError {
     /// A bug in an operator, or in the rules of [`daybook_query::Finality`].
     #[error("the operator {operator} has retracted a row that was final")]
     RetractedFinalRow { operator: &'static str },
+    /// The rows of a window over events are final only while each stream arrives in order, which a Kafka producer can break.
+    #[error("an event has arrived out of order, and would change a result of OVER that was final")]
+    EventOutOfOrder,
     /// Unlike its limit, this depends on the process, so it is not a [`crate::Failure`].
     #[error("recursive query \"{name}\" needs more memory than is available")]
     RecursionMemory { name: String },

@@ -73,13 +73,10 @@ pub(crate) fn step_failed(error: DataflowError) -> RunError {
                 .to_owned(),
         ),
         DataflowError::Malformed => RunError::Rebuild(error.to_string()),
-        // The rows of these operators are final only if they follow the order of streams, which a Kafka producer can break.
-        DataflowError::RetractedFinalRow { operator: "Window" | "WindowByPartition" | "TopN" } => RunError::Stalled(
-            "an event has arrived out of order, and would change a result of OVER that was final. Either it has no \
-             stream, or its stream is in several partitions of the topic. Replace the query with one that omits such \
-             events, for example with WHERE stream IS NOT NULL"
-                .to_owned(),
-        ),
+        DataflowError::EventOutOfOrder => RunError::Stalled(format!(
+            "{error}. Either it has no stream, or its stream is in several partitions of the topic. Replace the query with \
+             one that omits such events, for example with WHERE stream IS NOT NULL"
+        )),
         DataflowError::NegativeCount { .. } | DataflowError::RetractedFinalRow { .. } => broken_invariant(error),
         error => RunError::InvalidRow(format!("{error}; restart the server, or replace the view with another query")),
     }

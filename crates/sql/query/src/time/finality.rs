@@ -119,6 +119,11 @@ impl Finality {
         self.change_cause.is_none()
     }
 
+    /// Whether the rows are events that are expected to arrive in the order of their streams.
+    pub fn has_stream_order(&self) -> bool {
+        !self.event_columns.is_empty()
+    }
+
     /// A sentence that says why a row can be retracted. `None` if rows are only added.
     pub fn change_cause(&self) -> Option<&str> {
         self.change_cause.as_deref()
