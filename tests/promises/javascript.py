@@ -193,3 +193,17 @@ def test_three_members_have_equal_states():
             wait_until("the views", lambda: sql(member, "SELECT count(*) FROM daybook.views WHERE state = 'live'") == [(len(FOLDS),)])
             for name, rows in expected.items():
                 expect_rows(f"{name} on {member}", sql(member, f"SELECT * FROM {name}"), rows)
+
+
+def test_the_errors_of_folds_show_no_internal_names():
+    calls = {
+        "grouped": "total(n ORDER BY n) FILTER (WHERE name = 'a') FROM amounts GROUP BY name",
+        "running": "total(n) OVER (PARTITION BY name ORDER BY n) FROM amounts",
+        "built_in": "1 / (count(*) FILTER (WHERE name = 'a') - 1) AS share FROM amounts GROUP BY name",
+    }
+    with Deployment() as app:
+        app.sql("CREATE TABLE amounts (name text, n int)", "INSERT INTO amounts VALUES ('a', 3)")
+        app.sql(function("next_total(state int, n int) RETURNS int", "throw new Error('no')"), "CREATE AGGREGATE total(int) (SFUNC = next_total, STYPE = int)")
+        for view, call in calls.items():
+            message = str(app.refusal(f"CREATE MATERIALIZED VIEW {view} AS SELECT name, {call}", f"SELECT * FROM {view}"))
+            assert '"name":"a"' in message and not re.search("daybook_|Utf8|Int64|__", message), message

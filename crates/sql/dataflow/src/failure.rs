@@ -19,7 +19,7 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_expr::PhysicalExpr;
-use daybook_query::{SqlError, to_sql_error};
+use daybook_query::{FOLD_INPUT, SqlError, to_sql_error};
 use daybook_text::sqlstate;
 use daybook_value::{JsonRows, JsonStyle};
 use xxhash_rust::xxh3::xxh3_128;
@@ -29,6 +29,8 @@ use crate::{AffectedRows, DataflowError, SourceId, ZBatch, step_memory};
 
 /// Limits a message and the text of a row.
 const TEXT_BYTES_MAX: usize = 1024;
+/// DataFusion gives these prefixes to the columns that it adds for intermediate values.
+const PLANNER_PREFIXES: [&str; 2] = ["__common_expr", "__grouping_id"];
 
 /// A change to the set of rows, pairs of rows and groups that the query cannot compute.
 #[derive(Clone, Debug)]
@@ -103,12 +105,10 @@ impl Failures {
 impl Failure {
     pub(crate) fn new(error: SqlError, row: &RecordBatch, weight: i64) -> Result<Self, DataflowError> {
         let id = xxh3_128(RowCodec::of_schema(row.schema_ref())?.encode(row.columns())?.row(0));
-        let columns = Vec::from_iter(0..row.num_columns());
-        let json = JsonRows::new(row, &columns, JsonStyle::Changelog).and_then(|rows| rows.object(0));
 
         let place = Place { node: 0, input: None, schema: row.schema(), values: AffectedRows::equal_to(row) };
         let message = shortened(&error.message);
-        let row = shortened(&json.unwrap_or_default());
+        let row = shortened(&shown_values(row).unwrap_or_default());
         Ok(Self { id, weight, sqlstate: error.sqlstate, message, row, origin: None, is_permanent: false, place })
     }
 }
@@ -163,6 +163,40 @@ pub(crate) fn of_a_row(error: DataFusionError) -> Result<SqlError, DataFusionErr
     let error = to_sql_error(error);
     let is_of_machine = sqlstate::depends_on_machine(error.sqlstate);
     if is_of_machine { Err(DataFusionError::External(Box::new(error))) } else { Ok(error) }
+}
+
+/// The single `row` as a JSON object for the user. `None` if it has no column to show.
+fn shown_values(row: &RecordBatch) -> Option<String> {
+    let mut fields = Vec::new();
+    let mut columns = Vec::new();
+    for (field, column) in row.schema_ref().fields().iter().zip(row.columns()) {
+        if let Some(name) = shown_name(field.name()) {
+            fields.push(Field::clone(field).with_name(name));
+            columns.push(Arc::clone(column));
+        }
+    }
+
+    let shown = RecordBatch::try_new(Arc::new(Schema::new(fields)), columns).ok()?;
+    let indexes = Vec::from_iter(0..shown.num_columns());
+    JsonRows::new(&shown, &indexes, JsonStyle::Changelog).and_then(|rows| rows.object(0)).ok()
+}
+
+/// The name of a column for the user. `None` if the planner has added the column, or if it is the encoded state of a fold.
+///
+/// The planner names the result of a call by its rewritten expression. `sum(t.n)` can be shown as it is, but a name such as
+/// `count(t.n) FILTER (WHERE t.k = Utf8("a"))` becomes `count`.
+fn shown_name(name: &str) -> Option<&str> {
+    if PLANNER_PREFIXES.into_iter().any(|prefix| name.starts_with(prefix)) || name.contains(FOLD_INPUT) {
+        return None;
+    }
+    if name.starts_with("__unnest_placeholder") {
+        return Some("unnest");
+    }
+
+    let Some((function, rest)) = name.split_once('(') else { return Some(name) };
+    let is_call = !function.is_empty() && !function.contains(' ');
+    let is_simple = !rest.contains('(') && rest.ends_with(')');
+    Some(if is_call && !is_simple { function } else { name })
 }
 
 pub(crate) fn shortened(text: &str) -> String {

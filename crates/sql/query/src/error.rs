@@ -269,6 +269,9 @@ fn unknown_function(name: &str, message: &str) -> SqlError {
 
 /// Removes the end of a message that prints a rewritten expression or a syntax tree.
 fn without_internal_form(message: &str) -> &str {
+    if message.starts_with("For SELECT DISTINCT, ORDER BY expressions") && message.contains(INTERNAL_PREFIX) {
+        return "for SELECT DISTINCT, ORDER BY expressions must appear in select list";
+    }
     if let Some((start, _)) = message.split_once(": '")
         && (start.starts_with("Window function calls") || start.starts_with("Aggregate function calls"))
     {

@@ -87,8 +87,8 @@ pub use bind::expansion::check_expansion;
 pub use bound_columns::type_category;
 pub use context::{Extras, QueryContext, finish_view_plan, result_columns};
 pub use daybook_function::{
-    Fold, SESSION_END, SESSION_START, VERSION, adds_time_zone, bound_constants, bytea_of_text, fold_of_window,
-    jsonb_field, large_constant_bytes, move_to_utc, piece_rows, uuid_field,
+    FOLD_INPUT, Fold, SESSION_END, SESSION_START, VERSION, adds_time_zone, bound_constants, bytea_of_text,
+    fold_of_window, jsonb_field, large_constant_bytes, move_to_utc, piece_rows, uuid_field,
 };
 pub use daybook_text::SqlError;
 pub use daybook_value::PG_TYPE_KEY;

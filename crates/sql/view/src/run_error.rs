@@ -4,6 +4,7 @@
 
 use daybook_dataflow::DataflowError;
 use daybook_kv::TablesError;
+use daybook_query::{SqlError, to_sql_error};
 use daybook_table::RelationError;
 use daybook_types::NodeId;
 use thiserror::Error;
@@ -11,6 +12,7 @@ use thiserror::Error;
 /// The remedy for a view that has lost a part of its input.
 pub(crate) const USE_REMAINING_RECORDS: &str = "To create it again from the remaining records, SET \
     daybook.allow_data_loss = on and use CREATE OR REPLACE MATERIALIZED VIEW";
+const RESTART_OR_REPLACE: &str = "restart the server, or replace the view with another query";
 
 /// Why a view stopped processing. Only `InvalidRow` may quote values, because the other reasons are logged.
 #[derive(Debug, Error)]
@@ -78,7 +80,12 @@ pub(crate) fn step_failed(error: DataflowError) -> RunError {
              one that omits such events, for example with WHERE stream IS NOT NULL"
         )),
         DataflowError::NegativeCount { .. } | DataflowError::RetractedFinalRow { .. } => broken_invariant(error),
-        error => RunError::InvalidRow(format!("{error}; restart the server, or replace the view with another query")),
+        DataflowError::Compute(error) => {
+            let SqlError { message, hint, .. } = to_sql_error(error);
+            let remedy = hint.as_deref().unwrap_or(RESTART_OR_REPLACE);
+            RunError::InvalidRow(format!("can't compute the query over its new input: {message}; {remedy}"))
+        }
+        error => RunError::InvalidRow(format!("{error}; {RESTART_OR_REPLACE}")),
     }
 }
 
