@@ -10,10 +10,13 @@ from harness import PROGRAM, ROOT, WAIT_SECONDS_MAX, long_tier
 from kurrentdbclient import KurrentDBClient, NewEvent
 from projects import Project
 from three_members import running_cluster, sql
+from timelines import back_up, restore
 
 START = datetime.datetime(2025, 1, 1, tzinfo=datetime.UTC)
 ORDERS = ROOT / "examples" / "orders" / "project"
 ORDERS_PER_ROUND = 12
+# Retention removes an event only when the checkpoints of the stream index and of the views have it.
+FAST_RETENTION = {"cleaner.retention_interval_ms": 100, "checkpoint.interval_ms": 100, "sql.view_checkpoint_interval_ms": 100}
 
 ORDER_EVENTS = """CREATE TABLE order_events (stream text FROM KEY, type text FROM HEADER 'ce_type', record_offset bigint FROM OFFSET,
                                              at timestamptz, WATERMARK FOR at AS at) FROM TOPIC "order" """
@@ -182,13 +185,68 @@ def test_a_corrected_function_appends_the_first_batch():
 
 
 def test_another_appending_sink_must_be_dropped_to_get_its_failing_rows():
-    copy = "CREATE SINK copy FROM (SELECT DISTINCT checked(data) AS data FROM events('cart')) INTO TOPIC (topic = 'copies', mode = 'append')"
+    copy = f"CREATE SINK copy FROM (SELECT checked(data) AS data, {COUNT} FROM events('cart')) INTO TOPIC (topic = 'copies', mode = 'append')"
     with event_store() as (app, store):
         append(store, "cart-1", "a")
         app.sql(CHECK.format("if (data === 'b') throw new Error('not yet'); return data"), copy)
         append(store, "cart-1", "b", "c")
         app.sql("WAIT FOR SINK copy")
         assert "has failed for some rows" in str(app.refusal(CHECK.format("return data")))
+
+
+def expire_carts(app):
+    """Lets retention remove all events of the category `cart`. It first waits until the sinks have read them."""
+    app.run("topic", "alter", "cart", "--config", "retention.ms=1", "--config", "daybook.sink.hold.ms=-1")
+    app.wait_for_rows("SELECT start_offset = end_offset FROM daybook.partitions WHERE topic = 'cart'", [(True,)])
+    app.run("topic", "alter", "cart", "--config", "retention.ms=-1")
+
+
+def numbers_of(app):
+    return [number for (number,) in app.sql("WAIT FOR SINK numbered", "SELECT data FROM events('number') ORDER BY position")]
+
+
+def test_sinks_continue_after_retention_has_removed_their_causes():
+    with event_store(FAST_RETENTION) as (app, store):
+        append(store, "cart-1", "a")
+        app.sql(CHECK.format("return data"), COLLECT_CHECKED, NUMBER.format(call=COUNT, events="events('cart')"))
+        app.sql("WAIT FOR SINK collect", "ALTER SINK collect PAUSE")
+        append(store, "cart-1", "b")
+        expire_carts(app)
+
+        app.restart()
+        with KurrentDBClient(url_of(app)) as restarted:
+            append(restarted, "cart-1", "c")
+            app.sql("ALTER SINK collect RESUME", "WAIT FOR SINK collect")
+            assert (digest_of(app), numbers_of(app)) == (["a", "b", "c"], [1, 2, 3])
+
+            capitals = CHECK.format("return data.toUpperCase()")
+            assert "would lose" in str(app.refusal(capitals))
+            app.sql("SET daybook.allow_data_loss = on", capitals)
+            append(restarted, "cart-1", "d")
+            app.sql("WAIT FOR SINK collect")
+        assert (digest_of(app), numbers_of(app)) == (["a", "b", "c", "D"], [1, 2, 3, 4])
+        app.expect("SELECT count(*) FROM daybook.parked_rows", [(0,)])
+
+
+def test_sinks_continue_after_a_restore():
+    with event_store(FAST_RETENTION) as (app, store):
+        append(store, "cart-1", "a")
+        app.sql(COLLECT, NUMBER.format(call=COUNT, events="events('cart')"), "WAIT FOR SINK collect")
+        # The fold then needs its state from the backup, and the paused sink has an event to append after the restore.
+        expire_carts(app)
+        app.sql("ALTER SINK collect PAUSE")
+        append(store, "cart-1", "b")
+        back_up(app)
+
+        append(store, "cart-1", "lost")
+        app.sql("ALTER SINK collect RESUME", "WAIT FOR SINK collect", "WAIT FOR SINK numbered")
+        restore(app)
+
+        with KurrentDBClient(url_of(app)) as restored:
+            append(restored, "cart-1", "c")
+        app.sql("ALTER SINK collect RESUME", "WAIT FOR SINK collect")
+        assert (digest_of(app), numbers_of(app)) == (["a", "b", "c"], [1, 2, 3])
+        app.expect("SELECT count(*) FROM daybook.parked_rows", [(0,)])
 
 
 def test_a_longer_timeout_does_not_expire_an_order_again():
