@@ -184,6 +184,19 @@ def test_a_corrected_function_appends_the_first_batch():
         assert digest_of(app) == ["a", "b"]
 
 
+def test_a_corrected_function_in_a_materialized_view_continues_its_sink():
+    with event_store() as (app, store):
+        app.sql(CHECK.format("if (data === 'b') throw new Error('not yet'); return data"), "CREATE TABLE notes (id int, label text)")
+        app.sql("CREATE MATERIALIZED VIEW checked_notes AS SELECT id, checked(to_jsonb(label)) AS data FROM notes", "INSERT INTO notes VALUES (1, 'a')")
+        rows = "SELECT 'digest-all' AS stream, 'Noted' AS type, data, id::text AS cause, id AS cause_position FROM checked_notes"
+        app.sql(f"CREATE SINK collect FROM ({rows}) INTO EVENTS (category = 'digest')", "WAIT FOR SINK collect")
+        app.sql("INSERT INTO notes VALUES (2, 'b'), (3, 'c')")
+        app.wait_for_rows("SELECT state FROM daybook.sinks", [("failed",)])
+
+        app.sql(CHECK.format("return data.toUpperCase()"), "WAIT FOR SINK collect")
+        assert labels_of(store.get_stream("digest-all")) == ["a", "B", "C"]
+
+
 def test_another_appending_sink_must_be_dropped_to_get_its_failing_rows():
     copy = f"CREATE SINK copy FROM (SELECT checked(data) AS data, {COUNT} FROM events('cart')) INTO TOPIC (topic = 'copies', mode = 'append')"
     with event_store() as (app, store):

@@ -523,7 +523,10 @@ impl Set {
     pub(super) fn link(&self, reader: &SharedView, name: &str, definitions: &SqlCatalog) -> Option<UpstreamLink> {
         let view = Arc::clone(&self.views.get(name)?.shared);
         let known = reader.links().upstreams.iter().find(|link| Arc::ptr_eq(&link.view, &view)).map(|link| link.since);
-        let since = if view.is_table { Lsn(0) } else { known.unwrap_or(definitions.get(name)?.altered) };
+        // Only other replacements read a replacement, and they must be able to stop at a mark from before their creation.
+        let is_replacement = definitions.get(name).is_some_and(|item| item.future_name().is_some());
+        let since =
+            if view.is_table || is_replacement { Lsn(0) } else { known.unwrap_or(definitions.get(name)?.altered) };
         Some(UpstreamLink { name: name.to_owned(), view, since })
     }
 }
