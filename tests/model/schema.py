@@ -111,6 +111,9 @@ VIEWS = {
         AND o.{orders.score} >= {minimum}""",
     "large_orders": """
         SELECT {orders.id} AS id FROM {orders} WHERE amount > (SELECT avg(amount) FROM {orders} WHERE {orders.score} >= {minimum})""",
+    # In Daybook, `bonus` is written in JavaScript.
+    "bonuses": """
+        SELECT {payments.id} AS id, bonus({payments.score}::int) AS bonus FROM {payments} WHERE {payments.score} >= {minimum}""",
 }
 # Each of these views has a sink into a table with its name.
 VIEWS_WITH_SINKS = ("spend", "inventory")

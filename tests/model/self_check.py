@@ -22,6 +22,7 @@ def run(world):
     with world.database.session.transaction(force_rollback=True):
         for table in world.tables.values():
             world.in_model(statements.insert(rng, table, KEYS))
+        world.in_model("INSERT INTO click_events (key) VALUES (0)")
         readers.remember(world, "orders")
         for reader in actions("reader"):
             if reader.function is not readers.verification:

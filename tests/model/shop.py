@@ -4,6 +4,7 @@ import random
 
 import statements
 from node import PASSWORD
+from operations import functions
 from operations.access import grant_to_owner, set_policy
 from operations.definitions import create_index, replace_sink
 from operations.scheduled import create_views
@@ -16,6 +17,7 @@ def create(world):
         create_table(world, table)
     world.in_database(world.tables["orders"], statements.FOREIGN_KEY)
     world.database.sql("CREATE TABLE model.expired_clicks (LIKE clicks)")
+    functions.create_function(world)
     for partition in PARTITIONS:
         world.database.sql(statements.create_partition("payments", partition))
 
@@ -65,6 +67,7 @@ def create_sinks(world):
     world.node.sql(f"CREATE SINK replica FROM SOURCE shop INTO POSTGRES (connection = '{world.database.url('target')}')")
     for view in VIEWS_WITH_SINKS:
         replace_sink(world, view, check_seconds=10)
+    world.node.sql(functions.SINK)
 
 
 def create_user(world):

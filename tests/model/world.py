@@ -152,6 +152,8 @@ class World:
             for statement in statements:
                 for key, row in self.in_model(f"{statement} RETURNING {table.key}::text, json_build_object({fields})::text"):
                     records.append((key, None if statement.startswith("DELETE") else row))
+                    if table.id == "clicks":
+                        self.in_model("INSERT INTO click_events (key, value, bonus) VALUES (%s, %s, bonus(%s))", [key, row, key])
         topics.produce(self.node, table.id, records, ending, codec, spelling)
         self.changed.add(table.id)
 

@@ -17,6 +17,8 @@ class Backup:
     is_source_paused: bool
     # The steps whose changes the source may have to read again after a restore.
     unawaited: list
+    # The last row of `click_events` that the backup has.
+    last_click: int
 
 
 @operation()
@@ -26,7 +28,8 @@ def back_up(world):
     for table in own_tables(world):
         world.in_model(f"DROP TABLE IF EXISTS saved_{table.id}")
         world.in_model(f"CREATE TABLE model.saved_{table.id} AS TABLE {table.name}")
-    world.backup = Backup(world.is_source_paused, [])
+    [(last_click,)] = world.in_model("SELECT max(number) FROM click_events")
+    world.backup = Backup(world.is_source_paused, [], last_click)
 
 
 @operation()
@@ -38,6 +41,7 @@ def restore(world):
     for table in own_tables(world):
         world.in_model(f"DELETE FROM {table.name}")
         world.in_model(f"INSERT INTO {table.name} TABLE saved_{table.id}")
+    world.in_model("DELETE FROM click_events WHERE number > %s", [world.backup.last_click])
     world.is_source_paused = world.backup.is_source_paused
     world.unawaited += world.backup.unawaited
     world.changed.update(world.tables)
