@@ -153,6 +153,7 @@ impl Batches {
             self.writer.save().await?;
         }
         let Some(digest) = self.digest(end).await? else { return Ok(()) };
+        self.input.check_rows_at(end)?;
         self.input.view.check_rows()?;
 
         self.writer.progress.batch = Some(MarkedBatch { start, end, first: self.writer.next_row(), digest });

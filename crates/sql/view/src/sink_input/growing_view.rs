@@ -82,6 +82,12 @@ impl GrowingView {
         self.view.shared.with_outbox(marks.end, |outbox| digest_in(outbox, marks))
     }
 
+    /// Fails if the rows up to `mark` are incomplete because of a failing row that the view may not omit. The outbox must
+    /// have reached `mark`. The latest LSN of the view can still be an earlier one, because it is published afterwards.
+    pub fn check_rows_at(&self, mark: Lsn) -> Result<(), SnapshotError> {
+        self.view.shared.check_failure(mark)
+    }
+
     /// Reads at least one and at most `rows_max` rows of `batch`, and advances `cursor`. Fails at the end of the batch, and
     /// if the view has computed other rows for it.
     pub fn rows(
