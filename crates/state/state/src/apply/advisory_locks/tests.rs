@@ -1,5 +1,8 @@
+use std::sync::Arc;
+
 use daybook_command::state_machine::{EntryId, StateMachine};
 use daybook_command::{AllocateProducerId, CheckAdvisoryLocks, Command, Entry, Outcome};
+use daybook_kv::Store;
 use daybook_types::Term;
 
 use super::*;
@@ -78,4 +81,19 @@ fn one_user_cannot_fill_the_list_of_holders() {
     }
     assert!(matches!(hold(state, 0, first(1000), &[-1]), Err(AdvisoryLockRefusal::TooManyHolders { .. })));
     hold(state, EXPIRY, first(1000), &[-1]).unwrap();
+}
+
+#[test]
+fn a_released_lock_stays_free_after_a_restart() {
+    let kv = Arc::new(Store::in_memory());
+    let state = &mut ShardState::empty();
+    let holder = hold(state, 0, first(1), &[7]).unwrap();
+    kv.commit(state.take_checkpoint().ops).unwrap();
+
+    hold(state, 0, LockHolder { version: 2, ..holder }, &[]).unwrap();
+    kv.commit(state.take_checkpoint().ops).unwrap();
+
+    let restored = &mut ShardState::restore(&kv).unwrap();
+    assert!(!writes(restored, 0, holder));
+    hold(restored, 0, first(2), &[7]).unwrap();
 }

@@ -4,14 +4,14 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use daybook_command::state_machine::CheckpointContent;
-use daybook_kv::Store;
+use daybook_kv::{Space, Store};
 
 use crate::apply::RestoreError;
 use crate::apply::advisory_locks::AdvisoryLocks;
 use crate::apply::digest::KindHasher;
 use crate::apply::kind::Kind;
 use crate::apply::state::ShardState;
-use crate::apply::stored::{get_meta, put_meta};
+use crate::apply::stored::{get_meta, put_or_remove};
 
 const KEY: &str = "advisory_locks";
 
@@ -29,9 +29,10 @@ impl Kind for AdvisoryLocksKind {
 
     fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
         let locks = state.derived.advisory_locks.read();
-        if !locks.is_empty() {
-            content.ops.push(put_meta(KEY, locks.encode()));
-        }
+
+        // An earlier checkpoint can have holders that have ended since, so an empty list must remove the key.
+        let value = (!locks.is_empty()).then(|| locks.encode());
+        content.ops.push(put_or_remove(Space::Meta, &KEY.to_owned(), value));
     }
 
     fn digest(&self, state: &ShardState, out: &mut KindHasher) {
