@@ -1,4 +1,4 @@
-//! Which members can reach the bucket, and can run each source and sink (decision 281).
+//! Which members can reach the bucket, and can run each source and sink.
 //!
 //! Suppose that a sink fails on the leader. If only the leader lacks a route to the target, the sink must move. If the
 //! target is down, a move would not help. The failure alone does not show the difference. So while some work fails, the

@@ -1,4 +1,4 @@
-//! The order of records in different partitions of a topic (decision 253).
+//! The order of records in different partitions of a topic.
 
 use daybook_state::apply::APPEND_LSNS_MAX;
 use daybook_types::{Lsn, Offset, PartitionId};

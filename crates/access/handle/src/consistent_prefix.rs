@@ -1,4 +1,4 @@
-//! Keeps the shards of a standby at one consistent prefix of the cluster's history (decision 214).
+//! Keeps the shards of a standby at one consistent prefix of the cluster's history.
 //!
 //! Each shard receives its log separately, and an applied entry can enter a checkpoint, which cannot be undone. So:
 //! - The main shard applies no entry that refers to an entry which the local replica has not applied.

@@ -22,7 +22,7 @@ const FORMAT_VERSION: u8 = 1;
 #[codec(version = FORMAT_VERSION)]
 pub struct Cut {
     pub lsn: Lsn,
-    /// The log's clock at this LSN (decision 79), if known.
+    /// The log's clock at this LSN, if known.
     pub time: TimestampMs,
     partitions: Arc<Cuts>,
 }

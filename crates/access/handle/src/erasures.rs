@@ -1,7 +1,7 @@
-//! The erasures, and how far each location on each member has carried them out (decision 135).
+//! The erasures, and how far each location on each member has carried them out.
 //!
 //! A location that must exist but has not reported counts as waiting, so an erasure never appears complete too early.
-//! The locations that an erasure cannot clean follow from what the topics are derived from (decision 144).
+//! The locations that an erasure cannot clean follow from what the topics are derived from.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -132,7 +132,7 @@ impl ShardHandle {
 
     /// Returns the timestamp before which data may be deleted, if data from before the time `cutoff` is too old.
     ///
-    /// This is `cutoff`, unless entries got the old time after a forward jump of the clock (decision 148).
+    /// This is `cutoff`, unless entries got the old time after a forward jump of the clock.
     pub fn expired_before(&self, cutoff: TimestampMs) -> TimestampMs {
         self.derived.expired_before(cutoff)
     }

@@ -1,4 +1,4 @@
-//! Takes and renews the leases under which this member runs sinks, changelogs and watermarks (decision 216).
+//! Takes and renews the leases under which this member runs sinks, changelogs and watermarks.
 //!
 //! The leader holds a lease whenever it is a candidate, and its term then replaces the renewals. Otherwise the first
 //! candidate that asks holds it for as long as it renews it. Times decide only when a lease moves. Fencing needs no clock.

@@ -1,5 +1,7 @@
 //! The only way to reach a shard from above the log.
 //!
+//! The design is in `docs/design/log.md`, `docs/design/data-shards.md` and `docs/design/regions.md`.
+//!
 //! [`Shards`] finds the shard of a topic, group or transaction. Its [`ShardHandle`] proposes commands, reads applied state and
 //! records, and reports whether this node leads. Reads return only committed and applied data, which never changes later.
 //! Work that only a leader may do is a [`Service`]. Code that can run in another process uses a [`ShardClient`].

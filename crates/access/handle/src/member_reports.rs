@@ -1,4 +1,4 @@
-//! What the members report about their own disks and views (decision 0035). It is not in the log, and can be old.
+//! What the members report about their own disks and views. It is not in the log, and can be old.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ pub struct ViewReport {
     pub lag_ms: u64,
 }
 
-/// Whether a member keeps a table or a materialized view (decision 215). The numbers are sent between members.
+/// Whether a member keeps a table or a materialized view. The numbers are sent between members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Presence {
     #[default]

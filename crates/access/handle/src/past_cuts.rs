@@ -1,4 +1,4 @@
-//! Cuts for `AS OF`: from the recent steps if possible, and otherwise from the stored history (decision 78).
+//! Cuts for `AS OF`: from the recent steps if possible, and otherwise from the stored history.
 
 use std::ops::RangeInclusive;
 

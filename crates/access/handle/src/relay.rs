@@ -1,4 +1,4 @@
-//! Connects the log of a data shard to that of the main shard (decision 120).
+//! Connects the log of a data shard to that of the main shard.
 //!
 //! A batch is staged in the data shard, ordered by the main shard, and then placed in the data shard. Each step is
 //! pipelined, and starts when the one before it is applied. Repeating a command has no effect, so after any failure the

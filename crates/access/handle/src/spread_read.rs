@@ -1,4 +1,4 @@
-//! Reads of a partition wherever its batches are: in this shard, in a local replica, or on another member (decision 121).
+//! Reads of a partition wherever its batches are: in this shard, in a local replica, or on another member.
 //!
 //! A replica can be behind the main shard of the reader, or ahead of it. Invariants:
 //! - a replica answers only when it has all requested offsets, and the ends of their transactions that the reader knows;

@@ -1,4 +1,4 @@
-//! How this member stores the records of a partition, for readers that keep copies of them (decision 187).
+//! How this member stores the records of a partition, for readers that keep copies of them.
 //!
 //! Each member compacts and scavenges its own files at its own time, so the log does not say when a copy is outdated.
 

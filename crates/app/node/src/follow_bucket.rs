@@ -1,4 +1,4 @@
-//! The read-only server of `daybook restore --follow` (decision 217).
+//! The read-only server of `daybook restore --follow`.
 //!
 //! One thread reads the bucket and answers requests for a promotion. To restore again or to be promoted, it records that
 //! in the data directory, and the process restarts.

@@ -1,6 +1,8 @@
 //! One node: starts the engine and its listeners, and stops them in order. It also has the tools that work on the
 //! data directory of a stopped node.
 //!
+//! The design is in `docs/design/replication.md`, `docs/design/backups.md` and `docs/design/regions.md`.
+//!
 //! Files:
 //! - Start and stop: `node` starts the services and listeners; `serve` has the signals and the ready line, and
 //!   `systemd` reports the state to systemd.

@@ -1,4 +1,4 @@
-//! The writes that a member had and a promotion did not keep (decision 214, `docs/formats/lost-writes.md`).
+//! The writes that a member had and a promotion did not keep (`docs/formats/lost-writes.md`).
 //!
 //! They are found by comparing states, because the log no longer has them after a checkpoint or an erasure. The member
 //! keeps them in one file for each promotion until the operator deletes it. Later erasures also apply to that file.

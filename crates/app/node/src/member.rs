@@ -1,7 +1,7 @@
 //! Starts a node as a member of a cluster: connects its settings, engine, tier, membership service and member port.
 //!
-//! Every server is a member. One that no other node has joined only listens on its member port, and writes nothing about
-//! the cluster to its log. `docs/decisions/0028-joining-and-snapshots.md` explains the design.
+//! Every server is a member. One that no other node has joined only listens on its member port, and writes nothing
+//! about the cluster to its log.
 //!
 //! Files:
 //! - Start and stop: `local_member`, `stop_reason`, `copied_directory`, `stopped_member` and `start_without_leader`.

@@ -1,7 +1,7 @@
-//! Lets a stopped node continue alone after entries were lost: in a restore, a recovery or a repair (decisions 72 and 157).
+//! Lets a stopped node continue alone after entries were lost: in a restore, a recovery or a repair.
 //!
 //! Clients can still hold identities that the lost entries gave out. The node therefore begins a new timeline.
-//! Each data shard is brought to the state that shard 0 expects (decision 129).
+//! Each data shard is brought to the state that shard 0 expects.
 
 mod lost_time;
 

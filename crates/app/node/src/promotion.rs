@@ -1,4 +1,4 @@
-//! What a promotion does to the files of the members, before they open their logs (decision 214).
+//! What a promotion does to the files of the members, before they open their logs.
 //!
 //! The chosen standby begins the new timeline (`begin`), and every other member moves to it (`follow`). The member file
 //! records that this has started, and the member cannot run until it has ended. Every step can be repeated after a crash.

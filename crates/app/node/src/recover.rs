@@ -1,5 +1,5 @@
-//! Makes the directory of a stopped member the only member of a new cluster (decision 73).
-//! The file copy of a single node needs the same, because it lacks what the original has written since (decision 157).
+//! Makes the directory of a stopped member the only member of a new cluster.
+//! The file copy of a single node needs the same, because it lacks what the original has written since.
 //!
 //! The member file is marked before anything else changes, and a server refuses a marked directory. So entries that were
 //! applied here without a commit never reach the old cluster, and an interrupted recovery can be repeated.

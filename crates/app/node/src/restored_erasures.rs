@@ -1,4 +1,4 @@
-//! Carries erasures into a state that is older than they are (decision 137).
+//! Carries erasures into a state that is older than they are.
 //!
 //! A restore leaves them in a file. The first start repeats them, and removes the file when the segments are rewritten.
 //! Until then no client is served, because a Kafka fetch returns the stored bytes.

@@ -1,5 +1,4 @@
-//! Tells everything that removes records which tables, views and sinks read them, and what the members have stored
-//! (decisions 185 and 264).
+//! Tells everything that removes records which tables, views and sinks read them, and what the members have stored.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,4 @@
-//! Runs SQL sessions and materialized views in a child process, so that no query can end the process that takes writes
-//! (`docs/decisions/0060-sql-runs-in-a-child-process.md`).
+//! Runs SQL sessions and materialized views in a child process, so that no query can end the process that takes writes.
 //!
 //! The node owns the SQL port and lends it to each child. Clients that connect during a restart wait in its queue.
 

@@ -1,4 +1,4 @@
-//! Makes the client for S3, Google Cloud Storage or Azure Blob Storage (decision 202).
+//! Makes the client for S3, Google Cloud Storage or Azure Blob Storage.
 //!
 //! Invariant: a client with [`Identity::User`] uses no variable, file or identity of the server. The library falls back to
 //! those if it gets no credentials, so such options are refused here.

@@ -1,6 +1,8 @@
 //! Requests to a bucket in S3, Google Cloud Storage or Azure. [`ObjectClient`] sends them, and [`Bucket`] is its
 //! blocking form for one directory of the tier.
 //!
+//! The design is in `docs/design/backups.md`.
+//!
 //! The requests of a [`Bucket`] run on a runtime of their own, so that signing and TLS do not delay clients.
 //!
 //! [`RdsSignIn`] uses the credentials of AWS to sign in to a database, and [`AwsSigner`] for the requests to a catalog.

@@ -13,7 +13,8 @@ pub fn derive_codec(input: proc_macro::TokenStream) -> proc_macro::TokenStream {
     syn::parse(input).and_then(|input| expand(&input)).unwrap_or_else(Error::into_compile_error).into()
 }
 
-/// Decision 224 has the measurements.
+/// Implements `Send` and `Sync` for a type whose fields have both. The compiler then does not visit those fields again
+/// for each async method that holds the type, which took most of the build time of some crates.
 #[proc_macro_derive(SendSync)]
 pub fn derive_send_sync(input: proc_macro::TokenStream) -> proc_macro::TokenStream {
     syn::parse(input).and_then(|input| send_sync::expand(&input)).unwrap_or_else(Error::into_compile_error).into()

@@ -1,5 +1,7 @@
 //! Decoders and encoders for record values in JSON, Avro and Protobuf. Safe on arbitrary values and schemas.
 //!
+//! The design is in `docs/design/schemas.md`.
+//!
 //! A [`Payload`] reads the values of one [`Format`]. It extracts the parts at given paths, replaces one part, or converts a whole value to JSON.
 //! A [`Codec`] reads and writes the values of one registered schema.
 //! The module `schema` parses the Avro and Protobuf schemas. This crate does not depend on SQL types, Arrow or the log, and it opens no files.

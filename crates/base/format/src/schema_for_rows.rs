@@ -1,4 +1,4 @@
-//! Makes a schema for rows (decision 92).
+//! Makes a schema for rows.
 //!
 //! Every field is optional, so adding or removing a column is backward compatible. The same columns give the same text.
 

@@ -1,4 +1,4 @@
-//! Replaces the files of an open store by a copy of its live entries, so that no file has a removed value (decision 111).
+//! Replaces the files of an open store by a copy of its live entries, so that no file has a removed value.
 //!
 //! Generation 0 is the store's directory itself, and each later one is a directory in it. The highest generation without
 //! an `.incomplete` file is current, so removing that file is the switch. While a copy is made, commits go to both.

@@ -1,5 +1,7 @@
 //! The index store: small keys and values in a few spaces, changed by atomic, durable batches.
 //!
+//! The design is in `docs/design/storage.md`.
+//!
 //! Checkpoints store the derived state here. Each [`Store::commit`] is atomic across all spaces, even on power failure.
 //! Keys and values of any length are accepted, so that no state can make a checkpoint fail.
 //! The engine is fjall, an LSM tree with its own journal; no other crate refers to it.

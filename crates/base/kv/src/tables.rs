@@ -4,8 +4,8 @@
 //! prefix their keys with a table number, so an empty table costs nothing. The mapping from names to numbers is stored
 //! under number 0.
 //!
-//! A server has thousands of such directories. Most are small and idle, and a few receive millions of rows at once
-//! (decision 249). A small commit is appended to a journal, and stays in a buffer in memory. A commit that does not fit
+//! A server has thousands of such directories. Most are small and idle, and a few receive millions of rows at once.
+//! A small commit is appended to a journal, and stays in a buffer in memory. A commit that does not fit
 //! there is written directly to sorted files, together with the buffers. A directory without sorted files needs no
 //! descriptor, and only a running merge needs a thread.
 //!

@@ -1,4 +1,4 @@
-//! What all network connections share: streams, certificates, the client side of TLS, and the HTTP client (decision 161).
+//! What all network connections share: streams, certificates, the client side of TLS, and the HTTP client.
 //!
 //! Files:
 //! - `stream.rs`: a connection with or without TLS.

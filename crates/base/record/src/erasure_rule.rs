@@ -1,4 +1,4 @@
-//! The rules of erasures, and their effect on records (decision 134).
+//! The rules of erasures, and their effect on records.
 //!
 //! Reads and rewrites use the same function, [`Erasures::effect`]. It depends only on the record and the rules, and it
 //! keeps its own result. A reader therefore gets the same records before and after a member has rewritten its files.

@@ -1,5 +1,7 @@
 //! Kafka's record batch, version 2: the same bytes on the wire, in memory and in segment files.
 //!
+//! The design is in `docs/design/storage.md`, `docs/design/events.md` and `docs/design/erasure.md`.
+//!
 //! Entry points:
 //! - to accept batches from clients: [`batches`], then [`check()`] on each, and [`check_records`] if the records must be
 //!   examined;
@@ -19,7 +21,7 @@
 //! - `builder.rs`, `filter.rs`, `merge.rs`, `timestamp.rs`: making and changing batches.
 //! - `transaction_marker.rs`, `mirror.rs`, `partial.rs`, `schema_version.rs`: special batches and records.
 //! - `partitioner.rs`: the partition of a key.
-//! - `erasure_rule`: the rules of erasures, and their effect on records (decision 134).
+//! - `erasure_rule`: the rules of erasures, and their effect on records.
 //! - `event`: events as records, and the names of streams.
 
 pub mod erasure_rule;

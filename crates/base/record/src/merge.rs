@@ -1,4 +1,4 @@
-//! Joins small stored batches, so that their records are compressed together (decision 252).
+//! Joins small stored batches, so that their records are compressed together.
 //!
 //! A captured row of 60 bytes is a record of about 600, because it has the names of its columns and an envelope. Alone
 //! in a batch, it hardly shrinks. Together with some hundred others, it needs about 40 bytes.

@@ -1,4 +1,4 @@
-//! The batches of mirrored topics (decision 116).
+//! The batches of mirrored topics.
 
 use bytes::{Bytes, BytesMut};
 use daybook_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};

@@ -1,4 +1,4 @@
-//! Partial records, which have a meaning only together with earlier records of their partition (decision 112).
+//! Partial records, which have a meaning only together with earlier records of their partition.
 
 use crate::Record;
 

@@ -1,4 +1,4 @@
-//! The header with which a captured record names its schema version (decision 236).
+//! The header with which a captured record names its schema version.
 
 use bytes::Bytes;
 use daybook_types::TableVersion;

@@ -1,4 +1,4 @@
-//! Gives a batch the compression that its topic asks for (decision 251).
+//! Gives a batch the compression that its topic asks for.
 //!
 //! The writer does this before it proposes the batch. Apply never compresses, because all other writers would wait, and
 //! because two versions of a library can give different bytes.

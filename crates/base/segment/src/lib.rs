@@ -1,6 +1,8 @@
 //! The record files of partitions: batches in wire format, in segments named by their first offset, each with a sparse
 //! index. `docs/formats/segment.md` specifies the format.
 //!
+//! The design is in `docs/design/storage.md`.
+//!
 //! One thread appends at a time; any number of threads read. [`PartitionFiles::append`] writes records, and
 //! [`PartitionFiles::publish_appends`] makes them visible. A checkpoint calls [`PartitionFiles::sync`] and then commits
 //! [`PartitionFiles::ends`]. After a crash, [`PartitionStore::restore`] truncates

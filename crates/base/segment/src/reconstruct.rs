@@ -1,4 +1,4 @@
-//! Restores the original content of a damaged segment while the shard runs (decision 69).
+//! Restores the original content of a damaged segment while the shard runs.
 //!
 //! The entries of the index divide the data into extents. Only damaged extents come from other copies, and they must fit
 //! exactly. The new file replaces the old one under the same name and length, so no checkpoint is involved, and a crash

@@ -1,6 +1,6 @@
 //! The bytes of batches in a segment file. Every copy of them is verified.
 //!
-//! sendfile makes no copy, so it relies on an earlier verification, which expires (decision 68).
+//! sendfile makes no copy, so it relies on an earlier verification, which expires.
 
 use std::fmt;
 use std::ops::Range;

@@ -1,5 +1,7 @@
 //! Basic types of Daybook: positions, identifiers and limits, and their byte encoding.
 //!
+//! `docs/design/log.md` explains the encoding and the version of the rules, and `docs/design/backups.md` the timelines.
+//!
 //! Each position has its own type, so that an offset cannot be confused with an LSN. Ranges are half-open. Units come
 //! last in names.
 //!

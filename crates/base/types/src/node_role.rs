@@ -1,4 +1,4 @@
-//! What a member of a cluster is for (decision 212).
+//! What a member of a cluster is for.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The version of the rules by which apply decides commands (`docs/decisions/0018-versioned-apply-rules.md`).
+//! The version of the rules by which apply decides commands.
 
 use std::fmt;
 

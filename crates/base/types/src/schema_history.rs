@@ -1,4 +1,4 @@
-//! The columns that the records of a captured topic have had, and their ids (decision 236).
+//! The columns that the records of a captured topic have had, and their ids.
 //!
 //! A record has the names that its columns had when it was written, and a name can later mean another column. For example,
 //! a table has the columns `id`, `amount` and `cents`. A migration drops `amount`, and gives that name to `cents`:

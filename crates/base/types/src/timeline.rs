@@ -1,4 +1,4 @@
-//! Timelines, which distinguish the histories of a cluster that has lost entries (decision 157).
+//! Timelines, which distinguish the histories of a cluster that has lost entries.
 //!
 //! A restore, a recovery and a repair that cuts the log each begin a timeline, which uses the lost LSNs again. An LSN
 //! therefore names an entry only together with the timeline that wrote it. The timelines of a running cluster never change.

@@ -2,6 +2,8 @@
 //! was not fsynced. It also starts detached threads, computes the pauses between retries, and gives the log
 //! priority over scans. All calls that only Linux has are behind [`Platform`].
 //!
+//! `docs/design/log.md` explains why scans yield to the log.
+//!
 //! Every path is relative to the disk's root, the data directory. Errors carry verb and path.
 //!
 //! Files:

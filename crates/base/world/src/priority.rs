@@ -1,4 +1,4 @@
-//! Gives the log priority over scans, for the processor, the disk and the page cache (decision 221).
+//! Gives the log priority over scans, for the processor, the disk and the page cache.
 //!
 //! A *scan* reads many stored records in order: for a query, a new view, a sink, a backup, or a consumer that is behind.
 //!

@@ -1,4 +1,4 @@
-//! The advisory locks of SQL sessions (decision 311).
+//! The advisory locks of SQL sessions.
 
 use daybook_types::codec::Codec;
 use daybook_types::{Lsn, NodeId};

@@ -1,4 +1,4 @@
-//! Lets apply in one shard wait for another shard of the same member (decision 214).
+//! Lets apply in one shard wait for another shard of the same member.
 
 use std::fmt::Debug;
 

@@ -1,4 +1,4 @@
-//! The commands with which the main shard records its data shards (decision 118).
+//! The commands with which the main shard records its data shards.
 
 use std::ops::Range;
 
@@ -51,7 +51,7 @@ pub struct AbandonShard {
 /// The offsets that [`AbandonShard`] has removed, for each partition that had any.
 pub type LostOffsets = Vec<(PartitionId, Range<Offset>)>;
 
-/// Makes `replica` the only member of a data shard that has lost its majority (decision 152).
+/// Makes `replica` the only member of a data shard that has lost its majority.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct RecoverShard {
     pub shard: ShardId,

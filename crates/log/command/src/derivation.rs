@@ -1,4 +1,4 @@
-//! From which topics the server has put data into a topic, so that an erasure can follow it (decision 144).
+//! From which topics the server has put data into a topic, so that an erasure can follow it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Erase records or their fields (decision 134).
+//! Erase records or their fields.
 
 use daybook_record::erasure_rule::Erasure;
 use daybook_types::codec::{Codec, DecodeError, Reader, Writer};

@@ -1,5 +1,5 @@
 //! The commands with which the leader of shard 0 supervises data shards: their health, and the jobs that move replicas
-//! and remove members (decisions 153 and 154).
+//! and remove members.
 
 use daybook_types::ShardId;
 use daybook_types::codec::Codec;

@@ -1,4 +1,4 @@
-//! The leases under which a member runs a sink, a changelog or a watermark (decision 216).
+//! The leases under which a member runs a sink, a changelog or a watermark.
 
 use daybook_types::codec::Codec;
 use daybook_types::{Lsn, NodeId};

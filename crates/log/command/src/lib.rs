@@ -1,6 +1,8 @@
 //! The commands of a shard, their answers, the entry that carries them through the log, and the channel for proposing
 //! them.
 //!
+//! The design is in `docs/design/log.md`.
+//!
 //! A command's tag and layout are disk format (`docs/formats/entry.md`): tags are never reused, layouts only gain new tags.
 //! The layout is derived from the type, so the order of its fields is disk format too.
 //! Whatever can be refused is refused in apply, so a refusal is part of the answer and not of proposing.

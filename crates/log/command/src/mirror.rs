@@ -1,4 +1,4 @@
-//! Mirrored topics: read-only copies that keep the offsets of another cluster (decision 116).
+//! Mirrored topics: read-only copies that keep the offsets of another cluster.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, Shared};

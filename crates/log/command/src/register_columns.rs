@@ -1,4 +1,4 @@
-//! Gives the columns of a captured table their ids (decision 236).
+//! Gives the columns of a captured table their ids.
 
 use daybook_types::codec::Codec;
 use daybook_types::{TopicId, UpstreamColumn, UpstreamColumns};

@@ -1,4 +1,4 @@
-//! Roles, their limits, and the privileges that definitions grant (decisions 168 and 229).
+//! Roles, their limits, and the privileges that definitions grant.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The counters of identity columns (decision 168).
+//! The counters of identity columns.
 
 use daybook_types::codec::Codec;
 use serde::{Deserialize, Serialize};

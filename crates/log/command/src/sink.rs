@@ -1,4 +1,4 @@
-//! Changes to the progress and the parked rows of a sink (decision 94).
+//! Changes to the progress and the parked rows of a sink.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, Each};
@@ -50,10 +50,10 @@ pub enum SinkChange {
     /// Removes one parked row, or all. The answer is their number.
     #[codec(tag = 7)]
     Skip { id: Option<u64> },
-    /// Makes the views of the sink end a step at this entry, on every member (decision 205). The answer is its LSN.
+    /// Makes the views of the sink end a step at this entry, on every member. The answer is its LSN.
     #[codec(tag = 8)]
     Mark { epoch: u32 },
-    /// The output of a sink that appends events, with its position (decision 317). The sink has omitted the events whose
+    /// The output of a sink that appends events, with its position. The sink has omitted the events whose
     /// causes were erased up to `read_at`. If a later erasure concerns the topic of the events, the change is refused.
     #[codec(tag = 9)]
     AppendEvents { epoch: u32, position: Bytes, read_at: Lsn, events: AppendEvents },

@@ -1,4 +1,4 @@
-//! The three commands of a write to a spread partition (decision 118).
+//! The three commands of a write to a spread partition.
 //!
 //! A data shard *stages* the batch, the main shard *orders* its header, and the data shard *places* that decision.
 //! Batches and decisions are numbered, so a repeated or late order or placement changes nothing.

@@ -1,7 +1,7 @@
 //! The command that changes a subject of the schema registry.
 //!
-//! The proposer parses schemas and checks compatibility and modes. Apply only verifies that what the proposer has read is still
-//! current (`docs/decisions/0089-schema-registry.md`).
+//! The proposer parses schemas and checks compatibility and modes. Apply only verifies that what the proposer has read
+//! is still current.
 
 use std::fmt;
 use std::sync::Arc;

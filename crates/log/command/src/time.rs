@@ -14,7 +14,7 @@ pub struct Tick;
 
 /// Says that the system clock was at `system_time` when this entry was proposed, which is later than the entry's time.
 ///
-/// The proposer adds it as the last command while it does not trust that clock. It delays expiry (decision 148).
+/// The proposer adds it as the last command while it does not trust that clock. It delays expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct ClockAhead {
     pub system_time: TimestampMs,

@@ -3,7 +3,7 @@
 //! Every command carries the identity that the producer claims. Apply checks whether it is still current.
 //!
 //! Without KIP-890, all transactions of a producer have the same identity. So that a delayed request cannot act on a later
-//! transaction, a command can carry `seen`: an entry that was applied before the client sent the request (decision 149).
+//! transaction, a command can carry `seen`: an entry that was applied before the client sent the request.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, DecodeError, Layout, Reader, Rest, Writer};

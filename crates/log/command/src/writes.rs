@@ -1,4 +1,4 @@
-//! The commit of a SQL transaction: its definitions, topics and records in one step (decision 85).
+//! The commit of a SQL transaction: its definitions, topics and records in one step.
 
 use daybook_types::codec::{Codec, Each, ToEnd};
 use daybook_types::{Lsn, Offset, TopicId};
@@ -40,7 +40,7 @@ pub struct CommitWrites {
     /// For each table with a watermark, the earliest event time of its new rows in microseconds. It must not be late.
     pub event_times: Vec<(WatermarkId, i64)>,
     /// The topics in which all records of the transaction are before `checked_to`. A producer's later record replaces them
-    /// anyway, so their conditions concern only SQL transactions (decision 183).
+    /// anyway, so their conditions concern only SQL transactions.
     #[codec(with = ToEnd)]
     pub staged_topics: Vec<TopicId>,
 }
@@ -57,7 +57,7 @@ pub struct KeysUnchanged {
     pub unlocked_since: Option<Lsn>,
 }
 
-/// The rows that a transaction has read with `FOR UPDATE` or `FOR SHARE`, and has not written (decision 268).
+/// The rows that a transaction has read with `FOR UPDATE` or `FOR SHARE`, and has not written.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct LockedRows {
     /// After `checked_to`, only the records of SQL transactions are a conflict.
@@ -66,7 +66,7 @@ pub struct LockedRows {
     pub is_exclusive: bool,
 }
 
-/// Refuses the commits of other owners that have conditions or locks in `topics` (decision 269).
+/// Refuses the commits of other owners that have conditions or locks in `topics`.
 ///
 /// A command that has only this field begins, extends or ends a reservation. The commit of the owner has it without topics.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]

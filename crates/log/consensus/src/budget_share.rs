@@ -1,4 +1,4 @@
-//! Divides limits among the replicas of data shards in one process (decision 124).
+//! Divides limits among the replicas of data shards in one process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

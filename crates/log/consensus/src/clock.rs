@@ -1,4 +1,4 @@
-//! The time that a shard writes into entries and by which it deletes data (decision 71).
+//! The time that a shard writes into entries and by which it deletes data.
 //!
 //! It is the system time while that is plausible. Otherwise it continues from the last agreed time, by a clock that cannot
 //! be set. Every reading checks this, so a jump has no effect even before the next comparison.

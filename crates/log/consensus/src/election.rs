@@ -4,7 +4,7 @@
 //! - A member that may have lost acknowledged entries cannot judge a candidate by its own log. Until it has caught up, it
 //!   votes only for the longest log among all voters.
 //! - Not every loss can be detected, so a member that has just started votes only for the longest log that it knows of.
-//! - In a data shard, a candidate must have all entries to which shard 0 refers (decision 151).
+//! - In a data shard, a candidate must have all entries to which shard 0 refers.
 //! - A member that is unfit to lead lets the others campaign first.
 
 use std::sync::Arc;

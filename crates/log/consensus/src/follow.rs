@@ -1,4 +1,4 @@
-//! Appends entries that another group has committed, for a server that follows a bucket (decision 217).
+//! Appends entries that another group has committed, for a server that follows a bucket.
 //!
 //! They are passed to openraft as if a leader had sent them, so the WAL, checkpoints and purges work as on any follower.
 

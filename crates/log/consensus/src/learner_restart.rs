@@ -1,4 +1,4 @@
-//! Lets a learner return to the state that it had before a restart, without a leader (decision 212).
+//! Lets a learner return to the state that it had before a restart, without a leader.
 //!
 //! Raft does not store which entries are committed. A standby must serve reads while the primary region is down, and its
 //! checkpoint could lack an erasure or a revocation. A learner therefore notes each entry that it applies in its witness.

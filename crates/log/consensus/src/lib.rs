@@ -1,5 +1,7 @@
 //! Consensus of one shard: openraft over the WAL and the state machine. The only crate that refers to openraft.
 //!
+//! The design is in `docs/design/log.md` and `docs/design/replication.md`.
+//!
 //! Owns Raft's entry ids (term, LSN), the vote and the membership. Invariants: an entry is in the WAL before this is
 //! reported to openraft; the state machine sees every committed entry once, in order; a single node is a group with one
 //! voter and uses the same code.

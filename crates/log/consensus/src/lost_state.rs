@@ -1,4 +1,4 @@
-//! Detects that this member's disk has lost its vote or entries that it acknowledged (decision 70).
+//! Detects that this member's disk has lost its vote or entries that it acknowledged.
 //!
 //! A member has a [`daybook_wal::Witness`] exactly while its group has another voter, from which it can receive lost entries.
 

@@ -1,4 +1,4 @@
-//! Finds the entry that a member must have applied before a linearizable read (decision 280).
+//! Finds the entry that a member must have applied before a linearizable read.
 //!
 //! A leader that is cut off does not know that it was replaced, so its state can lack acknowledged writes. It therefore
 //! notes its last committed entry, the *read index*, and sends a heartbeat. If a majority answers, no other leader had

@@ -1,5 +1,5 @@
-//! Refuses records before the disk is full, so that the entry and the checkpoint that free space can still be written
-//! (decision 0025). A follower refuses the leader's entries in the same way (decision 0155).
+//! Refuses records before the disk is full, so that the entry and the checkpoint that free space can still be written.
+//! A follower refuses the leader's entries in the same way.
 //!
 //! The shards of a process share the disk. Each needs room for the checkpoints of all, and one keeps the reserve for all.
 

@@ -1,4 +1,4 @@
-//! Flushes: between checkpoints, large tails move from memory to their partition files (decision 0046).
+//! Flushes: between checkpoints, large tails move from memory to their partition files.
 //!
 //! A flush frees memory, but only the next checkpoint makes its records durable and frees the WAL. Recovery truncates the
 //! files to the last checkpoint as usual. One flush or checkpoint appends at a time, but flushes continue while a

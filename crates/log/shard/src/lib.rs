@@ -1,5 +1,7 @@
 //! One shard: its files, its proposer, its checkpoints, and the thread on which consensus and apply run.
 //!
+//! The design is in `docs/design/log.md` and `docs/design/storage.md`.
+//!
 //! Invariants:
 //! - the WAL is the only thing fsynced per write; everything else is a cache as of the last checkpoint;
 //! - a checkpoint is committed by one atomic batch in the index store, after the partition files it names are fsynced;

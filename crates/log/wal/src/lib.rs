@@ -1,5 +1,7 @@
 //! The write-ahead log of one shard: the Raft log's durable bytes, and the only thing fsynced for a write.
 //!
+//! The design is in `docs/design/storage.md`.
+//!
 //! The log consists of append-only, fixed-length segment files, which are preallocated and recycled;
 //! `docs/formats/wal.md` specifies the format. Start reading at [`Wal`].
 //!

@@ -1,4 +1,4 @@
-//! Lets empty nodes with identical settings form exactly one cluster (decision 73).
+//! Lets empty nodes with identical settings form exactly one cluster.
 //!
 //! Only the node at the lowest address founds it, and only when all listed nodes answer that they are empty and have the
 //! same list. A majority would not be enough: the node that does not answer may have all the data.

@@ -1,4 +1,4 @@
-//! Collects the digests of the other members, so that their states can be compared (decision 0036).
+//! Collects the digests of the other members, so that their states can be compared.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What the routes below `/cluster` need from a server that follows a bucket (decision 217).
+//! What the routes below `/cluster` need from a server that follows a bucket.
 
 use std::fmt;
 

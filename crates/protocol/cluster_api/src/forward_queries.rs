@@ -1,4 +1,4 @@
-//! Connects the SQL processes of two members, so that one can forward queries to the other (decision 218).
+//! Connects the SQL processes of two members, so that one can forward queries to the other.
 //!
 //! The nodes authenticate each other, and then only copy bytes.
 

@@ -1,4 +1,4 @@
-//! Decides whether a shard continues without a member whose disk is full (decision 0155).
+//! Decides whether a shard continues without a member whose disk is full.
 //!
 //! The leader marks each member as dispensable or not. A full member that is dispensable falls behind. If a full member is
 //! needed, the leader refuses records, and that member uses its margin for the other entries.

@@ -1,6 +1,8 @@
 //! The requests between members, on both sides: joining, changes, reports, digests, snapshots, reads of data shards and
 //! copies of views. Also the operator's routes below `/cluster`.
 //!
+//! The design is in `docs/design/replication.md` and `docs/design/regions.md`.
+//!
 //! `peer/` provides the connections, and `daybook-membership` decides about changes.
 //!
 //! Where to look:

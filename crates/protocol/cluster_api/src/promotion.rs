@@ -1,4 +1,4 @@
-//! `daybook cluster promote` on a running standby: the checks, and the choice of the member that continues (decision 214).
+//! `daybook cluster promote` on a running standby: the checks, and the choice of the member that continues.
 //!
 //! Nothing changes until the chosen member has written its plan to its member file. It then restarts to carry it out.
 

@@ -1,4 +1,4 @@
-//! Continues a data shard that has lost its majority from the replica with the longest log (decision 152).
+//! Continues a data shard that has lost its majority from the replica with the longest log.
 //!
 //! Any member asks the remaining replicas what they lack, and records the choice in shard 0. The member of the chosen
 //! replica then changes its files.

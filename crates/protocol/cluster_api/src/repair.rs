@@ -1,4 +1,4 @@
-//! Repairs the damage that readers and the scrub report (decision 69), and sends batches to members that do the same.
+//! Repairs the damage that readers and the scrub report, and sends batches to members that do the same.
 //!
 //! A damaged member keeps voting and keeps serving its intact records, so that damaged members can repair each other.
 

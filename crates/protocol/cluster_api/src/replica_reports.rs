@@ -1,4 +1,4 @@
-//! What a member reports for the placement of data shards (decision 0153): its free space, and the size and health of
+//! What a member reports for the placement of data shards: its free space, and the size and health of
 //! each replica.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Exchanges the facts that only a member itself knows (decision 0035). Each follower sends its report to the leader,
+//! Exchanges the facts that only a member itself knows. Each follower sends its report to the leader,
 //! and receives those of all members.
 
 use std::collections::BTreeMap;

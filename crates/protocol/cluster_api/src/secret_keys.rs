@@ -1,4 +1,4 @@
-//! How a member gets the keys of stored secrets, and reports those that it lacks (decision 234).
+//! How a member gets the keys of stored secrets, and reports those that it lacks.
 //!
 //! The keys must not be in the log, so replication does not deliver them. Instead, a member asks the others whenever it
 //! has no key, or a definition needs one that it lacks. That one rule covers a join, a replaced disk, a deleted file, and

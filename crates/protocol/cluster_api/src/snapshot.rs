@@ -2,7 +2,7 @@
 //! state is damaged pulls one from any other member.
 //!
 //! A pull only fills the incoming directory. The running shard is never switched to it: the next start installs it.
-//! If the snapshot fits only in place of the old files, the shard is closed first (decision 0156).
+//! If the snapshot fits only in place of the old files, the shard is closed first.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Judges whether the cluster can do without a member (decision 150). Readiness, `can-stop`, removals and `abandon` all
+//! Judges whether the cluster can do without a member. Readiness, `can-stop`, removals and `abandon` all
 //! ask here.
 //!
 //! Shard 0 says which voters each shard has, and which entry they must contain. The files of a member never add a voter

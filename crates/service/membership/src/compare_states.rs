@@ -1,4 +1,4 @@
-//! Compares the states of the members at one LSN (decision 0036).
+//! Compares the states of the members at one LSN.
 //!
 //! A member discards its state only if a majority of the voters agrees on another one. The leader has no special weight.
 

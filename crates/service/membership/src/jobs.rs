@@ -1,4 +1,4 @@
-//! Supervises moves and removals (decision 0154): measures their progress, extends their deadlines, and stops them.
+//! Supervises moves and removals: measures their progress, extends their deadlines, and stops them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Decides who belongs to a cluster: admission, votes, removal, the rules version, and whose state is correct. It also
 //! decides which members hold each data shard, and moves the replicas there.
 //!
-//! This crate opens no connection. `daybook-cluster-api` carries the requests between members.
-//! `docs/decisions/0028-joining-and-snapshots.md` explains the design.
+//! This crate opens no connection. `daybook-cluster-api` carries the requests between members. The design is in
+//! `docs/design/replication.md`, `docs/design/data-shards.md` and `docs/design/regions.md`.
 //!
 //! Where to look:
 //!

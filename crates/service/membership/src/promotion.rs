@@ -1,4 +1,4 @@
-//! Decides from which standby and which entry a promotion continues (decision 214).
+//! Decides from which standby and which entry a promotion continues.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

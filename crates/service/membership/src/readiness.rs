@@ -1,4 +1,4 @@
-//! Decides whether this member is ready (decision 150). Operators and Kubernetes stop the next member as soon as it is,
+//! Decides whether this member is ready. Operators and Kubernetes stop the next member as soon as it is,
 //! so it must by then have all that the cluster expects it to hold.
 
 use std::sync::atomic::{AtomicBool, Ordering};

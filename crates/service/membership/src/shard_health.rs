@@ -1,4 +1,4 @@
-//! Records in shard 0 which data shards are down, so that apply can assign new partitions to the others (decision 0153).
+//! Records in shard 0 which data shards are down, so that apply can assign new partitions to the others.
 //! A shard without a leader cannot report this itself.
 
 use std::collections::{BTreeMap, BTreeSet};

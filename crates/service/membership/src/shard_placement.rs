@@ -1,4 +1,4 @@
-//! Decides which members hold each data shard, and which of them leads it (decision 0126). Pure: the leader of shard 0
+//! Decides which members hold each data shard, and which of them leads it. Pure: the leader of shard 0
 //! passes what it knows, and proposes the result.
 //!
 //! Invariants: a replica is planned only where it fits (`room`), and a shard without a working majority is left as it

@@ -1,4 +1,4 @@
-//! Moves the votes of all shards to another region without losing a write (decision 213).
+//! Moves the votes of all shards to another region without losing a write.
 //!
 //! A switchover is one entry, which changes the primary region. It is in progress while a shard has a voter outside that
 //! region. No other state is stored, so any leader can continue it, and a switchover to the former region undoes it.

@@ -1,5 +1,5 @@
 //! The object-store tier: closed segments, restore points and the log in a bucket. See `docs/guides/object-storage.md`,
-//! `docs/formats/bucket.md` and decision 34.
+//! `docs/formats/bucket.md` and `docs/design/backups.md`.
 //!
 //! A file is stored as immutable chunks, and a local *chunk list* takes its place. The engine reads it through a
 //! [`daybook_world::Disk`], so neither apply nor the readers of records depend on this crate.

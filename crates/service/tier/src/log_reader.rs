@@ -1,4 +1,4 @@
-//! Reads the log of one shard while another cluster uploads it (decision 217). It only lists and downloads objects.
+//! Reads the log of one shard while another cluster uploads it. It only lists and downloads objects.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! Stores the entries of a restore point so that it uploads only what has changed since the previous one (decision 290).
+//! Stores the entries of a restore point so that it uploads only what has changed since the previous one.
 //!
 //! The entries of the index store, and those of the views, are divided into *parts* of about 8 MiB. A part is a chain of
 //! [pages](daybook_kv::pages): a *base* with all its entries at one time, and patches. A new restore point divides its

@@ -1,4 +1,4 @@
-//! Keeps the restore points of shard 0 usable when the cluster has data shards (decision 128).
+//! Keeps the restore points of shard 0 usable when the cluster has data shards.
 //!
 //! A state of shard 0 needs each data shard at the entry that it has last ordered: that shard's *position*.
 //!

@@ -1,4 +1,4 @@
-//! Moves the leadership away from a member that cannot write to the bucket while another one can (decision 281).
+//! Moves the leadership away from a member that cannot write to the bucket while another one can.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

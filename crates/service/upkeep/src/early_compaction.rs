@@ -1,4 +1,4 @@
-//! Compacts the topics of tables before their segments are full (decision 252).
+//! Compacts the topics of tables before their segments are full.
 //!
 //! Kafka's rule waits for a full segment, which by default is 1 GiB or a week of records. A table of 30 MB whose rows
 //! change often would then have a topic of 1 GiB. Smaller segments would help, but a consumer that pauses for a minute

@@ -1,4 +1,4 @@
-//! Erases records or their fields from the log (decisions 134 and 135).
+//! Erases records or their fields from the log.
 //!
 //! [`plan()`] checks a request against the records, and [`Plan::commit`] puts its rules in the log. Reads obey them from
 //! then on. On every member, an [`Eraser`] for each shard removes the bytes. Views, sinks and the bucket follow the rules

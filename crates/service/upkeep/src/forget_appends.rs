@@ -1,4 +1,4 @@
-//! Finds the appends of which compaction has left no record, so that the log can forget their LSNs (decision 253).
+//! Finds the appends of which compaction has left no record, so that the log can forget their LSNs.
 //!
 //! Without this, the LSNs of a compacted topic would grow with all its writes, and not with its keys.
 

@@ -1,4 +1,4 @@
-//! Ends the holds of sinks and views a fixed time after a record was written (decision 278).
+//! Ends the holds of sinks and views a fixed time after a record was written.
 //!
 //! The timestamp of a record cannot show that time, because an import writes records that are already old. The history
 //! of cuts can: it has the end that each partition had at an earlier time.

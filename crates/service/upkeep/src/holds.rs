@@ -1,4 +1,4 @@
-//! The one list of readers that everything asks before it removes records (decision 264).
+//! The one list of readers that everything asks before it removes records.
 //!
 //! Suppose that a sink is paused at offset 5, and a key is deleted at offset 7. If retention, compaction or a scavenge
 //! removed offset 7, the target would keep that key. So the sink *holds* the partition from offset 5 on.

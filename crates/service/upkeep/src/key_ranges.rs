@@ -1,4 +1,4 @@
-//! Lets a pass of compaction skip the batches that have none of its keys (decision 263).
+//! Lets a pass of compaction skip the batches that have none of its keys.
 //!
 //! The keys of a large table do not fit into one key map. Its first copy therefore needs many passes, and each would
 //! decode all earlier records, although none of them is superseded. But a copy usually has ascending keys. If a batch has

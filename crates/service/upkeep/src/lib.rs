@@ -1,5 +1,7 @@
 //! The background work on stored records: retention, compaction, erasure and transaction timeouts.
 //!
+//! The design is in `docs/design/storage.md` and `docs/design/erasure.md`.
+//!
 //! Visibility changes through commands: `TrimPartition` advances the start of a partition, and `CompactedTo` sets the
 //! offset below which only the latest record of each key must be kept. This crate proposes them based on the clock and
 //! the contents of the files; apply decides. Disk space is freed afterwards: whole files by the checkpoint that

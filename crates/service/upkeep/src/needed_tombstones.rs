@@ -1,4 +1,4 @@
-//! Finds the expired tombstones that a table still needs (decisions 253 and 254).
+//! Finds the expired tombstones that a table still needs.
 //!
 //! As in Kafka, a tombstone removes only the records of its own partition whose keys have the same bytes. For a table, it
 //! also deletes a row in another partition, or with another spelling of the key. That record stays, so the tombstone must

@@ -1,4 +1,4 @@
-//! Finds out which unchanged values a change record omits, so that compaction keeps the records that have them (decision 112).
+//! Finds out which unchanged values a change record omits, so that compaction keeps the records that have them.
 
 use std::borrow::Cow;
 

@@ -1,7 +1,7 @@
 //! Checks the requests that remove records against the readers in `holds.rs`.
 //!
-//! A request is refused if a placed table or view would lose its input before a majority of the voters has its state
-//! (decision 215). Otherwise it waits a short time for the readers of the records. A view stores its state only every few
+//! A request is refused if a placed table or view would lose its input before a majority of the voters has its state.
+//! Otherwise it waits a short time for the readers of the records. A view stores its state only every few
 //! seconds, so without that wait, a crash directly after the request would leave it without its input.
 
 use std::collections::BTreeSet;

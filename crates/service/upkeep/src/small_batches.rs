@@ -1,4 +1,4 @@
-//! Finds the segments that have many small batches, and rewrites them with merged batches (decision 252).
+//! Finds the segments that have many small batches, and rewrites them with merged batches.
 //!
 //! This removes no record. So it needs no decision in the log, waits for no reader, and also serves topics that are not
 //! compacted. Each member does it for its own files, in the topics that have `daybook.compaction.delay.ms`.

@@ -1,4 +1,4 @@
-//! The data shards: which members should hold each one, and what its leader has reported (decision 118).
+//! The data shards: which members should hold each one, and what its leader has reported.
 //!
 //! Invariants: a shard is never removed. A node has at most one identity in a shard, and an identity that is no longer
 //! listed never returns, so its replica can be deleted.

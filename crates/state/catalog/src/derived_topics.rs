@@ -1,4 +1,4 @@
-//! Follows "derived from" between topics, for erasures (decision 144).
+//! Follows "derived from" between topics, for erasures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Moves of replicas and removals of members as jobs (decision 154). The plan of a shard and the set of draining members
+//! Moves of replicas and removals of members as jobs. The plan of a shard and the set of draining members
 //! say what must happen. A job adds an id, a deadline, the way back and the outcome.
 //!
 //! Invariants: a move runs only while its plan is the shard's current one and is not completed. A removal runs only

@@ -1,5 +1,7 @@
 //! Topics with their names, ids and configs, and the configs of other resources. Pure; changed only by commands.
 //!
+//! `docs/design/data-shards.md` explains the plans and jobs, and `docs/design/regions.md` the roles of members.
+//!
 //! Invariants: a name and an id each belong to at most one topic; a topic's partition count only grows.
 //!
 //! Files:

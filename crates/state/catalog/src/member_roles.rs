@@ -1,4 +1,4 @@
-//! The roles, regions and labels of the members (decision 212).
+//! The roles, regions and labels of the members.
 //!
 //! A role is derived and never stored, so that one entry changes the roles of all members.
 

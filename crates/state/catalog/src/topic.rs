@@ -33,7 +33,7 @@ pub struct Topic {
     pub derived_from: DerivedFrom,
     /// Whether the server has created it because a client used its name, and no user has changed it since.
     pub is_automatic: bool,
-    /// Is added to the leader epochs of the main shard. It is 0 unless the topic has replaced a spread one (decision 277).
+    /// Is added to the leader epochs of the main shard. It is 0 unless the topic has replaced a spread one.
     pub epoch_base: LeaderEpoch,
 }
 

@@ -1,5 +1,7 @@
 //! The replicated state, and the code that applies commands to it. It uses no clock, network or random numbers.
 //!
+//! The design is in `docs/design/log.md` and `docs/design/data-shards.md`.
+//!
 //! Each kind of state is one module. These modules do not use each other; only `apply` combines them.
 //!
 //! - `access`: users, roles, API tokens and access rules.

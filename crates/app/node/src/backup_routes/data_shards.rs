@@ -1,4 +1,4 @@
-//! The data shards of a backup, which this member reads from any of their replicas (decision 128).
+//! The data shards of a backup, which this member reads from any of their replicas.
 //!
 //! They are pinned before shard 0, so none has placed a decision that shard 0 lacks. Their logs then supply the batches
 //! that shard 0 has ordered since.

@@ -1,4 +1,4 @@
-//! Recognizes a copy of a member's data directory (decision 151).
+//! Recognizes a copy of a member's data directory.
 //!
 //! A copy can be older than what the member has acknowledged, and its witness is then equally old. It therefore starts
 //! with an incomplete log. A directory that was renamed, or mounted on another machine, is not a copy.

@@ -109,7 +109,7 @@ async fn first_start(
     Ok(bootstrap(port, Network::new(credentials.clone(), SHARD, Handle::current()), join_addresses(settings)).await)
 }
 
-/// Fails if this node has a role without a vote, or if its bucket has a cluster (decision 284).
+/// Fails if this node has a role without a vote, or if its bucket has a cluster.
 ///
 /// After the loss of all disks, the nodes look as they did on the first day. Only the bucket shows that clients expect
 /// data here, so a bucket that does not answer also prevents the founding.

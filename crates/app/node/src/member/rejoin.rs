@@ -1,4 +1,4 @@
-//! Empties the directory of a removed member, so that the node can join again (decision 284).
+//! Empties the directory of a removed member, so that the node can join again.
 //!
 //! Kubernetes keeps the volume of a pod when a StatefulSet shrinks, and gives it to the next pod with that name. That pod
 //! must join. But Kubernetes also restarts a member that has just exited after its removal, and that one must not join.

@@ -1,4 +1,4 @@
-//! Replaces an unusable checkpoint by a snapshot before the shard starts (decision 69).
+//! Replaces an unusable checkpoint by a snapshot before the shard starts.
 //!
 //! The old files stay until the snapshot is complete and verified, unless it needs their space. The WAL and the vote are
 //! kept, so the member forgets nothing that it has acknowledged.

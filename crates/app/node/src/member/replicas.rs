@@ -1,4 +1,4 @@
-//! The supervisor of this member's replicas: creates, reopens and deletes them as shard 0 has planned (decision 124).
+//! The supervisor of this member's replicas: creates, reopens and deletes them as shard 0 has planned.
 //!
 //! Each data shard has its own task, so a replica that cannot open delays no other. A stored replica opens without waiting
 //! for shard 0. One is created or deleted only after a read barrier, because an old plan could bring back an incarnation

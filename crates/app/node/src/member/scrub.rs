@@ -1,4 +1,4 @@
-//! The scrub: reads all files at a limited rate, so that damage is found while other copies are intact (decision 68).
+//! The scrub: reads all files at a limited rate, so that damage is found while other copies are intact.
 //!
 //! It only reads. Each store records what is found, and is repaired as if a client's read had found it.
 

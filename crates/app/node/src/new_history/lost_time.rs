@@ -1,4 +1,4 @@
-//! Estimates which numbers the lost entries can have given out, so that a new timeline skips them (decision 285).
+//! Estimates which numbers the lost entries can have given out, so that a new timeline skips them.
 //!
 //! Nothing is known about those entries, except that they were written between the last kept entry and now. So each
 //! estimate is that time, multiplied by a rate that no cluster sustains, plus a reserve for wrong clocks. If one backup is

@@ -1,4 +1,4 @@
-//! Finds the writes that the bucket has and a stopped member lacks, as a promotion does for a standby (decision 288).
+//! Finds the writes that the bucket has and a stopped member lacks, as a promotion does for a standby.
 //!
 //! Nothing is changed here. An interrupted recovery downloads again what it has not applied yet.
 

@@ -1,4 +1,4 @@
-//! Lets the SQL process check the batches of producers against constraints (decision 173).
+//! Lets the SQL process check the batches of producers against constraints.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! Avro schemas with all their attributes.
 //!
-//! apache-avro is not used here: it evaluates defaults without a depth limit, and does not keep all attributes
-//! (`docs/decisions/0090-schema-compatibility.md`).
+//! apache-avro is not used here: it evaluates defaults without a depth limit, and does not keep all attributes.
 
 mod compare;
 mod print;

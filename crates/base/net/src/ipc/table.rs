@@ -1,4 +1,4 @@
-//! The table that declares the requests to a process (`docs/decisions/0159-one-table-for-requests.md`).
+//! The table that declares the requests to a process.
 //!
 //! One row gives the arguments of a request, the type of its answer, and its handler. The caller and the handler get
 //! their types from that row, so they cannot disagree about a message.

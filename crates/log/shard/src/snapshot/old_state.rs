@@ -1,4 +1,4 @@
-//! The state that a snapshot replaces: which of its files are reused, and whether the rest fits on the disk (decision 0156).
+//! The state that a snapshot replaces: which of its files are reused, and whether the rest fits on the disk.
 //!
 //! Invariants:
 //! - A file is linked only if the sender has confirmed its content, and no byte of a linked file is changed or cut off.

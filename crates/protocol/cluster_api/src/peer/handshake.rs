@@ -3,8 +3,8 @@
 //! Each side sends an HMAC-SHA256 over its role, the hello and the challenge. Both contain a fresh nonce, so a recorded
 //! proof is useless. The caller proves first, so a stranger learns nothing from which to guess the secret.
 //!
-//! While the secret is being changed, some members have the old one, some have both, and later some have only the new one
-//! (decision 283). The caller therefore sends a proof for each of its secrets, and the listener answers with one that
+//! While the secret is being changed, some members have the old one, some have both, and later some have only the new one.
+//! The caller therefore sends a proof for each of its secrets, and the listener answers with one that
 //! both have.
 
 use std::fmt;
@@ -55,7 +55,7 @@ pub struct Credentials {
     /// The TLS of this node's member port, whose certificate it also presents as a caller.
     pub tls: Option<ServerTls>,
     /// The ids of the latest promotions in this member's history, oldest first. Two members communicate only if the last
-    /// one is the same (decision 214).
+    /// one is the same.
     pub promotions: Vec<u64>,
     /// Receives the address of a member with a later promotion, whichever side has called.
     pub fenced_by: watch::Sender<Option<String>>,

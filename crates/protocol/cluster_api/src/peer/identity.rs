@@ -1,4 +1,4 @@
-//! Finds out which process is behind an address, and admits one process for each member (decision 72).
+//! Finds out which process is behind an address, and admits one process for each member.
 
 use std::collections::HashMap;
 use std::sync::Arc;

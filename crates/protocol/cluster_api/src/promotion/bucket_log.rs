@@ -1,4 +1,4 @@
-//! The entries that a cluster has uploaded to the bucket, and that one of its members has not received (decision 288).
+//! The entries that a cluster has uploaded to the bucket, and that one of its members has not received.
 //!
 //! A standby downloads them while it plans its promotion, and stores them in files. When it restarts to carry out the
 //! plan, it therefore no longer depends on the bucket. A recovery downloads them in the same way, and applies them at once.

@@ -1,4 +1,4 @@
-//! How a member learns that a standby was promoted without it (decision 214).
+//! How a member learns that a standby was promoted without it.
 //!
 //! A running member learns it in its first handshake with the new timeline. That is too late for a region that starts
 //! again as a whole, because it could elect a leader first. A voter therefore asks before it opens its log.

@@ -1,4 +1,4 @@
-//! Plans the data shards of a switchover (decision 213).
+//! Plans the data shards of a switchover.
 
 use daybook_command::{PlanShard, REPLICAS};
 use daybook_handle::MemberRoles;

@@ -1,4 +1,4 @@
-//! Decides whether a replica fits on a member, and explains why it does not (decision 0153).
+//! Decides whether a replica fits on a member, and explains why it does not.
 
 use daybook_command::REPLICAS;
 use daybook_types::NodeId;

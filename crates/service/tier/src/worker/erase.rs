@@ -1,4 +1,4 @@
-//! Removes erased data from the bucket, and reports how far that is (decision 137).
+//! Removes erased data from the bucket, and reports how far that is.
 //!
 //! 1. When all members have cleaned their files and views, the leader takes a restore point. Whichever member takes a
 //!    later one, it is clean too, because it adds patches only to a point that is known to be clean. Data shards go first, because a point of shard 0 needs theirs.

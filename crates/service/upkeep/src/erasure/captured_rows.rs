@@ -1,4 +1,4 @@
-//! Finds out whether the database of a source still has the data that an erasure selects in its topic (decision 273).
+//! Finds out whether the database of a source still has the data that an erasure selects in its topic.
 //!
 //! Suppose that row 7 is erased here, but not deleted in PostgreSQL. The next comparison finds it missing, and writes it
 //! again. So the change events of the selected rows must end with one that no longer has the erased data: a deletion, a

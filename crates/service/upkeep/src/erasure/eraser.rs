@@ -1,4 +1,4 @@
-//! Removes erased bytes from the files of one shard on this member (decision 135).
+//! Removes erased bytes from the files of one shard on this member.
 //!
 //! Every step can be repeated. Progress is stored only after the last one, so a crash or a lost file causes another run.
 

@@ -1,4 +1,4 @@
-//! Repeats an erasure that a promotion has lost, although clients have written since then (decision 292).
+//! Repeats an erasure that a promotion has lost, although clients have written since then.
 //!
 //! The erasure was requested before the promotion. So it removes the records that the promotion has kept, and a later
 //! record with the same key survives. But the server itself can have copied the erased data into later records:

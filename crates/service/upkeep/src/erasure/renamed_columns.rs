@@ -1,4 +1,4 @@
-//! Finds the columns that a request names in records that have other names for them (decision 236).
+//! Finds the columns that a request names in records that have other names for them.
 //!
 //! A user knows the present names. Suppose that `mail` was renamed to `email`, and the key column `id` to `user_id`. Then
 //! `$.after.email` must also erase `$.after.mail` in older records, and `{"user_id":7}` means the key `{"id":7}`.

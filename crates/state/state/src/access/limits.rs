@@ -1,4 +1,4 @@
-//! The limits that users and roles have set (decision 229). Only a stored user or role has limits.
+//! The limits that users and roles have set. Only a stored user or role has limits.
 
 use std::collections::BTreeMap;
 

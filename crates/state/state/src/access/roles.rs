@@ -1,4 +1,4 @@
-//! Roles and their members (decision 168). A refused command changes nothing.
+//! Roles and their members. A refused command changes nothing.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Which SQL sessions hold which advisory locks (decision 311).
+//! Which SQL sessions hold which advisory locks.
 //!
 //! A member can fail without releasing the locks of its sessions. So a holder must renew its locks, and each request first
 //! removes the holders that have not done so. If such a session is still alive, apply refuses its writes.

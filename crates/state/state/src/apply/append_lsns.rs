@@ -1,4 +1,4 @@
-//! The LSN at which each record was appended, for topics with several partitions (decision 253).
+//! The LSN at which each record was appended, for topics with several partitions.
 //!
 //! Suppose that a producer writes a key to partition 0, and another one later deletes it in partition 1. A table must know
 //! which record came last, but offsets of different partitions cannot be compared, and a batch has no field for an LSN.

@@ -1,4 +1,4 @@
-//! The cuts of the whole log, for `AS OF` (decision 78). Checkpoints store them.
+//! The cuts of the whole log, for `AS OF`. Checkpoints store them.
 //!
 //! Steps are kept in blocks. When a level has too many blocks, its two oldest become one block of the next level, with
 //! fewer steps. The size therefore grows with the logarithm of the number of entries. Every remaining step is exact.

@@ -1,4 +1,4 @@
-//! The periods in which entries may have got a time that is too early (decision 148).
+//! The periods in which entries may have got a time that is too early.
 //!
 //! After a forward jump of the system clock, entries keep the old time until the jump is accepted. If the jump was correct,
 //! the data of these entries is younger than its timestamps say, and must not expire by them.

@@ -1,4 +1,4 @@
-//! Data shards (decision 118). This file applies the commands that change their map, in the main shard.
+//! Data shards. This file applies the commands that change their map, in the main shard.
 //!
 //! The main shard also assigns partitions (`spread`) and decides staged batches (`order`). A data shard runs the same
 //! `ShardState`, but its log only stages batches and places decisions (`replica`).

@@ -1,4 +1,4 @@
-//! Which member runs the sink, the changelog or the watermark of a definition (decision 216).
+//! Which member runs the sink, the changelog or the watermark of a definition.
 //!
 //! Invariants:
 //! - the number of a definition's lease never decreases, so a lease that has ended never returns;

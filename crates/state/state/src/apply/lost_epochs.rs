@@ -1,4 +1,4 @@
-//! Where the partitions ended when a timeline began, so that Kafka's consumers notice the loss (KIP-320, decision 285).
+//! Where the partitions ended when a timeline began, so that Kafka's consumers notice the loss (KIP-320).
 //!
 //! Suppose that a consumer has read up to offset 30 in leader epoch 4, and that a restore keeps only 10 records. New
 //! records then get the offsets from 10 on, in a much higher epoch. When the consumer sees that epoch, it asks where

@@ -1,4 +1,4 @@
-//! What the promotion of a standby reads and changes in the state of shard 0 (decision 214).
+//! What the promotion of a standby reads and changes in the state of shard 0.
 //!
 //! Apply never calls this. The caller stores the changed state as the result of a new entry.
 

@@ -1,4 +1,4 @@
-//! The rows that SQL transactions have locked (decision 268), and the topics that a statement has reserved (decision 269).
+//! The rows that SQL transactions have locked, and the topics that a statement has reserved.
 //!
 //! Two buyers read a show with `FOR UPDATE`, count its tickets, and insert one. Neither writes the show, so its topic has no
 //! record from which the second commit could learn of the first. Apply therefore remembers the entry in which each row was last

@@ -1,4 +1,4 @@
-//! Where each partition ended when schemas were registered (decision 91).
+//! Where each partition ended when schemas were registered.
 //!
 //! Tables use this to recognize a record that is older than its schema, no matter when they read it.
 

@@ -1,4 +1,4 @@
-//! Applies the commands that advance the log's clock and the watermarks (decisions 79 and 80).
+//! Applies the commands that advance the log's clock and the watermarks.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Begins a timeline in the state of a stopped shard 0 that has lost entries (decisions 72, 157 and 285).
+//! Begins a timeline in the state of a stopped shard 0 that has lost entries.
 
 use std::sync::Arc;
 

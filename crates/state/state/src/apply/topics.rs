@@ -51,7 +51,7 @@ impl ShardState {
     }
 
     /// The topic that a consumer has created before the first append to a category, if `create` is the event topic of
-    /// that append (decision 277). A spread topic cannot be converted, because no partition returns to the main shard.
+    /// that append. A spread topic cannot be converted, because no partition returns to the main shard.
     fn replaced_by(&self, create: &CreateTopic) -> Option<Arc<Topic>> {
         let catalog = self.derived.catalog();
         let topic = catalog.topic(create.name.as_str())?;

@@ -231,7 +231,7 @@ impl Counters {
     /// Returns a new producer id, which is at least the entry's time in microseconds.
     ///
     /// A node that starts from an older copy of its files has an older counter, while producers still use the ids that
-    /// were given out after the copy. Its time is later than theirs, so it does not repeat these ids (decision 72).
+    /// were given out after the copy. Its time is later than theirs, so it does not repeat these ids.
     /// `base` separates the ids of a timeline from those of the one before it, whatever the clock says.
     pub(crate) fn allocate_producer_id(&mut self, base: i64, time: TimestampMs) -> ProducerId {
         let time_us = time.0.clamp(0, PRODUCER_ID_TIME_MS_MAX) * 1000;

@@ -1,4 +1,4 @@
-//! The watermarks of tables, each with the cut at which it took effect (decision 80).
+//! The watermarks of tables, each with the cut at which it took effect.
 //!
 //! A record is judged by the last watermark at whose cut it was not visible. An old watermark is forgotten only if that
 //! changes no judgment: it made no record late, or its records are trimmed.

@@ -1,4 +1,4 @@
-//! The LSNs at which the topics of a source had all rows of their tables (decisions 112 and 142).
+//! The LSNs at which the topics of a source had all rows of their tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

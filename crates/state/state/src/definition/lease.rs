@@ -1,4 +1,4 @@
-//! What the log stores about the lease of a definition (decision 216).
+//! What the log stores about the lease of a definition.
 
 use daybook_types::codec::Codec;
 use daybook_types::{NodeId, TimestampMs};

@@ -13,7 +13,7 @@ const FORMAT_VERSION: u8 = 2;
 
 /// The name by which changes set the owner, the grants and the properties of the schema `public`.
 pub const PUBLIC_SCHEMA: &str = "public.";
-/// The only property that apply interprets. Its value is the name of a topic to which only SQL may write (decision 181).
+/// The only property that apply interprets. Its value is the name of a topic to which only SQL may write.
 pub const SQL_ONLY_TOPIC_KEY: &str = "sql_only_topic";
 /// The property of a source or a sink that has not been resumed since a promotion. Its value is empty.
 const PAUSED_BY_PROMOTION_KEY: &str = "paused_by_promotion";

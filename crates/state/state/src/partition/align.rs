@@ -1,4 +1,4 @@
-//! Gives both copies of a spread partition the same end, after one of their logs has lost entries (decision 129).
+//! Gives both copies of a spread partition the same end, after one of their logs has lost entries.
 
 use daybook_types::{Offset, ProducerEpoch, ProducerId};
 

@@ -1,4 +1,4 @@
-//! A spread partition exists twice (decision 118). The copy in the main shard decides every change and keeps no bytes.
+//! A spread partition exists twice. The copy in the main shard decides every change and keeps no bytes.
 //! The copy in a data shard repeats these decisions with the bytes.
 
 use std::collections::BTreeMap;

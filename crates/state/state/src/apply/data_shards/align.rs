@@ -1,4 +1,4 @@
-//! Makes a stopped data shard continue the stopped main shard, for a restore, a recovery or a repair (decision 129).
+//! Makes a stopped data shard continue the stopped main shard, for a restore, a recovery or a repair.
 //!
 //! Apply never calls this. The caller stores both states as the results of new entries, with which new logs begin.
 //!

@@ -1,4 +1,4 @@
-//! Applies the commands about jobs and about the health of data shards (decisions 153 and 154).
+//! Applies the commands about jobs and about the health of data shards.
 
 use daybook_command::{ExtendJob, StopJob};
 use daybook_types::{ShardId, TimestampMs};

@@ -1,4 +1,4 @@
-//! Continues a data shard from one of its replicas, while the main shard keeps running (decision 152).
+//! Continues a data shard from one of its replicas, while the main shard keeps running.
 //!
 //! The main shard applies `RecoverShard`. The member of the replica then closes it, and changes its state as a
 //! [`RecoveryPlan`] says. A report of the loss runs the same plan on a copy of that state.

@@ -47,8 +47,8 @@ impl ShardState {
         lsn
     }
 
-    /// Whether the command at `lsn` must be refused, because it has data that was read from `topic` before an erasure
-    /// (decision 145). The WAL has that data in spite of the refusal, so the erasure gets a follow-up that replaces the WAL.
+    /// Whether the command at `lsn` must be refused, because it has data that was read from `topic` before an erasure.
+    /// The WAL has that data in spite of the refusal, so the erasure gets a follow-up that replaces the WAL.
     pub(crate) fn refuse_after_erasure(&mut self, lsn: Lsn, time: TimestampMs, topic: TopicId, read_at: Lsn) -> bool {
         if self.changed.erasures_of_entry.iter().any(|erasure| erasure.concerns(topic)) {
             return true;
