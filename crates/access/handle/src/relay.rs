@@ -1,8 +1,24 @@
-//! Connects the log of a data shard to that of the main shard.
+//! Carries writes between the log of a data shard and the log of the main shard (`docs/design/data-shards.md`).
 //!
-//! A batch is staged in the data shard, ordered by the main shard, and then placed in the data shard. Each step is
-//! pipelined, and starts when the one before it is applied. Repeating a command has no effect, so after any failure the
-//! relay continues from the numbers in the two states. It uses only Tokio's tasks and time, so a simulation can run it.
+//! A data shard stores the records of some partitions on a few members. But only the main shard may assign offsets,
+//! because it has the one order of all writes. A batch of a producer therefore takes three steps, each of which is a
+//! command:
+//!
+//! 1. *Stage.* The data shard stores the batch under a number, without offsets (`relay/stager.rs`).
+//! 2. *Order.* The main shard gets only the header. It accepts or refuses the batch, and adds a numbered *decision* to
+//!    its queue for this data shard. The producer is answered (`relay/order.rs`).
+//! 3. *Place.* The data shard applies the decision: it appends the batch to its partition, or discards it
+//!    (`relay/place.rs`).
+//!
+//! The relay is the service that proposes these commands. It runs on the leader of the data shard. Each step starts
+//! when the one before it is applied, and many batches can be in each step at once.
+//!
+//! The relay stores nothing, because both shards skip the numbers that they have seen. Suppose that a new leader finds
+//! that batches 0 to 9 are staged, that 0 to 7 are ordered, and that decisions 0 to 5 are placed. It continues by
+//! ordering batch 8 and placing decision 6. Before that, it checks that neither log refers to entries that the other
+//! has lost.
+//!
+//! The relay uses only Tokio's tasks and time, so a simulation can run it.
 
 mod order;
 mod place;
@@ -36,8 +52,9 @@ pub struct Relay {
 /// The two shards during one term of the data shard.
 struct Link {
     main: ShardHandle,
-    /// Fenced to the term.
+    /// The handle of the data shard. It is fenced, so its proposals are refused after this term.
     replica: ShardHandle,
+    /// Passes the answers of the main shard to the producers that wait for them.
     answers: broadcast::Sender<Arc<Ordered>>,
 }
 
@@ -72,14 +89,17 @@ impl Link {
             () = self.place_decisions(progress) => {}
         }
 
-        // Otherwise each handover would make producers repeat batches that are already stored.
+        // The term has ended. Accept no more batches, but still answer the staged ones. Otherwise each handover would
+        // make producers repeat batches that are already stored.
         drop(is_open);
         let _ = timeout(FINISH_WAIT_MAX, orders.finish()).await;
     }
 
-    /// Waits until batches may be staged. `None` if they never may.
+    /// Waits until batches may be staged, and returns the main shard's view of this data shard. Returns `None` if the
+    /// two logs do not agree.
     async fn prepare(&self) -> Option<watch::Receiver<OrderProgress>> {
-        // Elections assume that no ordered entry is from a later term than the recorded one.
+        // Wait until the main shard has recorded this term. Elections of the data shard assume that no ordered batch is
+        // from a later term than the recorded one.
         let term = self.replica.terms.term.unwrap_or_default();
         self.until(|info| info.is_formed && !info.is_abandoned && info.term() >= term).await;
         let progress = self.main.order_progress(self.replica.id())?;
@@ -95,7 +115,8 @@ impl Link {
 
     /// Whether each log has all that the other one refers to. If not, new batches would get the offsets of lost ones.
     async fn logs_agree(&self, progress: &watch::Receiver<OrderProgress>) -> Result<bool, ProposeError> {
-        // In each comparison, the smaller side is read before the barrier and the larger side after it.
+        // Both logs can advance meanwhile. So in each comparison below, the side that must be smaller is read before a
+        // read barrier, and the other side after it.
         let placed = self.replica.stage_progress().borrow().placed;
         self.main.catch_up().await?;
         let main = *progress.borrow();

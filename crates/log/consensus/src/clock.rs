@@ -1,9 +1,18 @@
-//! The time that a shard writes into entries and by which it deletes data.
+//! The time that a shard writes into its entries, and by which it deletes old data.
 //!
-//! It is the system time while that is plausible. Otherwise it continues from the last agreed time, by a clock that cannot
-//! be set. Every reading checks this, so a jump has no effect even before the next comparison.
+//! The time of the log never decreases, and deleted records do not return. If a system clock jumps a year ahead for one
+//! second, retention must not delete everything. So this clock remembers the last time on which the voters agreed, and
+//! advances it with [`Clock::elapsed_ms`], which cannot be set. It returns the system time only while that is within 10
+//! seconds of the result. Every reading checks this, so a jump has no effect even before the next comparison.
 //!
-//! Clocks are compared as offsets: a time minus this machine's [`Clock::elapsed_ms`] at the same moment.
+//! Clocks are compared as *offsets*: a time minus this machine's elapsed time at the same moment. The offset of a
+//! correct clock stays constant. `probe.rs` regularly collects the offsets of all voters, and there are three cases:
+//!
+//! 1. A majority agrees. Its time is used, also on a member whose own system clock is wrong.
+//! 2. A majority answers but has never agreed. The safest clock is used, and nothing is deleted by age.
+//! 3. There is only one voter, which has nothing to compare with. A jump can be correct, as in a virtual machine that
+//!    was suspended. It is accepted when it has lasted for 1/24 of its size, and at least a minute. For example, a jump
+//!    of one day is accepted after an hour. Until then, nothing is deleted by age.
 
 use std::sync::Arc;
 
@@ -28,13 +37,14 @@ pub struct ShardClock {
 
 #[derive(Clone, Copy, Debug)]
 struct ClockState {
+    /// The agreed time minus the elapsed time of this machine.
     offset_ms: i64,
     basis: Basis,
     /// The offset after a jump that is not accepted yet, and the elapsed time at which it was seen.
     jump: Option<(i64, i64)>,
 }
 
-/// What supports the offset.
+/// How the current offset was determined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Basis {
     /// No majority has answered since the start.
@@ -73,12 +83,13 @@ impl ShardClock {
         self.state.lock().basis != Basis::Unknown
     }
 
-    /// How far the system clock is ahead of this one. It is 0 while they agree.
+    /// How far the system clock is ahead of the agreed time. It is 0 while the two agree.
     pub fn error_ms(&self) -> i64 {
         let (system_ms, time_ms, _) = self.read();
         system_ms.saturating_sub(time_ms)
     }
 
+    /// What this member answers when another voter asks for its time.
     pub(crate) fn reading(&self) -> Reading {
         match self.read() {
             (_, time_ms, Basis::Alone) => Reading { time_ms, is_confirmed: true },

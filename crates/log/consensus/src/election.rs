@@ -1,11 +1,25 @@
-//! Rules in addition to Raft's elections.
+//! Decides when this member votes and campaigns, in addition to the rules of Raft.
+//!
+//! In Raft, a member votes for any candidate whose log is at least as long as its own. That keeps all committed entries
+//! only if no member forgets what it has acknowledged. But a disk can lose entries. Suppose that members A and B have
+//! committed entry 900, and that C has only 899. B restarts with a damaged log that ends at 870, while A is down. If B
+//! voted for C, entry 900 would be lost.
+//!
+//! So this file restricts votes. A member learns where the other logs end by *probes*, which are small requests to each
+//! voter. It has *caught up* when it has applied an entry that was proposed after its start.
+//!
+//! - A member that may have lost entries, through damage or through a power failure with `wal.sync=os`, cannot judge a
+//!   candidate by its own log. Until it has caught up, it votes only if all voters answer, and only for the longest log
+//!   among them. In the example, B waits for A. If a majority has only lost power, the wait has a limit.
+//! - Not every loss can be detected. So a member that has just started votes only for the longest log among the voters
+//!   that answer.
+//! - In a data shard, a candidate must reach the *floor*: the last term and the last entry of this shard to which shard
+//!   0 refers.
+//!
+//! Two further rules only make elections faster or better:
 //!
 //! - If a majority has lost its connection to the leader, the election starts without waiting for the timeout.
-//! - A member that may have lost acknowledged entries cannot judge a candidate by its own log. Until it has caught up, it
-//!   votes only for the longest log among all voters.
-//! - Not every loss can be detected, so a member that has just started votes only for the longest log that it knows of.
-//! - In a data shard, a candidate must have all entries to which shard 0 refers.
-//! - A member that is unfit to lead lets the others campaign first.
+//! - A member that is unfit to lead, for example because its disk is full, lets the others campaign first.
 
 use std::sync::Arc;
 
@@ -55,6 +69,7 @@ impl<M: ApplyTarget> Consensus<M> {
         }
     }
 
+    /// Applies the rules of this file once per heartbeat interval, until the engine stops.
     pub(crate) async fn watch_elections(self: Arc<Self>) {
         let mut leader_seen_at = Instant::now();
         while let Ok(status) = self.status() {
@@ -79,6 +94,7 @@ impl<M: ApplyTarget> Consensus<M> {
         }
     }
 
+    /// Starts an election at once if a majority has lost the leader too, and no other voter is a better candidate.
     async fn replace_lost_leader(&self) {
         let vote = self.metrics(|metrics| metrics.vote);
         // Fitness and then ids decide between equal logs, so that two members rarely split the vote.
@@ -99,6 +115,8 @@ impl<M: ApplyTarget> Consensus<M> {
         }
     }
 
+    /// Asks the voters where their logs end. If enough of them answer, stores the longest end, which a candidate must
+    /// reach to get this member's vote. `has_waited` means that the time limit for absent voters has passed.
     async fn find_longest_log(&self, has_waited: bool) {
         let (probes, voters) = self.probe_latest_voters().await;
         let is_damaged = probes.values().any(|probed| probed.is_log_incomplete);
@@ -123,8 +141,8 @@ impl<M: ApplyTarget> Consensus<M> {
         }
     }
 
-    /// The answers of the voters that the longest log names, and the number of those voters. This member's own log can have
-    /// lost changes of members.
+    /// Probes the voters, and returns their answers and the number of voters. The list of voters is taken from the
+    /// longest log, because this member's own log can have lost changes of members.
     async fn probe_latest_voters(&self) -> (Probes, usize) {
         let latest_voters = |probes: &Probes| {
             probes.values().max_by_key(|probed| probed.last).map(|probed| probed.voters.clone()).unwrap_or_default()
@@ -192,6 +210,7 @@ impl<M: ApplyTarget> Consensus<M> {
         !abstains && self.is_voter(self.id()) && self.may_vote_for(self.last_entry())
     }
 
+    /// Whether the leader's connection has broken or it has resigned, and it has missed heartbeats since.
     pub(crate) fn has_lost_leader(&self) -> bool {
         let Some(leader) = self.metrics(|metrics| metrics.current_leader) else { return false };
         let contact = self.peers.contact(leader);

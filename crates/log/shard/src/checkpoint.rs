@@ -1,4 +1,20 @@
-//! Writing a checkpoint: partition files first, then one atomic batch that names their ends, the state and the LSN.
+//! Writes a checkpoint: a copy of the shard's whole state as of one LSN, from which a restart continues.
+//!
+//! Records go to the segment files of their partitions, and all other state goes to the index store. A crash can come
+//! between any two of these writes, so one of them must decide which checkpoint counts. That is the batch in the index
+//! store, which has the LSN and the *ends*: the list of the valid segments with their lengths.
+//!
+//! `begin` runs on the shard's thread between two entries. The rest runs on another thread, while apply continues:
+//!
+//! 1. Append the records that are still in memory to their segments.
+//! 2. Note the ends of all partitions that have changed. Flushes, which also append records, may continue afterwards.
+//! 3. Sync those files.
+//! 4. Commit one atomic batch with the ends, the changed state and the LSN.
+//! 5. Show the rewritten segments to readers, and delete the files that the ends no longer list.
+//!
+//! For example, the last checkpoint has recorded 4,000 bytes for a segment, and step 1 extends it to 5,000. After a
+//! crash before step 4, the next start truncates the file to 4,000 bytes, and applies the same entries from the WAL
+//! again. After a crash between steps 4 and 5, the next start deletes the files that are not listed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,8 +32,8 @@ use crate::storage::key;
 
 /// Called between two entries. Returns the work of writing `content`, which runs on another thread.
 pub(crate) fn begin(content: CheckpointContent, kv: Arc<Store>, flusher: Arc<Flusher>) -> Checkpoint {
-    // Adopt now, not at write time: the state that justified these rewrites is already applied, so this checkpoint
-    // includes it.
+    // Compaction and erasure write new versions of segments, which this checkpoint installs. They are selected now, and
+    // not on the other thread, so that the checkpoint also contains the commands that allowed each rewrite.
     let rewritten = flusher.files.adopt_rewritten();
     flusher.set_paused(true);
 
@@ -39,7 +55,7 @@ pub(crate) fn begin(content: CheckpointContent, kv: Arc<Store>, flusher: Arc<Flu
     })
 }
 
-/// Returns how many bytes of records were written.
+/// Takes the five steps that the top of this file lists. Returns how many bytes of records were written.
 fn write(
     content: CheckpointContent,
     rewritten: Vec<Arc<PartitionFiles>>,

@@ -1,5 +1,29 @@
-//! The proposer: on the leader, combines waiting commands into one entry and passes it to consensus; on a follower,
-//! forwards them. It is the main task of the shard, so it also publishes the status and triggers checkpoints.
+//! The main task of a shard: it turns the proposals of all writers into entries of the log.
+//!
+//! A *proposal* is one or more commands, with a caller that waits for their outcomes. An entry needs an fsync, which
+//! takes much longer than the rest of a write. So the proposer combines all proposals that are waiting into one entry.
+//! It uses no timer for that. For example, writer A proposes and gets entry 7 at once, and writer B gets entry 8. While
+//! these two are in flight, C, D and E arrive and wait. They share entry 9 as soon as entry 7 is applied.
+//!
+//! Each round of the loop in `Proposer::serve` takes these steps:
+//!
+//! 1. It reads the status of consensus. If this member no longer leads, the callers of its entries in flight get
+//!    `Unknown`, because the next leader may still commit those entries.
+//! 2. It takes new proposals from the inbox. It refuses one at once if the disk is too full for its records, or if it
+//!    is *fenced* to a term in which this member does not lead. Services fence their proposals, so that they cannot
+//!    write after their term has ended.
+//! 3. It frees the log behind a finished checkpoint, and requests the next checkpoint if one is due.
+//! 4. It begins a round for the waiting *read barriers*. These are proposals without commands, which are answered when
+//!    this member has applied everything that was committed before them.
+//! 5. A leader proposes the next entry. A follower forwards the next batch of proposals to the leader.
+//!
+//! After a failed write or fsync, the loop ends, and all further writes are refused until the shard is reopened.
+//!
+//! Invariants:
+//!
+//! - Proposals enter the log in the order in which they were accepted, also across a change of leader.
+//! - After consensus has refused an entry, no later entry of that term succeeds.
+//! - The time of an entry is never before that of the previous one.
 
 use std::sync::Arc;
 
@@ -24,9 +48,11 @@ use crate::queue::{ProposalQueue, Queued};
 use crate::read_rounds::ReadRounds;
 use crate::repair_log::purge_damage;
 
+/// The state of the main task. It is used only on the shard's thread.
 pub(crate) struct Proposer {
     pub consensus: Arc<Engine>,
     pub inbox: Inbox,
+    /// Operations other than proposals, such as a change of the members or a checkpoint.
     pub requests: mpsc::Receiver<(Operation, Completion)>,
     pub stop: Stop,
     pub clock: Arc<ShardClock>,
@@ -51,7 +77,7 @@ pub(crate) struct Accepted {
     meter: Meter,
 }
 
-/// Looked up once, because that costs more than counting.
+/// The counters of proposed entries. They are looked up once, because a lookup costs more than counting.
 struct Meter {
     entries: metrics::Counter,
     commands: metrics::Counter,
@@ -125,7 +151,8 @@ impl Proposer {
             }
             self.checkpoints.check(&consensus, &self.status, now).await?;
 
-            // Callers rely on this: a member that has passed a barrier has caught up.
+            // Barriers wait until this member has caught up after its start. Callers rely on that when a barrier has
+            // passed.
             if self.publisher.caught_up {
                 self.work.reads.begin(&consensus, self.status);
             }
@@ -173,7 +200,7 @@ impl Proposer {
                             }
                             Some(result) = OptionFuture::from(forwarding.as_mut()) => self.forwarded(result)?,
                             Some(index) = OptionFuture::from(reads.running.as_mut()) => {
-                                // First, so that the readers also see the current status.
+                                // The status is refreshed first, so that the readers that are answered now see it too.
                                 self.refresh()?;
                                 self.work.reads.end(index);
                             }
@@ -192,7 +219,8 @@ impl Proposer {
         }
     }
 
-    /// Takes over the status of consensus. When leadership ends, its callers are answered at once.
+    /// Reads the status of consensus, and publishes it if it has changed. When this member stops leading, the callers
+    /// that depend on its term are answered at once.
     fn refresh(&mut self) -> Result<(), Stopped> {
         if self.work.flight.has_failed() {
             // Fenced callers rely on this: after one proposal was refused, no later one of that term succeeds.
@@ -246,6 +274,7 @@ impl Proposer {
         }
     }
 
+    /// Runs once per heartbeat interval: measures the disk, and refuses the proposals that have waited too long.
     fn tick(&mut self, now: Instant) {
         self.checkpoints.measure_space(self.status.checkpoint);
         self.checkpoints.sync_old_entries(self.status.checkpoint, now);
@@ -309,7 +338,8 @@ impl Proposer {
         self.work.meter.commands.increment(commands.len() as u64);
         self.work.meter.bytes.increment(bytes as u64);
 
-        // Read first, so that it is later than the entry's time only if the two clocks differ.
+        // The system time is read before the entry's time. It is then later only if the system clock has jumped ahead.
+        // In that case, `ClockAhead` keeps the data of this entry from expiring too early.
         let system_time = TimestampMs(self.clock.record_time_ms());
         let time = TimestampMs(self.clock.now_ms()).max(self.log_time.get());
         let time = *self.work.time.insert(self.work.time.map_or(time, |last| last.max(time)));
@@ -333,6 +363,7 @@ impl Proposer {
         }
     }
 
+    /// Handles the end of a forwarded batch. `Err` has the proposals that were not appended and can be sent again.
     fn forwarded(&mut self, result: Result<(), Vec<Queued>>) -> Result<(), Stopped> {
         self.work.forwarding = None;
         match result {
@@ -350,7 +381,7 @@ impl Proposer {
         Ok(())
     }
 
-    /// Proposals that were already accepted are still processed.
+    /// Begins an orderly stop. No new proposals are accepted, but the accepted ones are still processed.
     fn close(&mut self) {
         self.inbox.proposals.close();
         self.consensus.abstain();

@@ -1,12 +1,20 @@
-//! Walks the records in a log's segments and determines why they end.
+//! Reads the records of a WAL in order, and determines whether the log ends because of a crash or because of damage.
 //!
-//! The walk is read-only and is shared by recovery, `scan` and the fuzz target. It ends in one of three ways:
+//! Both look alike at first: the next record is missing or has a wrong checksum. But they need opposite reactions.
+//! After a power failure, the last writes can be incomplete. They were never acknowledged, so recovery may remove them.
+//! If a record that was durable is damaged, removing it would silently lose acknowledged writes.
 //!
-//! - *End*: nothing was written after the last record.
-//! - *Torn*: the last record is followed by fragments of unsynced writes.
-//! - *Damage*: later records or segment headers show that a durable record is missing. A record's `synced` is the
-//!   highest number known to be durable when it was written, so an intact record with `synced` at or above the missing
-//!   number proves the loss.
+//! To distinguish the two, each record has a sequence number, and the field `synced`: the highest number that was known
+//! to be durable when the record was written. When the *walk* through the records cannot continue, it searches the rest
+//! of the files for intact records. Suppose that record 8 is unreadable, and that record 9 is intact:
+//!
+//! - If record 9 has `synced` = 7, then 8 and 9 were waiting for the same fsync, and the disk has written only some of
+//!   their pages. This is a *torn tail*, and the log ends after record 7.
+//! - If record 9 has `synced` = 8, then record 8 was durable. This is *damage*, which is an error.
+//!
+//! The header of a later segment file has the same field. If nothing follows the last record, the log simply ends.
+//!
+//! The walk changes no file. Recovery, `daybook log verify` and the fuzz target share it.
 
 use std::path::PathBuf;
 
@@ -34,7 +42,7 @@ impl<'a> FoundSegment<'a> {
     }
 }
 
-/// One step of a walk.
+/// What a walk finds next: a record at the byte `at` of a segment, a clean end, or a torn tail.
 #[derive(Debug)]
 pub(crate) enum Step {
     Record { segment: usize, at: u64, header: RecordHeader },
@@ -47,9 +55,9 @@ pub(crate) enum Step {
 pub(crate) struct TornTail {
     /// The segment with the last valid record; later segments are discarded.
     pub segment: usize,
-    /// Where its good records end.
+    /// The position at which the valid records of that segment end.
     pub at: u64,
-    /// Where the last piece in it ends.
+    /// The position at which the last fragment in that segment ends.
     pub end: u64,
 }
 
@@ -67,7 +75,7 @@ pub(crate) struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    /// None without a segment.
+    /// Starts at the first record. Returns `None` if there is no segment.
     pub(crate) fn new(segments: Vec<FoundSegment<'a>>) -> Option<Self> {
         let first = segments.first()?;
         let header = first.header;
@@ -236,7 +244,8 @@ enum SearchOutcome {
     Undecidable,
 }
 
-/// Looks from `from` on for whole records numbered `missing` or more, up to the first that says `missing` was durable.
+/// Searches a segment from the byte `from` on for intact records with the number `missing` or a higher one. Stops at
+/// the first one which proves that record `missing` was durable.
 fn search(reader: &mut Reader<'_>, segment: &FoundSegment<'_>, from: u64, missing: Seq) -> Result<Search, DiskError> {
     const HEADER: usize = RECORD_HEADER_BYTES as usize;
     const STEP: usize = ALIGN as usize;

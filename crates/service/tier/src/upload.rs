@@ -1,11 +1,23 @@
-//! Stores content in the bucket, and keeps this member's reference list up to date.
+//! Uploads files to the bucket as chunks, and keeps other members from deleting those chunks.
 //!
-//! A chunk is protected without interruption from before its upload until its last use:
-//! - a new chunk carries the number of the member's list, and is kept until the member publishes a later one;
-//! - each list contains the chunks of all local chunk lists;
-//! - to share a chunk, a member lists it as wanted, and then checks that another member or a restore point still has it.
+//! A *chunk* is an object with a piece of a file, named after the hash of its content. All members have the same
+//! records, so they share their chunks. Each member publishes a numbered *reference list* with the chunks that it uses,
+//! and the leader deletes the chunks that no list and no restore point has. There are no locks, and a deletion by a
+//! former leader can arrive at any later time. So a chunk must be protected without interruption, from before its
+//! upload until its last use:
 //!
-//! The caller must record the chunks that it receives, in a chunk list or a restore point, before the next publication.
+//! - A new chunk is in no list yet. Its name has the number of its uploader's current list, and it is kept until that
+//!   member publishes a later one.
+//! - Each list *holds* the chunks of all files that this member has in the bucket.
+//! - To share the chunk of another member, this member first publishes it as *wanted*. It then checks again that
+//!   another member or a restore point still has it.
+//!
+//! For example, member 2 needs a chunk that member 1 holds. If the second check still finds it in the list of member 1,
+//! the chunk was never without a reference, and member 2 uses it. Otherwise the leader may already have decided to
+//! delete it, so member 2 uploads the same content under a new name.
+//!
+//! The caller must record the chunks that it receives before the next list is published: in a restore point, or in a
+//! *chunk list*, which is the local file that stands for an uploaded one.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::{self, File};
@@ -32,6 +44,7 @@ use crate::transfer::in_parallel;
 /// Attempts to read the lists of the other members while they replace them.
 const LIST_ATTEMPTS_MAX: usize = 5;
 
+/// Writes the chunks and the reference list of one member.
 #[derive(Debug)]
 pub(crate) struct Uploader {
     /// Whether the last check allowed this directory to write.
@@ -125,7 +138,7 @@ impl Uploader {
         let listing = Listing::read(&self.bucket)?;
         for path in chunk_lists(&self.incoming_dir)? {
             match if_exists(read_list(&path)) {
-                // It is still being written.
+                // A snapshot that is arriving has not finished writing this list.
                 Err(error) if error.kind() == ErrorKind::InvalidData => {}
                 chunks => wanted.extend(chunks?.into_iter().flatten()),
             }
@@ -148,7 +161,7 @@ impl Uploader {
         Ok(listing)
     }
 
-    /// Sorted, and as of the last publication.
+    /// The chunks that the last published list holds, sorted.
     pub fn held(&self) -> &[Chunk] {
         &self.list.held
     }
@@ -186,6 +199,7 @@ impl Uploader {
         Ok(Upload { uploader: self, existing })
     }
 
+    /// The relevant chunks that the current lists of the other members hold.
     fn held_by_others(
         &self,
         is_removed: &dyn Fn(u32) -> bool,
@@ -209,9 +223,11 @@ impl Uploader {
         Ok(held)
     }
 
+    /// The chunks to which the local chunk lists refer.
     fn local_chunks(&self) -> Result<Vec<Chunk>, TierError> {
         let mut chunks = read_list(&self.shard_dir.join(POINT_FILE)).unwrap_or_default();
-        // In this order, because a list is linked into a pin before it is removed from its partition.
+        // The partitions are read before the pins of backups. A list is linked into a pin before it is removed from its
+        // partition, so this order cannot miss one.
         for dir in [PARTITIONS_DIR, PINS_DIR] {
             for path in chunk_lists(&self.shard_dir.join(dir))? {
                 let list = if_exists(read_list(&path)).map(Option::unwrap_or_default);

@@ -1,8 +1,20 @@
-//! The cuts of the whole log, for `AS OF`. Checkpoints store them.
+//! Remembers where all partitions ended at earlier LSNs and times, for queries with `AS OF`.
 //!
-//! Steps are kept in blocks. When a level has too many blocks, its two oldest become one block of the next level, with
-//! fewer steps. The size therefore grows with the logarithm of the number of entries. Every remaining step is exact.
-//! No decision of apply depends on the history.
+//! A record has an offset, but no LSN. To read as of LSN 500, a query needs the *cut* of that LSN: the end and the open
+//! transactions of each partition. So for each entry, this history has a *step* with the new cuts of the partitions
+//! that the entry has changed. The cut at an LSN is the result of all steps up to it. Checkpoints store the history,
+//! but the outcome of a command never depends on it.
+//!
+//! Keeping every step would take too much space, so older ones are combined. Steps are kept in blocks, and a new block
+//! has level 0. When a level has too many blocks, its two oldest become one block of the next level, in which
+//! neighboring steps are joined. The size therefore grows with the logarithm of the number of entries.
+//!
+//! For example, a partition ends at offset 10 after LSN 499, at 12 after LSN 500, and at 15 after LSN 501. The last two
+//! steps are joined to "LSNs 500 to 501: offset 15". The cuts at 499 and 501 are still exact. A request for LSN 500 now
+//! gets the cut at 499, marked as not exact.
+//!
+//! This file also records when each topic last lost records, because a query as of an earlier LSN could then be
+//! incomplete. `steps.rs` has the recent steps in a form that is faster to search.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -241,6 +253,7 @@ impl Removals {
 }
 
 impl Step {
+    /// Joins this step with the one after it.
     fn followed_by(self, mut next: Self) -> Self {
         // The sort is stable, so the later cut of a partition remains.
         next.changes.extend(self.changes);
