@@ -1,4 +1,8 @@
-//! The order of records in different partitions of a topic.
+//! Finds the LSN at which records were appended.
+//!
+//! If one key has records in two partitions, a table must know which of them came last. Offsets of different partitions
+//! cannot be compared, but LSNs can. The shard keeps a *mark* for each append, with its first offset and its LSN. This
+//! file fetches the marks, and looks up the offsets in them.
 
 use daybook_state::apply::APPEND_LSNS_MAX;
 use daybook_types::{Lsn, Offset, PartitionId};

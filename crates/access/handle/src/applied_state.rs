@@ -1,4 +1,9 @@
-//! Reads of the applied state: catalog, partition ends, groups, transactions, streams.
+//! The methods of `ShardHandle` that read metadata: topics, the ends of partitions, users, groups, transactions,
+//! streams and definitions.
+//!
+//! Protocols and services do not access the state directly. Most of these methods only pass a call on to the state that
+//! apply shares with readers. They return what this member has applied, so a caller that needs the latest writes of the
+//! cluster first calls `catch_up`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

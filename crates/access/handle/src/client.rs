@@ -1,4 +1,7 @@
-//! The narrow interface to a shard, for code that can run in another process: SQL, and access control.
+//! `ShardClient`, the interface through which SQL and access control use a shard.
+//!
+//! SQL runs in a child process, so it cannot hold a `ShardHandle`, which points into the memory of the node. A client
+//! has a `ShardConnection` instead. That is the handle itself within the node, and a socket in the child.
 //!
 //! It has metadata, the applied LSN, the reads in `client/query.rs`, and proposals. Every call sees all writes that this
 //! member acknowledged before it, wherever the caller runs.

@@ -1,4 +1,8 @@
-//! Keeps the shards of a standby at one consistent prefix of the cluster's history.
+//! Keeps the shards of a standby in states that fit together, so that it can take over at any moment.
+//!
+//! A standby is a member in a second region. Entries of the main shard assign offsets to batches that are stored in
+//! data shards, and entries of a data shard *place* these decisions. If the primary region is lost, the standby must
+//! not have one half without the other. What it has applied must be a *consistent prefix* of the cluster's history.
 //!
 //! Each shard receives its log separately, and an applied entry can enter a checkpoint, which cannot be undone. So:
 //! - The main shard applies no entry that refers to an entry which the local replica has not applied.

@@ -1,4 +1,5 @@
-//! The part of the log that is visible at one LSN.
+//! A *cut* translates one LSN into offsets: for each partition, where it ended and which transactions were open.
+//! Queries and views use cuts to read several partitions as of the same moment.
 //!
 //! A record is visible at a cut if it is below its partition's end at that cut, is not a control record, and does not
 //! belong to a transaction that is aborted or open at the cut. A transaction therefore becomes fully visible at the LSN

@@ -1,5 +1,9 @@
 //! Finds the data shard of a spread partition, and this member's replica of it.
 //!
+//! A *spread* partition stores its records in a *data shard*, which is a further Raft group on three members. Producers
+//! and readers use these methods to find its leader or a local copy. Writers that go through the main shard also wait
+//! here if a data shard is far behind.
+//!
 //! The methods belong to the handle of the main shard. A replica can be reopened or deleted at any time, so callers look
 //! it up for each request.
 

@@ -1,5 +1,8 @@
-//! Where records are decoded. The cost of a batch is not known in advance, so a caller first tries with a small budget
-//! on its own thread, and repeats the work on a decoding thread if that budget is not enough.
+//! Runs the decoding of large record batches away from the threads that serve connections.
+//!
+//! A small compressed batch can expand to 100 MB, which would delay all other clients of its thread. That cost is not
+//! known in advance. So a caller first tries with a small budget on its own thread, and repeats the work on a *decoding
+//! thread* if that is not enough. Only one such job runs for each processor, which also limits their memory.
 
 use std::num::NonZero;
 use std::sync::LazyLock;

@@ -1,4 +1,8 @@
-//! The erasures, and how far each location on each member has carried them out.
+//! Reports how far an erasure has come, for `daybook erase` and its status.
+//!
+//! An *erasure* removes the data of a person from every *location* that has a copy: the files of each member, its
+//! views, the sinks and the bucket. Each location does that at its own pace, and reports the last erasure that it has
+//! completed. This file combines those reports.
 //!
 //! A location that must exist but has not reported counts as waiting, so an erasure never appears complete too early.
 //! The locations that an erasure cannot clean follow from what the topics are derived from.

@@ -1,4 +1,8 @@
-//! The handle of one shard: proposing commands, and leadership. The other modules of this crate add the reads.
+//! `ShardHandle`, through which all protocols and services reach a shard: one replicated log with its state.
+//!
+//! This file has the type, and its methods for proposing commands and for asking who leads. The other modules of this
+//! crate add the reads. A clone can have other terms for its proposals. For example, a *fenced* handle proposes only in
+//! one Raft term, so that a service cannot write after its member has lost the leadership.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

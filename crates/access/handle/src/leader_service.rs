@@ -1,4 +1,8 @@
-//! The lifecycle of work that only the leader of a shard may do.
+//! Starts and stops the work that only the leader of a shard may do, such as coordinating groups or aborting
+//! transactions that have timed out.
+//!
+//! Such work is a *service*. It starts from the applied state whenever this node becomes the leader, so a failover uses
+//! the same code as a restart. Protocols look up its current *run* for each request, and find none on a follower.
 //!
 //! Invariants:
 //! - a service starts once per term in which this node leads, after all entries of earlier terms are applied;

@@ -1,5 +1,9 @@
 //! Takes and renews the leases under which this member runs sinks, changelogs and watermarks.
 //!
+//! Such work must run on one member at a time, and the leader may lack its input. So the log has a numbered *lease* for
+//! each definition, and apply skips the proposals under a lease that has ended. A *candidate* is a member on which the
+//! definition is placed.
+//!
 //! The leader holds a lease whenever it is a candidate, and its term then replaces the renewals. Otherwise the first
 //! candidate that asks holds it for as long as it renews it. Times decide only when a lease moves. Fencing needs no clock.
 //!

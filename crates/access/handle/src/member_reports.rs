@@ -1,4 +1,9 @@
-//! What the members report about their own disks and views. It is not in the log, and can be old.
+//! What each member reports about itself: its free space, its replicas, its views, and how far it has compacted and
+//! erased its files.
+//!
+//! Members apply the same log, but do this work at their own pace, so the log cannot show it. Each sends a report to
+//! the leader several times a second, and gets those of all others. Retention, the placement of replicas and the status
+//! of the cluster read them here. A report can be old, and apply never uses one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! What the leader of a partition needs from the main shard's handle, whether or not the partition is spread.
+//! Answers whether this member leads a partition, and lets it wait for new records there.
+//!
+//! An ordinary partition is led by the leader of the main shard. A *spread* partition stores its records in a data
+//! shard, and is led by the leader of that shard. These methods hide the difference from the code that serves
+//! consumers.
 
 use daybook_command::ProposeError;
 use daybook_types::{PartitionId, ShardId, Term};

@@ -1,4 +1,8 @@
-//! Cuts for `AS OF`: from the recent steps if possible, and otherwise from the stored history.
+//! Finds the state of all partitions at an earlier LSN or time, for queries with `AS OF`.
+//!
+//! That state is a *cut*: the end and the open transactions of each partition. Recent cuts are all in memory. For older
+//! ones, the stored history has only a sample, so the result can be an earlier cut. This file also says when a topic
+//! last lost records, because a query from before that entry would be incomplete.
 
 use std::ops::RangeInclusive;
 

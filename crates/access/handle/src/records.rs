@@ -1,4 +1,8 @@
-//! Records by offset and by time, from the memory and the files of one shard. `spread_read.rs` adds those in data shards.
+//! Reads the record batches of a partition by offset or by time, for Kafka's Fetch and for all other readers.
+//!
+//! The newest batches are in memory, and older ones in segment files. This file joins the two, and can return a range
+//! of a file for `sendfile` instead of a copy. It reads only what one shard stores. `spread_read.rs` adds the
+//! partitions whose records are in data shards.
 
 use std::ops::Range;
 use std::time::Instant;

@@ -1,4 +1,5 @@
-//! Random access to individual records by offset.
+//! Reads single records by their offsets. The event store needs this: its index gives the offsets of a stream's events,
+//! which are scattered among the records of other streams.
 //!
 //! Only the requested records of a batch are parsed; earlier ones are skipped by length. The most recent data is
 //! cached, because readers of a stream or `$all` usually want adjacent records next.

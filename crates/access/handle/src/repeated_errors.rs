@@ -1,4 +1,7 @@
-//! Keeps clients and services that retry a failing read from filling the server's log.
+//! Keeps a repeated error from filling the server's log.
+//!
+//! If a segment is damaged, a consumer or a service retries the same read many times a second, and gets the same error
+//! each time. Such callers ask here before they log it.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -1,4 +1,8 @@
-//! What protocols need to know about the other members of a shard.
+//! The methods of `ShardHandle` that describe this node's place in its cluster: who leads, which members are in sync,
+//! and whether this member is too far behind to serve clients.
+//!
+//! Protocols use them to tell clients where to connect, and to decide whether a read must first wait for the leader. On
+//! a single node, they describe a cluster with one member.
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
-//! Which shard decides about a topic, a group or a transaction. That is always the main shard, whose handle also finds
-//! the data shards (`data_shards.rs`).
+//! `Shards`, which tells a protocol which shard decides about a topic, a group or a transaction.
+//!
+//! The answer is always the main shard, because it orders all writes. The methods differ only in their names, which
+//! record what each caller needs. Data shards only store records, and are found through the handle of the main shard
+//! (`data_shards.rs`).
 
 use std::sync::Arc;
 

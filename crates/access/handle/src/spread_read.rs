@@ -1,4 +1,6 @@
-//! Reads of a partition wherever its batches are: in this shard, in a local replica, or on another member.
+//! Reads a partition wherever its batches are. A *spread* partition stores them in a data shard, of which this member
+//! may or may not have a replica. So a read goes to the main shard, to a local replica or to another member, and the
+//! caller sees no difference.
 //!
 //! A replica can be behind the main shard of the reader, or ahead of it. Invariants:
 //! - a replica answers only when it has all requested offsets, and the ends of their transactions that the reader knows;

@@ -1,5 +1,8 @@
-//! The sizes of a partition, its segments and its batches. These reads wait neither for a replica that is behind nor for
-//! the bucket. `None` means that the value is not known now, and must not be shown as zero.
+//! Describes how a partition is stored, without its records: its size, its segments, and the sizes of its batches.
+//! Monitoring uses this, for example to estimate the lag of a reader in bytes.
+//!
+//! These reads wait neither for a replica that is behind nor for the bucket. `None` means that the value is not known
+//! now, and must not be shown as zero.
 
 use std::ops::Range;
 

@@ -1,6 +1,8 @@
-//! How this member stores the records of a partition, for readers that keep copies of them.
+//! Tells a reader that keeps copies of records, such as the column cache, whether those copies are still current.
 //!
-//! Each member compacts and scavenges its own files at its own time, so the log does not say when a copy is outdated.
+//! Compaction, scavenges and erasures remove records by rewriting segment files. Each member does that at its own time,
+//! so the log does not say when it has happened. This file lists the rewritten ranges of offsets on this member, each
+//! with a number that changes with every further rewrite.
 
 use std::ops::Range;
 

@@ -1,4 +1,8 @@
-//! The token that lets a read see an earlier write, and the timelines that say whether that write still exists.
+//! The token with which a client reads its own writes.
+//!
+//! Each write returns a token such as `0:1042`, which names a shard and an LSN. A read that is given the token waits
+//! until its member has applied that entry. After a restore, new writes get the LSNs of the lost ones. So a token also
+//! names its *timeline*, which is the branch of the history that wrote it, and the token of a lost write is refused.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,10 @@
-//! The records of a partition that are visible at one cut and not yet at another. Erasures apply at every cut.
+//! Reads the committed records that a partition has gained between two LSNs. Queries read from the beginning, and views
+//! from the LSN that they have reached.
+//!
+//! Each LSN is given as a *cut*: the end of the partition and its open transactions. The result is not just a range of
+//! offsets. It omits markers and aborted or open transactions, and includes the earlier records of a transaction that
+//! has committed between the two cuts. Erased data is omitted at every cut. If retention or compaction has removed
+//! needed records, the reader is told so.
 
 use std::ops::Range;
 

@@ -1,4 +1,7 @@
-//! Waiting for records.
+//! Lets a reader wait until one of its partitions gets new records, as for a Kafka Fetch that finds none.
+//!
+//! Create the watch before reading, and wait on it afterwards. A record that arrives between the two is then not
+//! missed.
 
 use std::sync::Arc;
 use std::time::Duration;

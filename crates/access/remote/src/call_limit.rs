@@ -1,5 +1,7 @@
-//! Limits the calls that run at the same time. Each has a socket in both processes, so without a limit the statements of
-//! many clients could take the descriptors that the node needs for its files.
+//! Limits how many calls the SQL process makes to its node at the same time. Further callers block until one ends.
+//!
+//! Each running call has a socket in both processes. Without a limit, the statements of many clients could take the
+//! file descriptors that the node needs for its log.
 
 use daybook_world::DescriptorShares;
 use parking_lot::{Condvar, Mutex};

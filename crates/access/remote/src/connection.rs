@@ -1,4 +1,9 @@
-//! The client's side: copies of the metadata, and the threads that wake its watchers.
+//! The SQL process's side of its connection to the shard in the node.
+//!
+//! Reads of records and proposals are calls over a socket. But every statement also needs topics, users and
+//! definitions, and a call for each would be too slow. So this side keeps copies of them, and fetches one again only
+//! when its counter in shared memory has changed. Background threads wait for changes in the node, and wake the views
+//! that watch them.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,7 @@
-//! Answers the requests of the other process, on threads that serve nothing else.
+//! The node's side of the connection through which the SQL process uses the shard.
+//!
+//! The table below declares each request with its handler: copies of the metadata, waits for changes, reads and
+//! proposals. The handlers block, so they run on threads that serve nothing else.
 
 use std::io;
 use std::pin::pin;

@@ -1,5 +1,8 @@
-//! Commands for users, API tokens and the audit topic. They contain no passwords or tokens, only values derived from them,
-//! and `Debug` hides those too.
+//! The commands that change users and API tokens, and that append to the audit topic. Users are state of the log, so
+//! that every member and every protocol knows the same ones.
+//!
+//! The log is copied to other members and to backups. These commands therefore contain no passwords or tokens, only
+//! values that are derived from them, and `Debug` hides those too.
 
 use std::fmt;
 

@@ -1,4 +1,6 @@
-//! Access rules in Kafka's ACL model, and the command that changes them.
+//! Access rules in Kafka's ACL model, and the command that changes them. A rule allows or denies one operation to one
+//! user or role, for example "`User:ann` may `READ` the topics whose names begin with `orders`". All protocols use
+//! these rules.
 //!
 //! The codes are those of Kafka's protocol, and are also disk format. Codes from 100 are Daybook's own.
 

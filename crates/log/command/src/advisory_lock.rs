@@ -1,4 +1,9 @@
-//! The advisory locks of SQL sessions.
+//! The commands for PostgreSQL's advisory locks, such as `pg_advisory_lock(7)`.
+//!
+//! Migration tools take such a lock so that two deployments do not run at once. Their sessions can be on different
+//! members, so the locks are stored in the log. A session that has locks is a *holder*. Its member can fail, so it must
+//! renew its locks regularly with `HoldAdvisoryLocks`. Each of its commits begins with `CheckAdvisoryLocks`, so a
+//! session that has lost its locks cannot write.
 
 use daybook_types::codec::Codec;
 use daybook_types::{Lsn, NodeId};

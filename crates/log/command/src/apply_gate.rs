@@ -1,4 +1,8 @@
-//! Lets apply in one shard wait for another shard of the same member.
+//! The interface by which one shard can be made to wait for another shard of the same member.
+//!
+//! A standby receives the logs of its shards separately, but must be able to take over with a state in which they fit
+//! together. So consensus asks a *gate* before it applies each committed entry. `ConsistentPrefix` in `daybook-handle`
+//! implements the gate. The trait is here, because consensus and that crate do not depend on each other.
 
 use std::fmt::Debug;
 

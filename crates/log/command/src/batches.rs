@@ -1,4 +1,7 @@
-//! Which records a command writes or commits.
+//! Finds the record batches and the end of a transaction in any command.
+//!
+//! Many commands carry records: those of producers, events, SQL commits, sources and sinks. Code that needs all records
+//! of an entry, whichever command has them, uses these methods. A new command with records must be added here.
 
 use bytes::Bytes;
 use daybook_types::PartitionId;

@@ -1,4 +1,8 @@
-//! Keep only the latest record of each key, up to an offset.
+//! The commands of log compaction, which keeps only the latest record of each key.
+//!
+//! Rewriting files takes too long for apply. So the leader proposes only an offset, with `CompactedTo`. From that entry
+//! on, readers must expect that superseded records below the offset are gone, and each member removes them from its own
+//! files in the background.
 
 use std::ops::Range;
 

@@ -1,4 +1,6 @@
-//! Changes the configs of brokers, client metrics subscriptions and client quotas.
+//! The command behind Kafka's requests that alter the configs of brokers, subscriptions to client metrics, and client
+//! quotas. Each of these is a *resource* with a kind and a name. The configs of topics are in `topic.rs`, and those of
+//! groups in `share.rs`.
 
 use std::fmt;
 

@@ -1,4 +1,9 @@
-//! The commands with which the main shard records its data shards.
+//! The commands with which the main shard keeps track of its data shards.
+//!
+//! A *data shard* is a further Raft group that stores the records of some partitions on three members. The main shard
+//! has a *plan* for each: the members that should hold it. Each new plan has the next *generation* number. The leader
+//! of the data shard carries out the plan, and reports its term and its voters with `ReportShard`. Two further commands
+//! let an operator continue after a data shard has lost its majority.
 
 use std::ops::Range;
 

@@ -1,4 +1,11 @@
-//! What the main shard tells a data shard to do. The tags are part of the disk format: never change or reuse one.
+//! What the main shard tells a data shard to do.
+//!
+//! A data shard stores the records of some partitions, but decides nothing. It keeps a new batch *staged*, without
+//! offsets. The main shard makes each change to its own copy of the partition, which has no records, and queues a
+//! *decision* such as "append the oldest staged batch at offset 100". The data shard then *places* the decisions: it
+//! carries them out in order. `spread.rs` has the commands for these steps.
+//!
+//! The tags are part of the disk format: never change or reuse one.
 
 use daybook_types::codec::Codec;
 use daybook_types::{

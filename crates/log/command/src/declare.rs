@@ -1,4 +1,9 @@
-//! What a command consists of, and the macro that derives `Command` and `Outcome` from the table in `lib.rs`.
+//! The macro that turns the table of commands in `lib.rs` into code, and the traits that each command implements.
+//!
+//! A row of the table has the tag of a command in the log, its name, its type and the type of its answer. From the
+//! rows, the macro generates the enums `Command` and `Outcome`, the encoding of `Command`, and the link from each
+//! command to its answer. A caller that proposes a command thus gets an answer of the right type, and no list must be
+//! kept in step by hand.
 
 use crate::{Command, Outcome};
 

@@ -1,4 +1,8 @@
-//! Creates, changes and removes SQL definitions. Only the SQL engine interprets their text.
+//! The commands that create, change and remove SQL definitions.
+//!
+//! A *definition* is any object that a `CREATE` statement makes, such as a table, a view, a source or a sink. The log
+//! stores it as the text of that statement, with the names of the definitions that it uses. Only the SQL engine
+//! interprets the text. Apply checks only the names and the dependencies, and stores owners, grants and properties.
 
 use std::fmt;
 

@@ -1,4 +1,9 @@
-//! From which topics the server has put data into a topic, so that an erasure can follow it.
+//! Records from which other topics the server has put data into a topic.
+//!
+//! Suppose that `INSERT INTO archive SELECT * FROM orders` has run, and that a customer is later erased from `orders`.
+//! The erasure must follow the data to `archive`, or report that it cannot. So each topic has a list of the topics that
+//! it is *derived from*, with the way in which the data got there. This file has that list, and the command that adds
+//! to it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
 //! The command that marks the point in the log at which members compare their states.
+//!
+//! A bug or faulty memory can give one member another state than the others. The leader therefore proposes this command
+//! at intervals. Each member computes a *digest*, which is a hash of its state, when it applies the command. All
+//! digests are thus from the same LSN.
 
 use daybook_types::codec::Codec;
 

@@ -1,4 +1,7 @@
-//! The entry at one LSN: the commands that arrived together, and the time they were proposed.
+//! An entry of the log, and its encoding for the WAL and for other members.
+//!
+//! The proposer combines the commands that arrived together into one entry, so that they share an fsync and an LSN. It
+//! also writes the time into the entry. Apply uses only that time, so a replay gives the same result on every member.
 
 use bytes::Bytes;
 use daybook_types::TimestampMs;

@@ -1,4 +1,7 @@
-//! Erase records or their fields.
+//! The command that erases records or their fields, usually those of one person.
+//!
+//! It only stores the *erasure*: the rules that select the records, with hashes in place of their keys. Reads obey
+//! these rules from this entry on, and each member then removes the bytes from its files in the background.
 
 use daybook_record::erasure_rule::Erasure;
 use daybook_types::codec::{Codec, DecodeError, Reader, Writer};

@@ -1,4 +1,8 @@
-//! Conditional appends to streams, and indexing of records written before their topic became an event topic.
+//! The commands of the event store.
+//!
+//! `AppendEvents` appends events to streams if each stream is at the version that the client expects, and if no event
+//! matches the client's condition on types and tags. Apply makes these checks, so concurrent writers need no lock.
+//! `IndexRecords` adds records to the index of streams that were written before their topic became an event topic.
 
 use std::fmt;
 

@@ -1,4 +1,8 @@
-//! Stores and deletes the membership of a group. Only the group coordinator interprets the bytes (`docs/formats/groups.md`).
+//! The commands that store and delete the members of a consumer group.
+//!
+//! The group coordinator runs on the leader. It stores the members and their assignments in the log, so that the next
+//! leader can continue the group after a failover. Only the coordinator interprets these bytes
+//! (`docs/formats/groups.md`).
 
 use bytes::Bytes;
 use daybook_types::GroupId;

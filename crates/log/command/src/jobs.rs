@@ -1,5 +1,8 @@
-//! The commands with which the leader of shard 0 supervises data shards: their health, and the jobs that move replicas
-//! and remove members.
+//! The commands with which the leader of shard 0 supervises the data shards.
+//!
+//! Moving a replica to another member, or removing a member, can take hours or never finish. Each is therefore a *job*
+//! with a deadline. The leader extends the deadline while the job makes progress, and otherwise stops the job. It also
+//! records which data shards are down, because apply must not give them new partitions and cannot observe that itself.
 
 use daybook_types::ShardId;
 use daybook_types::codec::Codec;

@@ -1,4 +1,8 @@
-//! The leases under which a member runs a sink, a changelog or a watermark.
+//! The commands for the leases under which a member runs a sink, a changelog or a watermark.
+//!
+//! Such work must run on one member at a time, which need not be the leader. So each definition has a sequence of
+//! numbered *leases*. A member takes the next one when the current one is no longer renewed. Each proposal of the
+//! holder begins with `CheckLease`, so a member that was replaced cannot write, even if it does not know that yet.
 
 use daybook_types::codec::Codec;
 use daybook_types::{Lsn, NodeId};

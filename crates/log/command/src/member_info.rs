@@ -1,4 +1,8 @@
-//! The commands that maintain the list of cluster members. Which members vote is stored by consensus, not here.
+//! The commands that maintain the list of the members of a cluster.
+//!
+//! Each member reports its client addresses, its region and its version to the leader, which stores them with
+//! `PutMember`. Every member can then tell clients where the others are. Which members vote is stored by consensus, not
+//! here.
 
 use std::collections::{BTreeMap, BTreeSet};
 

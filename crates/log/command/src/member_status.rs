@@ -1,4 +1,7 @@
-//! The members that hold a shard's log, as consensus sees them.
+//! The members of one shard as consensus sees them: their identities, whether they vote, and how far they have the log.
+//!
+//! A shard publishes these values in its status. The membership service and `daybook cluster status` read them. They
+//! are in this crate, so that those readers do not depend on consensus.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Mirrored topics: read-only copies that keep the offsets of another cluster.
+//! The commands of a Kafka source, which copies topics from another cluster.
+//!
+//! The copies are *mirrored topics*. They keep the offsets of the original, so that consumers can move here with their
+//! committed offsets. Only their source may write to them. `AdvanceMirror` stores the next records together with the
+//! progress of the source, and `ReleaseTopics` makes the topics writable when the migration ends.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, Shared};

@@ -1,4 +1,8 @@
-//! Commits and deletes the offsets of consumer groups.
+//! The commands that commit, delete and expire the offsets of consumer groups.
+//!
+//! A committed offset says where a group continues to read a partition. Kafka stores it as a record in
+//! `__consumer_offsets`. Here it is state that these commands change directly. Offsets that are committed in a
+//! transaction are in `transaction.rs`.
 
 use daybook_types::codec::Codec;
 use daybook_types::{GroupId, Offset, PartitionId, TimestampMs};

@@ -1,4 +1,7 @@
-//! Give an idempotent producer its id.
+//! The command behind Kafka's `InitProducerId` for a producer without a transactional id.
+//!
+//! An idempotent producer sends its id and a sequence number with each batch, so that a retry is not appended twice.
+//! The id comes from a counter in the log, so no two producers get the same one, even after a failover.
 
 use daybook_types::codec::Codec;
 use daybook_types::{ProducerEpoch, ProducerId};

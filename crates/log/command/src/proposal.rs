@@ -1,4 +1,11 @@
-//! The write path: sends commands to the shard's proposer and returns their answers once they are applied.
+//! The channel through which all writers send commands to a shard, and get their answers.
+//!
+//! A *proposal* is one or more commands that enter the same entry. The shard's proposer reads the other end of the
+//! channel. The bytes in flight are limited, so writers wait here if the log is slower than they are. By default, the
+//! answer comes when the entry is applied.
+//!
+//! A refusal by apply is a normal answer. A `ProposeError` means that there is no answer, for example because this
+//! member does not lead or its disk is full.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Gives the columns of a captured table their ids.
+//! The command with which a source records the columns of a table that it captures.
+//!
+//! After a migration in the upstream database, the topic has records with the old columns and with the new ones. Each
+//! set of columns is a numbered *schema version*, which the records name in a header. Apply gives each column an id
+//! that stays the same through renames, so readers can find it in records of any version.
 
 use daybook_types::codec::Codec;
 use daybook_types::{TopicId, UpstreamColumn, UpstreamColumns};

@@ -1,4 +1,7 @@
-//! Roles, their limits, and the privileges that definitions grant.
+//! The commands behind `CREATE ROLE`, `DROP ROLE`, the granting of roles and `ALTER ROLE … SET`.
+//!
+//! As in PostgreSQL, a role is a named group of users that can receive rights. This file also lists the privileges that
+//! can be granted on a SQL definition, and the limits that a user or a role can have.
 
 use std::fmt;
 

@@ -1,4 +1,8 @@
 //! The command that raises the version of the apply rules.
+//!
+//! The log stores commands and not their results. If a new release decided a command differently, a replay or a member
+//! with another release would compute another state. A changed rule therefore applies only after this command has
+//! raised the version, which is done when all members support it.
 
 use daybook_types::RulesVersion;
 use daybook_types::codec::Codec;

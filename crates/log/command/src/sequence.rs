@@ -1,4 +1,7 @@
-//! The counters of identity columns.
+//! The command that takes the next values of an identity column, such as `id bigint GENERATED ALWAYS AS IDENTITY`.
+//!
+//! The counter is state of the log, so sessions on different members never get the same value. One command can reserve
+//! many values at once.
 
 use daybook_types::codec::Codec;
 use serde::{Deserialize, Serialize};

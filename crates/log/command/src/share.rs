@@ -1,4 +1,9 @@
-//! Per-partition state of share groups (KIP-932), and group configs.
+//! The commands that store the progress of share groups, and the configs of all kinds of groups.
+//!
+//! A share group (KIP-932) uses a topic as a queue: its consumers acknowledge single records, in any order. One
+//! committed offset cannot describe that. So for each group and partition, called a *share-partition*, the log stores a
+//! start offset and the state of the later records. A record that cannot be delivered can be written to a dead-letter
+//! topic in the same command.
 
 use daybook_types::codec::{Codec, DecodeError, Layout, Reader, Writer};
 use daybook_types::{GroupId, Lsn, Offset, PartitionId};

@@ -1,4 +1,9 @@
-//! Changes to the progress and the parked rows of a sink.
+//! The command with which a sink stores its state in the log, so that it can continue after a restart or on another
+//! member.
+//!
+//! That state is its progress, its last report, and its *parked rows*, which are the rows that the target has refused.
+//! Each run of a sink first claims a higher *epoch*. Apply refuses the progress of an older epoch, so a run that was
+//! replaced cannot overwrite it. A sink into a topic of this cluster writes its records with the same command.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, Each};

@@ -1,4 +1,8 @@
-//! A source's next step. Its data and progress are in one command, so they are stored atomically.
+//! The commands with which a source writes the changes that it has captured from a database.
+//!
+//! If the records and the position in the database were stored separately, a crash between the two would lose or repeat
+//! changes. So one command, a *step*, has both. Steps are numbered, and apply accepts only the next one. A source that
+//! was replaced, or that repeats a step, therefore writes nothing twice.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, Each, Framed};

@@ -1,4 +1,5 @@
-//! The three commands of a write to a spread partition.
+//! The three commands of a write to a *spread* partition, whose records are stored in a data shard instead of on all
+//! members. Only the main shard may assign offsets, so such a write involves two logs.
 //!
 //! A data shard *stages* the batch, the main shard *orders* its header, and the data shard *places* that decision.
 //! Batches and decisions are numbered, so a repeated or late order or placement changes nothing.

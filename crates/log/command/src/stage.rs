@@ -1,4 +1,8 @@
-//! The acknowledgement stages that a write can wait for.
+//! The acknowledgement stages: how far a write must have come before its client gets an answer.
+//!
+//! By default, a write is answered when it is applied. A client can choose an earlier stage for a lower latency, for
+//! example with the header `daybook-ack: written`. It then accepts that the write can still be lost or refused. All
+//! protocols use these names.
 
 use std::str::FromStr;
 

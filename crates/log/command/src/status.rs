@@ -1,4 +1,7 @@
-//! The status of a shard.
+//! What a running shard publishes about itself: whether it takes writes, who leads, and how far it has come.
+//!
+//! The shard's main task sends this value through a watch channel. Services start and stop by it, protocols use it to
+//! find the leader, and the health checks report it.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! The command that changes a subject of the schema registry.
+//! The command that changes a *subject* of the schema registry: a named list of schema versions, such as
+//! `orders-value`.
 //!
-//! The proposer parses schemas and checks compatibility and modes. Apply only verifies that what the proposer has read
-//! is still current.
+//! Parsing a schema and checking its compatibility take too long for apply, so the proposer does both. Apply only
+//! verifies that what the proposer has read is still current.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Creates, changes and removes persistent (competing) subscriptions. Only their engine interprets the contents.
+//! The commands that store and delete persistent subscriptions to events.
+//!
+//! As in KurrentDB, the server remembers the position of such a subscription, and divides its events among competing
+//! consumers. The log stores its settings and its progress under its name, so that they survive a restart or a
+//! failover. Only the service that runs the subscriptions interprets these bytes.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, Rest};

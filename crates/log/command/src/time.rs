@@ -1,4 +1,8 @@
-//! The commands that advance the log's clock and the watermarks of tables.
+//! The commands that advance time in SQL.
+//!
+//! A view must give the same result on every member and in every replay, so it cannot read a system clock. Its `now()`
+//! is the *clock of the log*: the time of the last entry that wrote records, or of the last `Tick`. The *watermark* of
+//! a table, which says up to which event time its records are complete, also advances only by a command.
 
 use std::ops::Range;
 

@@ -1,4 +1,6 @@
-//! Creates, changes and removes topics.
+//! The commands that create and delete topics, change their configs and add partitions, with the reasons for which
+//! apply refuses them. The protocols validate names and config values first. Apply checks what depends on the current
+//! state, such as whether the name is taken.
 
 use daybook_types::codec::Codec;
 use daybook_types::{TopicId, TopicName};

@@ -1,4 +1,5 @@
-//! Transactions: begin, add to, write in, end.
+//! The commands of Kafka's transactions: start a producer, add partitions, write records and offsets, and commit or
+//! abort. SQL and sources also use them for writes that are too large for one entry.
 //!
 //! Every command carries the identity that the producer claims. Apply checks whether it is still current.
 //!

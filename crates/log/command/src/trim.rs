@@ -1,4 +1,7 @@
-//! Deletes a partition's oldest records, for retention and DeleteRecords.
+//! The command that deletes the oldest records of a partition, for retention and for Kafka's `DeleteRecords`.
+//!
+//! It only advances the start offset, so the records disappear for readers at the same LSN on every member. The next
+//! checkpoint deletes the segment files that are entirely below the start.
 
 use daybook_types::codec::{Codec, DecodeError, Layout, Reader, Writer};
 use daybook_types::{Offset, PartitionId};

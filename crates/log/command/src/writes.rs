@@ -1,4 +1,9 @@
-//! The commit of a SQL transaction: its definitions, topics and records in one step.
+//! The command that commits a SQL transaction: its records, topics and definitions become visible at one LSN, or not at
+//! all.
+//!
+//! Transactions take no locks while they run. Instead, the command has *conditions*, such as "no record after offset 40
+//! has one of the keys that I write". Apply refuses the commit if a concurrent writer has violated one. The records of
+//! a large transaction are written earlier, in a Kafka transaction that this command ends.
 
 use daybook_types::codec::{Codec, Each, ToEnd};
 use daybook_types::{Lsn, Offset, TopicId};

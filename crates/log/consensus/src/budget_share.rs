@@ -1,4 +1,8 @@
-//! Divides limits among the replicas of data shards in one process.
+//! Divides limits of memory and disk among the replicas of data shards in one process.
+//!
+//! A member can hold up to 64 replicas, and each runs the same code as shard 0. If each had the full limits, memory
+//! would grow with their number. So they share one set: with 8 replicas, a cache of 16 MiB becomes 2 MiB for each. The
+//! node updates the number when replicas come and go.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

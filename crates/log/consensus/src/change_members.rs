@@ -1,4 +1,8 @@
-//! The members of the group, and changes to them. One change runs at a time, and repeating a change has no effect.
+//! Lists the members of a shard's Raft group, adds and removes them, and changes which of them vote.
+//!
+//! The membership service decides what to change, and calls this on the leader. A new member begins as a *learner*,
+//! which receives the log but does not vote. Voters are replaced by Raft's *joint* change, during which both the old
+//! and the new majority must agree. One change runs at a time, and repeating a change has no effect.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

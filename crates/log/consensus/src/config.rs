@@ -1,4 +1,8 @@
-//! The types openraft is used with.
+//! Tells openraft which types to use.
+//!
+//! openraft is generic over the content of an entry, the answer to a proposal, the id of a member and the async
+//! runtime. This file binds those to Daybook's types, gives short names to the resulting types, and converts between
+//! openraft's log ids and our terms and LSNs.
 
 use std::fmt;
 use std::io::Cursor;

@@ -1,4 +1,9 @@
-//! The running Raft group of one shard: its status, proposals, checkpoints and purges.
+//! `Consensus`, the running Raft group of one shard on this member. It wraps openraft, which this crate calls the
+//! *engine*.
+//!
+//! The shard's main task uses it to propose entries, to read who leads, and to request checkpoints and *purges*, which
+//! free the start of the log. This file has the state and these basic operations. Other files add methods for
+//! elections, members and reads.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! The end of the log in decoded form, so that apply and replication do not read back what was just written.
+//! Keeps the newest entries of the log in memory, in decoded form.
+//!
+//! An entry is needed again just after it was written to the WAL: apply executes it, and the leader sends it to each
+//! follower. Without this cache, each of them would read and decode it again. `log_store.rs` fills the cache, and drops
+//! the entries that are applied.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,8 @@
-//! Members that should not lead. This is a preference: if no other member can win an election, an unfit one leads.
+//! Collects the reasons why this member should not lead, such as a full disk, a wrong clock or a damaged file.
+//!
+//! Other parts of the node set and clear the reasons. A member with any reason is *unfit*: it hands its leadership
+//! over, and lets the others campaign first. This is only a preference. If no other member can win an election, for
+//! example because their logs are shorter, an unfit one leads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Appends entries that another group has committed, for a server that follows a bucket.
+//! Appends entries that another cluster has committed. `daybook restore --follow` downloads them from the bucket of
+//! that cluster, and runs a read-only server that never has a leader of its own.
 //!
 //! They are passed to openraft as if a leader had sent them, so the WAL, checkpoints and purges work as on any follower.
 

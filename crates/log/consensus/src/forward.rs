@@ -1,4 +1,5 @@
-//! Forwarding commands to the leader.
+//! Both sides of forwarding: a client can write to any member, but only the leader may append, so a follower sends the
+//! commands to it.
 //!
 //! The leader answers only where the commands were committed. The follower takes their outcomes from its own apply of that
 //! entry, so outcomes need no encoding, and the caller can read its write on the member that it wrote to.

@@ -1,4 +1,8 @@
-//! Makes apply wait for an [`ApplyGate`]. No checkpoint can begin during that wait, so a stop must be able to end it.
+//! Makes apply wait until an [`ApplyGate`] admits the next committed entry.
+//!
+//! Only a standby waits here. Its shards receive their logs separately, and one must not apply an entry that refers to
+//! entries which another still lacks. Meanwhile the member stores a limited number of further entries. No checkpoint
+//! can begin during the wait, so a stop must be able to end it.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,12 @@
-//! Keeping and giving up leadership: heartbeats, handing over, and resigning without a quorum or a working disk.
+//! What a leader does to keep its role, and how it gives it up.
+//!
+//! All writes wait for the leader, so a leader that cannot commit must be replaced quickly. Once per heartbeat, it
+//! checks itself, and can end its term in two ways:
+//!
+//! - It *hands over* if it still works, but another voter would be better: its disk is slow, it is unfit to lead, or it
+//!   is stopping. Proposals pause until the entries in flight are applied, and the successor is then elected at once.
+//! - It *resigns* if no majority answers or an fsync hangs. The term ends immediately, and the others hold an election.
+//!   openraft alone would let such a leader continue later.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,9 @@
-//! Lets a learner return to the state that it had before a restart, without a leader.
+//! Lets a *learner*, which is a member without a vote, return to the state that it had before a restart, even if it
+//! cannot reach a leader.
 //!
-//! Raft does not store which entries are committed. A standby must serve reads while the primary region is down, and its
-//! checkpoint could lack an erasure or a revocation. A learner therefore notes each entry that it applies in its witness.
+//! Raft does not store which entries are committed. A standby must serve reads while the primary region is down, and
+//! its checkpoint could lack an erasure or a revocation. A learner therefore notes each entry that it applies in its
+//! *witness*, a small file beside the WAL.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! openraft's log over the WAL.
+//! Lets openraft use the WAL as its log: appending, reading, truncating and purging entries, and storing the vote.
+//!
+//! A member may acknowledge an entry only when it is stored. So an append is reported to openraft after the WAL has
+//! completed it, and after the *witness* has noted it. That is a small file by which a later start detects lost
+//! entries. Recent entries are read from a cache.
 //!
 //! With other members, no fsync and no read of a range runs on the shard's thread, which must keep answering them.
 

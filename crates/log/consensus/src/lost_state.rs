@@ -1,6 +1,11 @@
-//! Detects that this member's disk has lost its vote or entries that it acknowledged.
+//! Detects that this member's disk has lost entries that the member has acknowledged.
 //!
-//! A member has a [`daybook_wal::Witness`] exactly while its group has another voter, from which it can receive lost entries.
+//! A WAL whose newest file is missing looks intact, and a member with such a log could help to elect a leader that
+//! lacks committed writes. So each member keeps a *witness* ([`daybook_wal::Witness`]): a small file outside the WAL
+//! with the last acknowledged entry. If the WAL ends before that entry at a start, the log is marked as *incomplete*.
+//! `election.rs` then restricts this member's vote until the leader has sent the entries again.
+//!
+//! A member has a witness exactly while its group has another voter, from which it can receive lost entries.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Encoding of memberships and votes.
+//! The bytes in which Raft's own state is stored: the *membership*, which lists the voters and learners, and the vote
+//! of this member.
+//!
+//! A membership is the payload of an entry in the WAL, and is also part of each checkpoint. The vote is stored beside
+//! the WAL. These are types of openraft, so their encodings are written by hand. They are disk format.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

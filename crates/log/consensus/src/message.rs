@@ -1,4 +1,5 @@
-//! Messages between members, as specified in `docs/formats/consensus.md`.
+//! The messages that the members of a shard exchange, and their encoding (`docs/formats/consensus.md`). They carry
+//! Raft's appends and votes, and our additions such as forwarded commands and probes.
 //!
 //! Decoding checks what openraft and the WAL assume without checking: consecutive LSNs, terms that do not decrease, votes
 //! that belong to their sender, and numbers that cannot overflow.

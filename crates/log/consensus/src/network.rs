@@ -1,4 +1,11 @@
-//! openraft's requests to other members: pipelined appends, votes, and the notice that a snapshot is needed.
+//! Sends openraft's requests to one other member: entries to append, votes, and the notice that it needs a snapshot.
+//!
+//! The leader does not wait for the answer to one append before it sends the next. It keeps a *window* of up to 8 MiB
+//! of unacknowledged appends for each follower. If the answers are overdue, the link may only be slow, and sending the
+//! entries again would make it slower. So the leader first sends a small probe behind them, and treats the appends as
+//! lost only if that probe arrives.
+//!
+//! A snapshot is not sent here. The follower pulls a checkpoint outside of consensus.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! openraft's state machine: passes each committed entry to the shard's `ApplyTarget`, once and in order.
+//! Connects openraft to apply: passes each committed entry to the shard's `ApplyTarget`, once and in order.
+//!
+//! What openraft calls a snapshot is our checkpoint. The target collects the changes between two entries, and another
+//! thread writes them together with the `RaftMeta`: the last entry and the members at that point. This file also starts
+//! *flushes*, which move records from memory to files between checkpoints.
 
 use std::collections::BTreeMap;
 use std::io::{self, Cursor};

@@ -1,4 +1,8 @@
-//! What a member needs in addition to a single node: a transport, an identity and timeouts.
+//! The options with which a shard joins its Raft group: the identity and address of this member, the timeouts, and the
+//! transport.
+//!
+//! Consensus opens no connections. The node passes a `Transport` over TCP, and the simulation passes one that loses and
+//! delays messages. The defaults describe a single node.
 
 use std::fmt::{self, Debug};
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Requests and answers over the one-way transport, and what is known about each peer's connection.
+//! Builds requests with answers on top of a transport that only sends messages one way, and can lose them.
+//!
+//! A *call* has a number, which the other member repeats in its answers. `Inbound` receives all messages: it passes an
+//! answer to the call that waits for it, and queues a request for `receive.rs`. This file also remembers when each
+//! *peer*, which is another member of the shard, was last heard and last acted as the leader. Elections use that.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

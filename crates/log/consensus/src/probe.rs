@@ -1,4 +1,9 @@
-//! Probes, by which every member regularly learns the log end, the fitness and the time of each voter.
+//! Regularly asks each voter where its log ends, whether it is fit to lead, and what time it has. Such a request is a
+//! *probe*.
+//!
+//! In Raft, followers hear only from the leader. But our rules for elections must know about the other candidates when
+//! there is no leader, and a wrong clock is found only by comparing it with others. `election.rs` and `clock.rs` use
+//! the answers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

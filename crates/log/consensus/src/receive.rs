@@ -1,4 +1,8 @@
-//! Serving the requests of other members. Each runs in a task of its own; tasks start in the order of arrival.
+//! Answers the requests of the other members of a shard, such as appends, votes, probes and forwarded commands.
+//!
+//! Most are passed to openraft, after our own checks. For example, a vote is not given to a candidate that may lack
+//! entries, and an append is dropped if the disk is full. Each request runs in a task of its own, and the tasks start
+//! in the order of arrival.
 
 use std::sync::Arc;
 use std::time::Duration;

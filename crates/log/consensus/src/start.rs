@@ -1,4 +1,9 @@
-//! Starting the engine over a WAL and a checkpoint.
+//! Starts consensus for one shard, from its WAL and its last checkpoint.
+//!
+//! Before the member sends any message, it checks that its disk has not lost its vote or acknowledged entries. It then
+//! starts openraft, and the tasks that watch elections, leadership and clocks. A single node elects itself at once.
+//! Every start begins a new term, so an entry that a power failure has lost is never replaced by another one with the
+//! same term and LSN.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,8 @@
-//! Copies the vote and the end of the log between the WAL and its witness. `lost_state.rs` compares the two.
+//! Copies the vote and the end of the log between the WAL and its witness.
+//!
+//! The *witness* is a small file outside the WAL that records what the WAL must contain. A member that forgot its vote
+//! could vote twice in one term, so a missing or older vote is restored from this second copy. `lost_state.rs` uses the
+//! witness to detect lost entries.
 
 use std::io;
 

@@ -1,4 +1,6 @@
-//! The caller of apply: consensus delivers each committed entry here, on the shard's thread.
+//! Connects consensus to the state of the shard. Consensus delivers each committed entry here, on the shard's thread,
+//! and this file passes it to the state machine. It also begins checkpoints, and decides when a *flush* moves records
+//! from memory to their files.
 //!
 //! Consensus does not notice a panic of this task, so a panic is converted into an error, which stops the shard.
 

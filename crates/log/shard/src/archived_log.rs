@@ -1,4 +1,8 @@
-//! How far an archive has copied the log.
+//! Keeps the WAL from being freed before it is uploaded to the bucket.
+//!
+//! A checkpoint normally frees the entries before it. But a restore to any LSN needs all entries, and the upload can be
+//! behind. So the uploader stores the last entry that it has copied in this shared value, and the shard keeps the later
+//! ones, up to a limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

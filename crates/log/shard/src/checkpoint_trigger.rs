@@ -1,5 +1,12 @@
-//! When a checkpoint starts (by the size of the WAL, by age, after files were rewritten, on request), and how much of the
-//! log is kept behind it.
+//! Decides when a checkpoint starts, and how much of the WAL is freed afterwards. The shard's main task calls it in
+//! each round.
+//!
+//! A restart must replay the WAL after the last checkpoint, so one is due when that part is large or old. One is also
+//! due soon after segments were rewritten or when the disk is full, because only a checkpoint deletes old files. If
+//! checkpoints cannot keep up, writers wait.
+//!
+//! A single node no longer needs the entries before its checkpoint. But a follower that is behind, a backup or the
+//! upload to the bucket may still read them. They are kept for these readers up to a limit, and are then *purged*.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -40,7 +47,7 @@ pub(crate) struct CheckpointTrigger {
     pub options: ShardOptions,
     /// The number of [`LogHold`](crate::LogHold)s.
     pub holds: Arc<AtomicUsize>,
-    /// The last checkpoint that was seen, and when.
+    /// The LSN of the last completed checkpoint, and when this task noticed it.
     pub last: (Lsn, Instant),
     pub is_requested: bool,
     /// The end of the log at the last check for unsynced entries, and when that was.

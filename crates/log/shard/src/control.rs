@@ -1,4 +1,8 @@
-//! Operations on a running shard other than proposals: changes of members and of the leader, checkpoints and purges.
+//! `ShardControl`, through which other threads ask a running shard for anything other than a write.
+//!
+//! The membership service changes the members and the leader with it, backups request a checkpoint, and erasures purge
+//! the log. Consensus runs only on the shard's thread. So each call is sent there as an `Operation`, and the caller
+//! waits for its result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

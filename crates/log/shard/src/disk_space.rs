@@ -1,5 +1,9 @@
-//! Refuses records before the disk is full, so that the entry and the checkpoint that free space can still be written.
-//! A follower refuses the leader's entries in the same way.
+//! Refuses records before the disk is full.
+//!
+//! Deleting a topic needs a log entry and a checkpoint, so a disk that is completely full could never be freed. The
+//! proposer therefore accepts records only while the disk has room for the next checkpoint and a margin, and still
+//! accepts other commands after that. A follower refuses the leader's entries in the same way. A file called the
+//! *reserve* holds the space for the checkpoint against other programs.
 //!
 //! The shards of a process share the disk. Each needs room for the checkpoints of all, and one keeps the reserve for all.
 

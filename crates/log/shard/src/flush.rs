@@ -1,4 +1,7 @@
-//! Flushes: between checkpoints, large tails move from memory to their partition files.
+//! Moves records from memory to their segment files between two checkpoints. This is called a *flush*.
+//!
+//! Apply keeps the new batches of a partition in memory, in its *tail*. If only checkpoints freed that memory, fast
+//! writers would have to wait for their fsyncs.
 //!
 //! A flush frees memory, but only the next checkpoint makes its records durable and frees the WAL. Recovery truncates the
 //! files to the last checkpoint as usual. One flush or checkpoint appends at a time, but flushes continue while a

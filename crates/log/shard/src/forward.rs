@@ -1,4 +1,8 @@
-//! Forwarding a follower's proposals. One batch is in flight at a time, which keeps their order across retries.
+//! Sends a follower's proposals to the leader, and answers their callers with the outcomes of this member's own apply.
+//!
+//! If the other member no longer leads, it has appended nothing, and the proposals are sent again. After any other
+//! error, a write may have been appended, so its caller gets the error instead. The proposer has only one batch in
+//! flight, which keeps the order across these retries.
 
 use std::sync::Arc;
 

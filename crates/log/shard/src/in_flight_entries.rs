@@ -1,4 +1,11 @@
-//! The entries of one term that are proposed but not yet answered, and the callers that wait for them.
+//! The entries that the leader has proposed and not yet applied, with the callers that wait for each.
+//!
+//! When an entry is applied, its outcomes are divided among those callers. A caller that needs more copies than a
+//! majority, because of `min.insync.replicas`, waits here until enough members have the entry. When the term ends, all
+//! callers get `Unknown`.
+//!
+//! This file also controls batching. While two entries are in flight, the proposer lets further commands accumulate, so
+//! that they share one fsync.
 
 use std::collections::VecDeque;
 use std::time::Duration;

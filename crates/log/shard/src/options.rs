@@ -1,4 +1,5 @@
-//! The options of a running shard.
+//! The options with which the node starts a shard. They come from the settings, such as `checkpoint.wal_bytes`. The
+//! options for replication are in `daybook-consensus`, and those of the files in `storage.rs`.
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
-//! Publishing the status of the shard. A single node publishes only significant changes; with other members, their
-//! progress is also published once per heartbeat.
+//! Turns the state of consensus into the `ShardStatus` that the rest of the node watches.
+//!
+//! Services start and stop by this status, and protocols find the leader in it. Each change wakes all watchers. So a
+//! single node publishes only significant changes, such as a new term or a failure, and not each applied entry. In a
+//! cluster, the progress of the members is also published once per heartbeat.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Proposals that wait, in order, to become an entry or to be forwarded.
+//! The proposals that the shard has accepted, but not yet put into an entry or forwarded to the leader.
+//!
+//! The proposer takes them from the front in batches, each of which fits into one entry. A proposal is never divided,
+//! so all its commands become visible at one LSN. A batch that the leader did not append returns to the front, which
+//! keeps the order.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,8 @@
-//! The read barriers that wait on a member of a cluster. They pass in rounds, each of which needs one read index.
+//! Lets many reads share one confirmation that this member is up to date.
+//!
+//! A read in a cluster first passes a *read barrier*: the member asks the leader for its last committed entry, the
+//! *read index*, and waits until it has applied that. This costs a round trip. So only one such *round* runs at a time,
+//! and all barriers that arrive meanwhile share the next one.
 //!
 //! Invariant: a barrier joins only a round that begins after it has arrived. The index of a running round can be from
 //! before a write that the caller of the barrier has already seen acknowledged.

@@ -1,4 +1,8 @@
-//! Repairs a damaged WAL: at the start by keeping what is intact, and while running by a checkpoint and a purge.
+//! Removes damage from the WAL without an operator, where that loses no write.
+//!
+//! At a start, the WAL is rewritten with its intact entries. If that drops entries which the checkpoint lacks, another
+//! voter must exist that can send them again. Otherwise the start fails. A running shard already has the effect of its
+//! applied entries in memory, so it writes a checkpoint and then purges the damaged file.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Applies entries to the checkpoint of a shard that is not running, for a restore or a recovery.
+//! Applies entries to a shard that is not running.
+//!
+//! A restore, a recovery or a promotion has a checkpoint and later entries, from a WAL or from the bucket. It needs the
+//! resulting state on disk before any server starts. `Replay` applies the entries with the ordinary code, but without
+//! consensus, and writes checkpoints at intervals to limit its memory.
 
 use std::io;
 use std::path::Path;

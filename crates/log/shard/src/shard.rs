@@ -1,4 +1,8 @@
-//! A running shard and its thread.
+//! Starts and stops a shard: one replicated log, with the state that is derived from it.
+//!
+//! The node passes the open files and a state machine. The shard gets one thread with its own Tokio runtime, on which
+//! the proposer, consensus and apply all run. The resulting `Shard` has the channels to that thread: for proposals, for
+//! control, for the messages of other members, and for the status.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;

@@ -1,4 +1,9 @@
-//! The locations of a shard's files, and their recovery after a restart.
+//! Opens the three stores of a shard after a start, and makes them agree.
+//!
+//! The *index store* has the last checkpoint, including the valid length of each segment file. The *segments* are
+//! truncated to those lengths, because later bytes are from an unfinished checkpoint or a flush. The *WAL* must
+//! continue the checkpoint without a gap, so that the shard can apply the later entries again. This file also defines
+//! the paths below a shard's directory.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! The names in a WAL's directory, and finding its segments.
+//! Names the files of a WAL, and finds them when it is opened.
+//!
+//! The directory has *segments*, which hold the entries, *spares*, which are empty or old files that wait to become
+//! segments, and the *hard state*, which is Raft's vote. Segments are ordered by their headers and not by their names.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,7 @@
-//! Errors, one enum per operation.
+//! The errors of the WAL, with one type each for changing, opening and reading it.
+//!
+//! They distinguish a disk that fails or is full from `Damage`, which means that stored bytes are wrong. A damage
+//! report names the file, the byte and the LSN, so that an operator can see what is lost.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

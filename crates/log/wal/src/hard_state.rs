@@ -1,4 +1,6 @@
-//! Raft's hard state (term and vote): a small file next to the segments, replaced atomically.
+//! Stores Raft's *hard state*: the current term, and the candidate for which this member has voted. A member that
+//! forgot it could vote twice in one term. It is a small file next to the segments, and is replaced atomically by a
+//! rename.
 //!
 //! Layout: magic (8 bytes), format version (u32), length (u32), CRC32C of all other bytes (u32), the caller's bytes.
 //! See `docs/formats/wal.md`.

@@ -1,4 +1,5 @@
-//! The location of each entry. This is the only in-memory structure that grows with the log, by four bytes per entry.
+//! Maps the LSN of each entry in the WAL to its file and position, so that entries can be read back for apply and for
+//! followers. This is the only structure in memory that grows with the log, by four bytes per entry.
 //!
 //! The index does no I/O. Recovery and the writer report segments and records in the same way, so both build the same
 //! index. Retained LSNs are consecutive across segments. Truncated entries leave the index immediately, although their

@@ -1,4 +1,7 @@
-//! Read-only scan of a log that is not in use, for `daybook log verify` and `daybook log dump`.
+//! Iterates over the records of a WAL that is not in use, for `daybook log verify` and `daybook log dump`.
+//!
+//! Opening a WAL would repair it, for example by removing the incomplete writes at its end. This scan changes nothing.
+//! Besides the entries, it also returns the control records that note a truncation or a purge.
 
 use std::path::{Path, PathBuf};
 

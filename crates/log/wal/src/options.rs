@@ -1,4 +1,6 @@
-//! WAL options.
+//! The sizes of the WAL's files, and its *sync policy*: whether an append is complete after an fsync, or as soon as the
+//! operating system has it. The settings `wal.segment_bytes` and `wal.sync` choose these. The constants limit how much
+//! can be unsynced before writers wait.
 
 use crate::format::{PAYLOAD_BYTES_MAX, SEGMENT_HEADER_BYTES};
 

@@ -1,4 +1,6 @@
-//! The thread that prepares the next segment file in advance and recycles unused segments.
+//! The thread that prepares the next segment file of the WAL in advance, and reuses the segments that were purged. An
+//! fsync is faster if the file already has its blocks, because the file system then has no metadata to write. A
+//! prepared file is called a *spare*.
 //!
 //! A spare is a full-length file that contains written zeros (so that a later fdatasync need not convert extents) or
 //! old segment data. Failures here do not poison the log: the current segment remains writable, and a writer that finds

@@ -1,4 +1,5 @@
-//! Segments that begin in a new file, without zeros and without a sync.
+//! Begins a segment of the WAL in a new file, without filling it with zeros and without a sync. The writer does this
+//! when it has no prepared file, as with `wal.sync=os`, so that it does not wait for the disk.
 //!
 //! Such a segment has a provisional name until its header is durable. A bad header is therefore an unfinished write under
 //! that name, and damage under the final name.

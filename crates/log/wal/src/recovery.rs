@@ -1,5 +1,6 @@
-//! Recovers a writable log from a directory: walks the records, truncates a torn tail, and makes the intact records
-//! durable.
+//! Opens the WAL after a stop or a crash, and finds the position at which writing continues. It walks through the
+//! records, removes a *torn tail*, which is the fragments of writes that were never durable, and makes the intact
+//! records durable.
 //!
 //! Order matters. Damage is reported before anything is changed. A torn tail and any later segments are durably erased
 //! before a new record is written, so that old bytes can never appear to follow it. Intact records may exist only in

@@ -1,4 +1,5 @@
-//! Rebuilds a damaged log from the entries that follow a checkpoint.
+//! Rebuilds a damaged WAL from the entries that follow the last checkpoint. Earlier entries are no longer needed, so
+//! damage among them loses nothing. The start of a shard and `daybook log repair` use this.
 //!
 //! Unlike recovery, this reads past damage. Records are numbered, so the gaps between intact records are known, and the
 //! records after a gap show whether it can have contained an entry that the checkpoint lacks.

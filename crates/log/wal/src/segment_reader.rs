@@ -1,4 +1,8 @@
-//! Reading a segment from front to back through a window of bounded size, and checking one record in it.
+//! Reads one file of the WAL from front to back, and checks the checksum of a record in it.
+//!
+//! Recovery and verification visit every record, and most records are small. So the reader keeps a *window* of 512 KiB
+//! of the file in memory, instead of making a system call for each. The bytes can also come from memory, for the fuzz
+//! target.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! The public interface of the log.
+//! `Wal`, the write-ahead log of one shard, through which consensus stores its entries.
+//!
+//! The caller appends entries on its own thread, and a callback tells it when they are durable. It can read entries
+//! back, *truncate* the end when a new leader replaces them, and *purge* the start when a checkpoint has made it
+//! unnecessary. One background thread syncs, and another prepares the next file.
 //!
 //! Lock order: writer, index, then the syncer's or the spares' lock. Callbacks run without any lock.
 

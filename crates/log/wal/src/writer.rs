@@ -1,5 +1,8 @@
-//! The one place that writes records: headers, checksums and the chain, vectored writes from the caller's buffers, and
-//! the step from one segment to the next.
+//! Writes records to the files of the WAL, and continues in the next file when one is full.
+//!
+//! A *record* is an entry or a note about a truncation or a purge. Its header has a sequence number, its checksum, and
+//! the checksum of the previous record. By this chain, recovery recognizes old bytes in a reused file. Payloads are
+//! written directly from the caller's buffers, without a copy.
 //!
 //! Invariants: records are written in the order of their numbers, each directly behind the one before; a segment gets
 //! its final name only once its header is durable; the index learns of a record only once its write has succeeded.

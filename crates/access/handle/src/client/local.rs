@@ -1,4 +1,8 @@
-//! The connection to a shard in this process.
+//! Lets a `ShardClient` use a shard in the same process. `daybook-remote` has the other implementation of the
+//! connection, for the SQL process.
+//!
+//! Reads call the handle directly. A proposal under a lease or under advisory locks gets a check as its first command,
+//! so that apply skips it if the proposer has lost that right.
 
 use std::sync::Arc;
 

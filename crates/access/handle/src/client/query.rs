@@ -1,4 +1,7 @@
-//! The reads of a [`ShardClient`]. One row of the table declares a request, its answer, and how the shard computes it.
+//! The reads that SQL can make of a shard, such as cuts, record batches and events.
+//!
+//! SQL runs in another process, so each read of a [`ShardClient`] must be a message. One row of the table below
+//! declares a request, its answer, and how the shard computes it. The macro generates the client's method from it.
 //!
 //! The shard's side runs in the process that takes writes, so it must not interpret the values of records.
 

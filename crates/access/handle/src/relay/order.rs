@@ -1,4 +1,11 @@
-//! Sends the headers of staged batches to the main shard, and publishes its answers in the order of the batches.
+//! The second step of a write to a data shard: has the main shard assign offsets to the stored batches.
+//!
+//! A batch is first *staged* in the data shard, under a number. This file sends the headers of such batches to the main
+//! shard in a command called an *order*, and passes the answers on to the waiting producers. Several orders can be in
+//! flight. After a failure, it continues with the first batch that the main shard has not ordered.
+//!
+//! An order also reports which decisions the data shard has placed, so that the main shard can forget them. One without
+//! headers is sent only for that purpose.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

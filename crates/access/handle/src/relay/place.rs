@@ -1,4 +1,8 @@
-//! Copies the decisions of the main shard into the log of the data shard.
+//! The last step of a write to a data shard: copies the decisions of the main shard into the log of the data shard.
+//!
+//! A *decision* says, for example, at which offset a stored batch is appended. The data shard *places* it by applying
+//! it, and only then can consumers read the batch. This loop runs on the leader of the data shard. Decisions are
+//! numbered, so after a failure it continues with the first one that is not placed.
 
 use std::collections::VecDeque;
 

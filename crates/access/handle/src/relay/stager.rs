@@ -1,4 +1,8 @@
-//! Stages the batches of producers, and finds their answers among those of the orders.
+//! The first step of a write to a data shard, which the Kafka API calls for a Produce request.
+//!
+//! It *stages* the batches: the data shard stores each under a number, without offsets. The relay then has the main
+//! shard *order* them, and broadcasts the answers. The stager picks those with its numbers, and returns them to the
+//! producer. If too many bytes are waiting, it makes the producer wait, because a refusal could reorder its batches.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,9 @@
-//! The replica's side of a read.
+//! Answers a read of a partition from this member's replica of a data shard. The reader can be on this member or on
+//! another one.
+//!
+//! The reader knows from the main shard where the partition ends, but this replica can be behind. An incomplete answer
+//! would make a query omit rows. So the replica waits up to two seconds until it has applied all that can change the
+//! answer. Otherwise it answers "unavailable", and the reader asks another replica.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! A read from a replica and its answer, as members exchange them (`docs/formats/replica-reads.md`).
+//! The request and the answer with which a member reads a partition from the replica of a data shard
+//! (`docs/formats/replica-reads.md`).
+//!
+//! Only three members store such a partition, but queries and views run on all. The request also says how far the
+//! reader's main shard has come, so that the replica can tell whether it is behind.
 
 use std::ops::Range;
 

@@ -1,4 +1,8 @@
-//! A watch channel that wakes its receivers in a fixed order. tokio's wakes them in a random order that no seed controls.
+//! The watch channel that openraft uses in place of Tokio's. A watch channel holds one value, and wakes its receivers
+//! when that changes.
+//!
+//! A simulation must repeat exactly the same history from one seed. Tokio's channel wakes its receivers in a random
+//! order that no seed controls, whereas this one uses a fixed order.
 
 use std::sync::{Arc, Weak};
 

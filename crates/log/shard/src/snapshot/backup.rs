@@ -1,4 +1,5 @@
-//! A backup directory: one complete checkpoint, and possibly an incomplete newer one.
+//! Updates, verifies and restores the directory that `daybook backup` writes. It has one complete checkpoint of a
+//! server, and possibly an incomplete newer one.
 //!
 //! An update builds `checkpoint.incoming/`, verifies it and renames it. The previous checkpoint is valid until then: the two share
 //! files by hard links, and a shared file is only extended. Of the index store and the views, only the entries that the

@@ -1,4 +1,5 @@
-//! Why a checkpoint cannot be copied.
+//! The errors of copying a checkpoint, for a backup or for a member that needs a snapshot. The sender, the receiver and
+//! the backup directory share this type. Operators see its messages, so most of them say what to do next.
 
 use std::io;
 use std::path::{Path, PathBuf};

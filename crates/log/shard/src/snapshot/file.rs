@@ -1,4 +1,10 @@
-//! The files of a checkpoint, and file operations whose errors name the path.
+//! Derives the list of a checkpoint's segment files from its index store.
+//!
+//! When a checkpoint is copied, no path crosses the network. The sender and the receiver both compute this list, and
+//! requests name a file by its position in it. Each file has a valid length, because the last segment of a partition
+//! can have grown since the checkpoint.
+//!
+//! The rest of this file has the file operations of a copy, whose errors name the path.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -1,4 +1,7 @@
-//! Builds a shard directory from the entries of an index store. The caller adds the files that the entries list.
+//! Builds a new shard directory from a copy of a checkpoint, for a restore or a snapshot.
+//!
+//! The caller passes the entries of the index store, which this file writes to a new store. Those entries also list the
+//! segment files. The caller then writes these files, from whichever source it has, and calls `finish`.
 
 use std::path::{Path, PathBuf};
 

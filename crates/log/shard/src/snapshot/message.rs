@@ -1,4 +1,11 @@
-//! The requests of a receiver, and the entries of the index store as a page has them.
+//! The requests with which a backup or another member reads a checkpoint.
+//!
+//! The sender has *pinned* the checkpoint, so that it stays readable while the shard continues. The receiver first asks
+//! for the index store in *pages*, which are lists of its entries. It then asks for the hashes and the bytes of ranges
+//! of the segment files.
+//!
+//! Requests are *sealed*: they have a format version and a checksum. Backups and the objects in a bucket use the same
+//! envelope.
 
 use std::ops::Range;
 

@@ -1,4 +1,7 @@
-//! The state that a snapshot replaces: which of its files are reused, and whether the rest fits on the disk.
+//! Lets a member receive a snapshot although its disk has no room for a second copy of the shard.
+//!
+//! A member that returns after a long time already has most of the leader's segments in its *old state*. Those become
+//! hard links in the new directory. This file calculates whether the rest fits, and deletes old files as a last resort.
 //!
 //! Invariants:
 //! - A file is linked only if the sender has confirmed its content, and no byte of a linked file is changed or cut off.

@@ -1,4 +1,8 @@
-//! A file of a backup that consists of pages, each after its length.
+//! The files in which a backup stores the index store and the state of views.
+//!
+//! These stores are not copied as their own files, but as *pages*: encoded lists of their entries. A page file is a
+//! sequence of pages, each preceded by its length in four bytes. The writer returns a hash of the file, by which the
+//! backup is verified later.
 
 use std::path::Path;
 

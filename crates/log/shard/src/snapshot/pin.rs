@@ -1,4 +1,6 @@
-//! The sender: keeps a checkpoint readable while the shard continues.
+//! The sender's side of a backup or a snapshot. A transfer can take hours, while later checkpoints replace and delete
+//! files. So the sender *pins* one checkpoint, which keeps it readable, and answers the receiver's requests from that
+//! pin.
 //!
 //! A pin consists of open scans of the index store and hard links to the segment files. The bytes that a checkpoint has
 //! recorded never change, so a link is as good as a copy. Pinning takes no lock that the shard needs: if a checkpoint

@@ -1,4 +1,5 @@
-//! The receiver: fetches the index store, and then the parts of the files that it does not have.
+//! The receiver's side of a snapshot or a backup, which copies a checkpoint from a running server. It fetches the index
+//! store, derives the list of segment files from it, and then fetches the parts of those files that it does not have.
 //!
 //! Local bytes are used only if the sender reports the same hash for them. Equal names prove nothing, because members
 //! roll and rewrite their segments independently.

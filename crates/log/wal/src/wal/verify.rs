@@ -1,4 +1,8 @@
-//! Damage that is found while the log is open. The log remembers it until its owner has purged the damaged file.
+//! Finds damage in the WAL while it is open.
+//!
+//! Most entries are never read again, so damage would otherwise be noticed only at the next start or when a follower
+//! needs them. The scrub, which is the periodic check of all files, therefore reads them here. The WAL remembers a
+//! damaged file until the shard has written a checkpoint and purged it.
 
 use std::sync::Arc;
 
