@@ -1,4 +1,7 @@
-//! All topics of a shard.
+//! `Catalog`, the list of all topics with their configs, and the rules for creating, changing and deleting them.
+//!
+//! Apply changes it, and every request looks up its topics in it. A reader gets a snapshot, which later changes do not
+//! affect. It has no offsets or records. It also holds the broker configs, because these are the defaults of topics.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

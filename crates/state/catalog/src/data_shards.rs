@@ -1,4 +1,8 @@
-//! The data shards: which members should hold each one, and what its leader has reported.
+//! The map of the *data shards*, which are further Raft groups that each store the records of some partitions on three
+//! members.
+//!
+//! For each, the main shard stores a *plan* with the members that should hold it, and the last report of its leader
+//! with those that do. A replica's identity has an *incarnation*, which is new each time that a member gets the shard.
 //!
 //! Invariants: a shard is never removed. A node has at most one identity in a shard, and an identity that is no longer
 //! listed never returns, so its replica can be deleted.

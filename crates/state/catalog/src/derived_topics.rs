@@ -1,4 +1,8 @@
-//! Follows "derived from" between topics, for erasures.
+//! Finds the other topics to which the data of an erased topic has been copied.
+//!
+//! Each topic lists the topics that it is *derived from*, for example through `INSERT … SELECT`, a sink or dead
+//! letters. An erasure follows these links, also across several topics. Where it can identify the copies, it gets
+//! further rules for them. The other topics are *unreached*, and the erasure reports them to the user with the reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

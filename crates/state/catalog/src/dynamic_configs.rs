@@ -1,5 +1,6 @@
-//! The configs of brokers, client metrics subscriptions and client quotas. They are opaque here, except for the broker
-//! configs that set topic defaults.
+//! Stores the configs that Kafka's admin tools set for brokers, for subscriptions to client metrics and for client
+//! quotas. Each of these is a *resource* with a kind and a name. The values are only stored here, except for the broker
+//! configs that are defaults for topics.
 //!
 //! Invariant: a resource is here exactly as long as it has a config.
 

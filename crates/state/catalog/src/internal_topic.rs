@@ -1,4 +1,7 @@
-//! Internal topics: the names that Kafka and Daybook reserve, and the configs of those that exist here.
+//! The *internal topics*, to which only the server writes: `__consumer_offsets` and the audit topic.
+//!
+//! This file has their fixed configs, and the names that clients cannot use for topics of their own. Those include
+//! Kafka's other internal names, although no such topics exist here.
 
 use std::collections::BTreeMap;
 

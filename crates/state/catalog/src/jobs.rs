@@ -1,5 +1,9 @@
-//! Moves of replicas and removals of members as jobs. The plan of a shard and the set of draining members
-//! say what must happen. A job adds an id, a deadline, the way back and the outcome.
+//! Tracks the move of a data shard's replica, or the removal of a member, as a *job* that can be watched, canceled or
+//! given up.
+//!
+//! The plan of a shard and the set of *draining* members, whose replicas must move away, say what must happen. But a
+//! move to a member that cannot store the replica would never end. So a job adds an id, a deadline, the previous plan
+//! to return to, and the outcome.
 //!
 //! Invariants: a move runs only while its plan is the shard's current one and is not completed. A removal runs only
 //! while its member is draining.

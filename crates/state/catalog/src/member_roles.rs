@@ -1,4 +1,6 @@
-//! The roles, regions and labels of the members.
+//! Derives the role of each member from its region. Members in the primary region can be *voters*. Those in another
+//! region are *standbys*, which keep a copy and can take over. A *serving* member only answers queries. Labels let a
+//! view choose its members.
 //!
 //! A role is derived and never stored, so that one entry changes the roles of all members.
 

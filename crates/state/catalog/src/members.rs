@@ -1,4 +1,5 @@
-//! The members of the cluster, as they describe themselves.
+//! The list of the cluster's members, with the addresses, regions and versions that they have reported. It is state of
+//! the log, so each member can tell clients where the others are. Which members vote is stored by consensus.
 //!
 //! A node id is never reused, so a removed member cannot return under its id.
 

@@ -1,4 +1,8 @@
-//! A topic's configs as typed values.
+//! Parses the configs of a topic into typed values.
+//!
+//! Configs are stored as text, such as `retention.ms` = `604800000`, and a topic has only those that were set on it.
+//! `TopicSettings` combines them with the defaults of the brokers once, when either changes. Apply, retention and the
+//! protocols then read plain fields.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
-//! A topic and its checkpoint encoding.
+//! `Topic`, which is what the catalog knows about one topic: its id, name, number of partitions and configs. Offsets
+//! and records belong to the partitions, which are in `daybook-state`.
+//!
+//! The encoding for checkpoints omits the effective settings, which are computed again from the configs and the
+//! defaults.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +37,8 @@ pub struct Topic {
     pub derived_from: DerivedFrom,
     /// Whether the server has created it because a client used its name, and no user has changed it since.
     pub is_automatic: bool,
-    /// Is added to the leader epochs of the main shard. It is 0 unless the topic has replaced a spread one.
+    /// This is added to the main shard's leader epoch for the partitions of this topic. It is 0 unless the topic has
+    /// replaced a spread one with the same name, whose higher epochs clients still remember.
     pub epoch_base: LeaderEpoch,
 }
 

@@ -1,5 +1,8 @@
-//! Every config a topic can have: default, type, legal values; and what makes a value of any config legal. Names, defaults and ranges are Apache Kafka 4.4's
-//! (`org.apache.kafka.storage.internals.log.LogConfig`); the texts are ours.
+//! The table of all configs that a topic can have, with the default, the type and the legal values of each.
+//!
+//! The protocols check a new value against it before they propose a command, and Kafka's `DescribeConfigs` lists it.
+//! Some configs are accepted only for compatibility, and have no effect. Names, defaults and ranges are those of Apache
+//! Kafka 4.4 (`org.apache.kafka.storage.internals.log.LogConfig`), and the descriptions are ours.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Users, roles, API tokens and access rules. Pure; changed only by commands.
+//! The state of users, roles, API tokens and access rules. It is part of the log, so every member and every protocol
+//! decides a sign-in or a permission in the same way. Only commands change it, and it does no I/O.
 //!
 //! Invariants: every token belongs to an existing user; once there is an administrator, there always is one; no name is
 //! both a user and a role; every membership is in an existing role; no role is a member of itself, even indirectly.

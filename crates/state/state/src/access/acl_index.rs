@@ -1,5 +1,8 @@
-//! The access rules, indexed by principal and resource. A decision reads only the rules that match both, so its cost grows
-//! with the logarithm of the number of rules. It does not allocate.
+//! Finds the access rules that apply to a request, and decides whether they allow it.
+//!
+//! A rule allows or denies an operation to a *principal*, such as `User:ann`, on a resource with an exact name or a
+//! prefix. As in Kafka, a denial wins. Every request is checked, and there can be 100,000 rules. So they are indexed by
+//! principal and resource, and a decision reads only those that match both. It does not allocate.
 
 use core::net::IpAddr;
 use std::collections::BTreeMap;

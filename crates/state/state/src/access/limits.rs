@@ -1,4 +1,8 @@
-//! The limits that users and roles have set. Only a stored user or role has limits.
+//! Stores the limits that `ALTER ROLE … SET` gives to a user or a role, such as `statement_timeout` or the number of
+//! connections.
+//!
+//! This file only applies the command `SetLimits`, and notes the change for the next checkpoint. The protocols and SQL
+//! enforce the limits. Only a stored user or role can have any.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
-//! Roles and their members. A refused command changes nothing.
+//! Applies the commands that create and delete roles and change their members, and finds all roles of a user.
+//!
+//! As in PostgreSQL, a role is a named group that can receive rights, and can itself be a member of other roles. A user
+//! has the rights of all roles that it belongs to, directly or indirectly. A refused command changes nothing.
 
 use std::collections::BTreeSet;
 

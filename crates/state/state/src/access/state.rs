@@ -1,4 +1,9 @@
-//! Decides the commands for users, tokens and rules. A refused command changes nothing.
+//! `AccessState`, which has all users, roles, API tokens and access rules, and applies the commands that change users,
+//! tokens and rules.
+//!
+//! Sign-in and authorization read it for each request. The checks are made here, in apply, so that concurrent requests
+//! cannot together break a rule, for example by deleting the last two administrators. A refused command changes
+//! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 

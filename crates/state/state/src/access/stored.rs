@@ -1,4 +1,7 @@
-//! The keys and values of the space `access` (`docs/formats/index.md`).
+//! Encodes users, roles, tokens and access rules as keys and values of the index store (`docs/formats/index.md`).
+//!
+//! Each item has its own key, whose first byte says what it is. Commands collect their changes in `AccessChanges`, so
+//! the next checkpoint writes only those. The SQL process gets its copy of the whole state in the same encoding.
 
 use std::collections::BTreeMap;
 use std::fmt;

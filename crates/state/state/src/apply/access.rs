@@ -1,4 +1,8 @@
-//! Applies changes of users, roles and rules, and appends to the audit topic.
+//! Applies the changes of users, roles and access rules that also concern other state.
+//!
+//! `crate::access` decides these commands, but knows nothing of SQL definitions or topics. This file adds the rest: a
+//! user that owns a definition cannot be deleted, the grants of a deleted user are removed, and readers are woken so
+//! that they check their permissions again. It also appends to the audit topic.
 
 use std::sync::Arc;
 

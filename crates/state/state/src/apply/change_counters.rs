@@ -1,4 +1,8 @@
-//! Counters by which a reader in another process learns whether its copies of the state are current.
+//! Counters in shared memory, by which the SQL process learns whether its copies of the state are current.
+//!
+//! That process keeps copies of the topics, users and definitions. Asking the node before each statement would cost a
+//! round trip, whereas reading a counter costs almost nothing. Further counters say which topics have new records, so
+//! that only the views over those topics wake up.
 //!
 //! Apply writes them before it answers. A reader that checks them therefore sees every acknowledged write.
 

@@ -1,4 +1,8 @@
-//! Takes the content of a checkpoint from every kind of state, and restores the state from a checkpoint.
+//! Collects the content of a checkpoint from the state, and builds the state from a checkpoint at a start.
+//!
+//! Both only iterate over the *kinds* of state, such as topics and users, each of which knows its own encoding. The
+//! shard writes the content to the files. After a restore, the recent *steps* are rebuilt from the stored history. They
+//! say how each entry has changed the partitions, and a view that is behind the checkpoint needs them to catch up.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! Data shards. This file applies the commands that change their map, in the main shard.
+//! Applies the commands that create, move and abandon data shards, in the main shard.
+//!
+//! A *data shard* is a further Raft group that stores the records of some partitions on three members. It keeps a new
+//! batch *staged* until the main shard has assigned its offsets in a *decision*, and then *places* that decision. The
+//! *map* lists all data shards with their members.
 //!
 //! The main shard also assigns partitions (`spread`) and decides staged batches (`order`). A data shard runs the same
 //! `ShardState`, but its log only stages batches and places decisions (`replica`).

@@ -1,4 +1,8 @@
-//! The dead letters of a share group and its progress, in one step.
+//! Applies `WriteDeadLetters`, with which a share group gives up records that it could not deliver.
+//!
+//! The command appends copies of these records, the *dead letters*, to another topic, and stores the group's progress
+//! past them. Both happen or neither, so a crash cannot lose or repeat a letter. It is refused if the original topic
+//! had an erasure after the records were read, because the copies could bring erased data back.
 
 use daybook_command::state_machine::EntryId;
 use daybook_command::{AppendBatch, Derivation, DerivedFrom, PutSharePartition, ShareRefusal};

@@ -1,4 +1,7 @@
-//! Applies changes to definitions, and to what is stored for them elsewhere. The changes are made on a copy, so a refused
+//! Applies the commands that create, change and drop SQL definitions, such as tables, views and sinks.
+//!
+//! Other state belongs to a definition too: the progress of a source or a sink, and the counters of identity columns.
+//! This file renames or removes it together with the definition. The changes are first made on a copy, so a refused
 //! command changes nothing and wakes no watcher.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,9 @@
-//! The part of a shard's state that readers share.
+//! `DerivedState`, the part of a shard's state that readers can see: topics, partitions, groups, users, definitions and
+//! more.
+//!
+//! Only apply changes it, on the shard's thread. Protocols and services read it from any thread, through the shard
+//! handle. Each part has its own lock or watch channel, and apply waits while a reader holds a lock, so readers must be
+//! short. The state that only apply needs is in `state.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};

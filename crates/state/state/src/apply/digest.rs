@@ -1,5 +1,9 @@
-//! A digest of the whole state. Two states that applied the same entries have the same digest, regardless of
-//! checkpoints and restarts. Digests are comparable only if [`Digest::program`] is equal.
+//! The *digest*: a hash of the whole state at one LSN.
+//!
+//! Apply must give the same result on every member. To check that, members and tests compare digests. Two states that
+//! have applied the same entries have the same digest, regardless of checkpoints and restarts. It has one hash for each
+//! kind of state, such as topics or users, so that a difference shows where it is. Digests are comparable only if
+//! [`Digest::program`] is equal.
 
 mod compute;
 

@@ -1,4 +1,10 @@
-//! Applies an entry: dispatches each of its commands to the state that it changes, and publishes the result.
+//! The entry point of apply. The shard calls it for each committed entry, in the order of the log.
+//!
+//! It passes each command of the entry to the code for its subject, and collects one outcome for each. A refusal is an
+//! outcome too. Afterwards it publishes the entry's LSN, which wakes the readers that wait for it. A new command needs
+//! one arm in `apply_command`.
+//!
+//! The result must depend only on the state and the entry, because every member and every replay must compute the same.
 
 use std::sync::Arc;
 

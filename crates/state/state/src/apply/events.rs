@@ -1,4 +1,9 @@
-//! Applies conditional event appends and updates the stream index.
+//! Applies appends to event streams, and keeps the index of the streams in step with the records.
+//!
+//! An event is an ordinary record whose key names its stream. An append therefore changes two parts of the state. The
+//! index first checks the expected versions and the condition, using the *facts* of each record: its stream, id, type
+//! and tags. The partitions then append the batches, and the index notes their offsets. This file also builds the index
+//! when an existing topic becomes an event topic.
 
 use bytes::Bytes;
 use daybook_catalog::{TimestampKind, Topic};

@@ -1,4 +1,8 @@
-//! What each kind of state implements for restore, checkpoints and the digest. `kinds.rs` lists the kinds.
+//! The traits that connect a part of the state to checkpoints and to the digest.
+//!
+//! The state of a shard consists of *kinds*, such as topics, users and committed offsets. Each must be written by a
+//! checkpoint, read back at a start, and hashed for the *digest*, by which members compare their states. With one trait
+//! for all three, a new kind cannot omit one of them. `kinds.rs` lists the kinds.
 
 use std::hash::Hash;
 use std::sync::Arc;

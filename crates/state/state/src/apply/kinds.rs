@@ -1,5 +1,8 @@
-//! The kinds of state. Each kind is declared in one file in `kinds/` and listed in [`KINDS`]; restore, checkpoint and
-//! digest iterate over that list. A kind that is declared but not listed is reported by the compiler as dead code.
+//! The list of all *kinds* of state, such as topics, users and committed offsets.
+//!
+//! Checkpoints, the restore at a start, and the digest by which members compare their states all iterate over
+//! [`KINDS`]. To add a kind, write one file in `kinds/` and list it here. The compiler reports a kind that is not
+//! listed as dead code.
 
 mod access;
 mod advisory_locks;

@@ -1,4 +1,8 @@
-//! Which member runs the sink, the changelog or the watermark of a definition.
+//! Decides which member may run the sink, the changelog or the watermark of a definition.
+//!
+//! Such work must run on one member at a time, so each definition has a numbered *lease*. A member can take the next
+//! one if the current one has not been renewed for some time. Each proposal of the holder begins with a check of its
+//! lease, which also renews it. A former holder that still runs can therefore no longer write.
 //!
 //! Invariants:
 //! - the number of a definition's lease never decreases, so a lease that has ended never returns;

@@ -1,4 +1,8 @@
-//! Mirrored topics: only their source writes to them, until it is promoted or dropped.
+//! Applies the steps of a Kafka source, which copies topics from another cluster with their offsets.
+//!
+//! One step can create topics, append batches, copy the committed offsets of groups, and store the progress of the
+//! source. It is checked first, and then applied as a whole. The copies are *mirrored topics*: only their source writes
+//! to them, until it is promoted or dropped.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

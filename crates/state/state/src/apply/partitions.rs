@@ -1,4 +1,8 @@
-//! Appends to partitions, trims and compacts them, and creates and removes them.
+//! Applies the commands that change one partition: appending a batch, trimming its start, and recording a compaction.
+//!
+//! `crate::partition` has the rules of a partition by itself. This file adds what depends on other state: the settings
+//! of the topic, the index of an event topic, and the list of changes for the next checkpoint. It also creates and
+//! removes the partitions of a topic.
 
 use std::sync::Arc;
 

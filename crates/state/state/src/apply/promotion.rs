@@ -1,6 +1,8 @@
-//! What the promotion of a standby reads and changes in the state of shard 0.
+//! What a promotion reads and changes in the state of shard 0. A *promotion* lets a standby in a second region take
+//! over after the primary region was lost. The standby makes its region the primary one, and itself the only voter of
+//! each data shard.
 //!
-//! Apply never calls this. The caller stores the changed state as the result of a new entry.
+//! No command makes these changes. The caller stores the changed state as the result of a new entry.
 
 use std::sync::Arc;
 

@@ -1,6 +1,8 @@
-//! Where each partition ended when schemas were registered.
+//! Remembers where each partition ended when schemas were registered. Such an offset is a *mark*.
 //!
-//! Tables use this to recognize a record that is older than its schema, no matter when they read it.
+//! A record names its schema by an id, and a producer can send an id that does not exist yet. A table that reads the
+//! record at once cannot decode it, but one that reads it after the registration could. With the marks, both recognize
+//! that the record is older than its schema, and so get the same rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,7 @@
-//! Applies changes of the schema registry.
+//! Applies `ChangeSubject`, which registers or deletes a schema or changes the settings of the schema registry.
+//!
+//! `crate::subject` decides the command. This file adds the one effect on other state: when a subject gains a schema,
+//! it notes where all partitions end, so that tables can recognize records that are older than that schema.
 
 use daybook_command::{ChangeSubject, SubjectRefusal, VersionAdded};
 use daybook_types::{Lsn, TimestampMs};

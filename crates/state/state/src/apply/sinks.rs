@@ -1,4 +1,8 @@
-//! Sinks: their progress, and the records or events of those that write to a topic.
+//! Applies `UpdateSink`, with which a sink stores its progress.
+//!
+//! A sink into a topic of this cluster sends its records or events in the same command. They are stored together with
+//! its position, so a crash neither loses nor repeats them. This file also leaves a note for the sinks when a restore
+//! has lost entries, or when a topic is deleted before they have delivered it.
 
 use std::collections::BTreeSet;
 

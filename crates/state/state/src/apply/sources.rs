@@ -1,4 +1,6 @@
-//! Sources: their records, events and progress in one step.
+//! Applies the steps of sources. A *step* has the records and events that a source has captured, together with its new
+//! position in the database, so a crash neither loses nor repeats a change. This file also has the checks that keep
+//! other writers out of the topics of a source.
 //!
 //! Invariant: only its source appends to a topic that is mirrored or captured.
 

@@ -1,4 +1,10 @@
-//! Commits a SQL transaction. Everything that can be refused is checked before the first change.
+//! Applies `CommitWrites`, the commit of a SQL transaction.
+//!
+//! Transactions run without locks, so conflicts are found here. The commit is refused if another writer has changed one
+//! of its keys or locked rows since it read them, if a definition that it used has changed, or if its input has had an
+//! erasure. Otherwise its topics, records and definitions all change at this LSN.
+//!
+//! Apply cannot undo a change. So everything that can be refused is checked before the first one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,4 +1,8 @@
-//! The state of a shard, and the record of what has changed since the last checkpoint.
+//! `ShardState`, the whole state of a shard as apply sees it. The other files of `apply` add the methods for the
+//! commands.
+//!
+//! Only the shard's thread uses it. It owns the `DerivedState` that readers share, and what only apply needs, such as
+//! counters. It also tracks which items have changed since the last checkpoint, so that the next one writes only those.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,8 +1,13 @@
-//! The recent steps of the log: which partitions each entry changed, and their ends afterwards.
+//! Remembers how the recent entries have changed the partitions, so that readers can see all partitions as of one LSN.
 //!
-//! Used to read all partitions as of one LSN. Nothing is stored per record; an entry costs a few words per changed
-//! partition. The oldest steps are dropped to bound memory. This is not replicated state. After a restart, it begins with
-//! the steps that are still exact in the stored history, so that a table which is behind the checkpoint can repeat them.
+//! A query that joins two topics must not see a transaction in one and miss it in the other. It needs a *cut*: the end
+//! and the open transactions of each partition at one LSN. So for each entry, a *step* has the new cuts of the
+//! partitions that it changed. For example, if LSN 7 moves a partition to offset 10 and LSN 9 to offset 12, its cut at
+//! LSN 8 ends at 10. Views advance from one step to the next.
+//!
+//! Nothing is stored per record, and the oldest steps are dropped to bound the memory. This is not replicated state.
+//! After a restart, it begins with the steps that are still exact in the stored history (`as_of_history.rs`), so that a
+//! table which is behind the checkpoint can repeat them.
 
 use std::collections::{BTreeMap, VecDeque};
 

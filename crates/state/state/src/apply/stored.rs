@@ -1,4 +1,7 @@
-//! Typed keys of the index store, and access to values by such keys. The encodings are disk format (`docs/formats/index.md`).
+//! The functions with which each kind of state reads and writes its part of a checkpoint.
+//!
+//! The index store has only bytes, in separate *spaces*. Here a key can be a typed value, such as a pair of a partition
+//! and a producer id. Single values share the space `meta`. The encodings are disk format (`docs/formats/index.md`).
 
 use std::fmt::Debug;
 

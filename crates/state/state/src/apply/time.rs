@@ -1,4 +1,9 @@
-//! Applies the commands that advance the log's clock and the watermarks.
+//! Applies the commands that advance time for SQL.
+//!
+//! A *watermark* is the event time up to which a table assumes that all records have arrived. It advances by a command,
+//! so that every member judges the same records as late. This file stores it with the current ends of the partitions,
+//! and removes it with its table. It also says which commands are *ticks*: they advance the clock that views use for
+//! `now()`, although they write no record.
 
 use std::collections::BTreeSet;
 

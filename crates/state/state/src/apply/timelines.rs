@@ -1,4 +1,9 @@
-//! Begins a timeline in the state of a stopped shard 0 that has lost entries.
+//! Prepares the state of a stopped shard 0 to continue after a restore, a recovery or a promotion has lost its latest
+//! entries.
+//!
+//! New writes will get the LSNs and offsets of the lost ones, while clients and sinks still have the old numbers. So
+//! the state begins a new *timeline*, which is a branch of the history with its own id. It also skips the producer ids
+//! and event positions that may have been given out, and fences all transactional producers.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
-//! Creates, changes and deletes topics, and changes their defaults.
+//! Applies the commands that create, change and delete topics, and that change the broker configs which are their
+//! defaults.
+//!
+//! The catalog only has the list of topics. This file makes the rest of the state follow it: it creates and removes the
+//! partitions, starts or drops the index of an event topic, and assigns a spread topic to data shards. Deleting a topic
+//! also removes the offsets that groups have committed in it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! Transactions: the transactional ids decide, then partitions and groups follow, all in one apply.
+//! Applies the commands of Kafka's transactions.
+//!
+//! `crate::transaction` decides whether the producer may take the step. This file carries out the result in the other
+//! state: it appends the batches, and at the end writes a marker to each partition and commits or discards the offsets
+//! of groups. All that happens within one entry, so a transaction needs no second phase and is never half committed.
 
 use daybook_command::state_machine::EntryId;
 use daybook_command::{

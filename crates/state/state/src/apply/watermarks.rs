@@ -1,4 +1,9 @@
-//! The watermarks of tables, each with the cut at which it took effect.
+//! Stores the watermarks of tables, and decides which records are late.
+//!
+//! A *watermark* is the event time up to which a table assumes that all records have arrived. A view that is built
+//! tomorrow must omit the same late records as one that runs today. So each watermark is kept with the *cut* at which
+//! it took effect, which is the end of each partition at that LSN. For example, if the watermark 12:00 took effect at
+//! offset 50, a record at offset 60 with the time 11:59 is late, and one at offset 40 is not late by it.
 //!
 //! A record is judged by the last watermark at whose cut it was not visible. An old watermark is forgotten only if that
 //! changes no judgment: it made no record late, or its records are trimmed.

@@ -1,4 +1,8 @@
-//! The configs of groups of any type. Their values are not interpreted here.
+//! Stores the configs that an administrator has set for a group, such as the session timeout of a consumer group or the
+//! lock duration of a share group.
+//!
+//! The Kafka API validates the values, and the coordinators interpret them. This file only applies the command, and
+//! notes which groups the next checkpoint must write.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! All groups of a shard.
+//! Stores the committed offsets of all consumer groups, which say where each group continues to read a partition. It
+//! applies the commands that commit, delete and expire them, and notes the changes for the next checkpoint.
 //!
 //! The offsets of a group are copied on write, so that checkpoints and digests can encode them on another thread.
 

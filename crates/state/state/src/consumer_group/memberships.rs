@@ -1,4 +1,7 @@
-//! The stored membership of groups. The records are opaque here; the group coordinator encodes them.
+//! Stores the members of each consumer group, so that a group continues after a restart or a failover.
+//!
+//! The group coordinator on the leader encodes one record for the group and one for each member, and proposes only
+//! those that have changed. This file keeps them as opaque bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

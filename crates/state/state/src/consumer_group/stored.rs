@@ -1,4 +1,7 @@
-//! The checkpoint encoding of committed offsets, pending offsets and group configs.
+//! Encodes the state of consumer groups as the values of a checkpoint: committed offsets, the configs of a group, and
+//! *pending* offsets, which wait for the end of a transaction.
+//!
+//! The files in `apply/kinds/` add the keys. These encodings are disk format (`docs/formats/index.md`).
 
 use bytes::Bytes;
 use daybook_command::CommittedOffset;

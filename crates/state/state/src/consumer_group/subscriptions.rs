@@ -1,4 +1,7 @@
-//! Persistent subscriptions: their names, and data that only their engine interprets.
+//! Stores the persistent subscriptions to events, whose position the server remembers for its clients, as in KurrentDB.
+//!
+//! Each has a name and a body with its settings and progress, which only the service that runs it interprets. Apply
+//! checks only whether the name exists. So saving the progress cannot bring back a subscription that was just deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 

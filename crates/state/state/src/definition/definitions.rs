@@ -1,4 +1,9 @@
-//! All definitions and the operations on them.
+//! `Definitions`, the set of all SQL definitions, such as tables, views and sinks, with the rules for creating,
+//! altering and dropping them.
+//!
+//! A definition is stored as the text of its statement, with the names of those that it uses. Apply does not parse the
+//! text. It only keeps names unique and dependencies valid. For example, a table that a view uses can be dropped only
+//! with `CASCADE`.
 
 mod renames;
 mod rights;

@@ -1,4 +1,8 @@
-//! What the log stores about the lease of a definition.
+//! What the log stores about the *lease* of a definition: the right of one member to run its sink, changelog or
+//! watermark.
+//!
+//! The holder renews the lease regularly. Another member may take the next one when it has been unused for some time.
+//! `apply/leases.rs` has these rules.
 
 use daybook_types::codec::Codec;
 use daybook_types::{NodeId, TimestampMs};

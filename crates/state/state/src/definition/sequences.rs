@@ -1,4 +1,5 @@
-//! The counters of identity columns, for as long as their definitions exist.
+//! The counters from which identity columns take their next values. They are state of the log, so sessions on different
+//! members never get the same value. A counter exists for as long as the definition of its table.
 //!
 //! They are not a part of [`crate::definition::Definitions`], so a reservation does not wake the readers of definitions.
 

@@ -1,4 +1,8 @@
-//! The progress and the parked rows of each sink, for as long as it is defined.
+//! What the log stores about each sink, so that it can continue after a restart or on another member.
+//!
+//! That is its progress, the records that it has not delivered yet, and its *parked rows*, which the target has
+//! refused. Each run of a sink claims a higher *epoch*, and the progress of an older one is refused. The state exists
+//! for as long as the sink is defined.
 //!
 //! Stored bytes are copies, so that they do not keep a whole entry in memory.
 

@@ -1,4 +1,7 @@
-//! The progress of each source: its last step number, and data that only its engine interprets.
+//! What the log stores about each source, so that it can continue after a restart or a failover.
+//!
+//! A source writes in numbered *steps*. This file keeps the number of the last one, and bytes that only the source
+//! interprets, such as its position in the log of a database.
 //!
 //! Invariant: steps are applied in order, each once. A step's command contains its records, so they are written exactly
 //! once.

@@ -1,4 +1,9 @@
-//! One definition, and its bytes in a checkpoint.
+//! `Definition`, which is what the log stores about one SQL object such as a table, a view or a sink, and its encoding
+//! in a checkpoint.
+//!
+//! It has the text of the `CREATE` statement, an id that survives renames, the dependencies, the owner and the grants.
+//! All kinds share one map of names. Connections and policies therefore get a suffix in their names, which the
+//! functions here add and remove.
 
 use std::collections::{BTreeMap, BTreeSet};
 

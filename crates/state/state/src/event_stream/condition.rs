@@ -1,4 +1,6 @@
-//! Finds the events that match a query of types and tags, using the indexed positions of each term.
+//! Finds the events that match a query such as "type `SeatBooked` with the tags `show:7` and `seat:12`". Apply uses
+//! this to check the condition of an append, and readers to list such events. The index has a sorted list of positions
+//! for each type and tag, and this file intersects those lists.
 //!
 //! A term is a 64-bit hash of a type or tag. A hash collision can cause an unnecessary refusal of a conditional append,
 //! which is allowed and very unlikely. Reads check the event itself.

@@ -1,5 +1,9 @@
-//! Decides whether events may be appended to a stream. A pure function of the stream, the expected version and the
-//! event ids.
+//! Decides whether events may be appended to a stream, as KurrentDB does.
+//!
+//! A client says at which version it expects the stream, so that it notices a concurrent writer. But if its first
+//! attempt has succeeded and the answer was lost, the version of its retry is wrong too. So the ids of the new events
+//! are compared with the stored ones, and a retry gets the original answer. This is a pure function of the stream, the
+//! expected version and the ids.
 //!
 //! The rules are written down in `docs/reference/event-store.md`.
 

@@ -1,4 +1,8 @@
-//! The in-memory part of the index, with the events since the previous checkpoint, and its encoding.
+//! The newest part of the index of event streams, which is still in memory.
+//!
+//! Apply must not wait for the disk. So it adds each event to the active *generation*: under its stream, its position
+//! in the order of all events, and its type and tags. A checkpoint freezes that generation and begins a new one. It
+//! then writes the frozen one to the index store, in values called *chunks* that each have many events.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use daybook_kv::{ORDERED_KEY_BYTES_MAX, Op, Space};

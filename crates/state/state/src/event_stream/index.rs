@@ -1,4 +1,9 @@
-//! The half of the index that readers share.
+//! `StreamIndex`, through which readers find the records of events: by stream and version, by position in the order of
+//! all events, or by type and tag.
+//!
+//! The events since the last checkpoint are indexed in memory, in *generations*, and all older ones in the index store.
+//! Only apply adds to the index (`streams.rs`). This file has the shared state, and `lookup.rs` has the searches that
+//! combine both parts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

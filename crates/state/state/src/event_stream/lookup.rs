@@ -1,4 +1,6 @@
-//! Lookups of events by stream, position or term, combining memory and the index store.
+//! Finds the partitions and offsets of events: by stream and version, by position in the order of all events, or by
+//! *term*, which is the hash of a type or a tag. The newest events are indexed in memory, in *generations*, and the
+//! older ones in the index store, so each lookup combines both.
 //!
 //! Memory is read first, under its lock, together with its first position. Older events are then read from the store. A
 //! generation released in between is already in the store.

@@ -1,4 +1,8 @@
-//! Streams, event locations and their encodings. Layouts and keys are part of the disk format
+//! What the index knows about one event stream and one event, and how that is encoded.
+//!
+//! A `Stream` has its next version, its retention settings and whether it is deleted, which is all that apply needs to
+//! check an expected version. An `EventLocation` says at which partition and offset the record of an event is. There
+//! can be billions of these, so each is stored as its difference from the previous one. The encodings are disk format
 //! (`docs/formats/events.md`).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};

@@ -1,4 +1,9 @@
-//! The half of the index that only apply touches.
+//! `EventStreams`, the side of the index of event streams that only apply uses. Readers use `index.rs`.
+//!
+//! An append takes two steps here. First it is decided: the expected versions and the condition are checked, and a
+//! retry is recognized. After the partitions have appended the batches, each event gets its version in its stream and
+//! its position in the order of all events, and is added to the index in memory. A checkpoint *freezes* that part, and
+//! writes it to the index store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! Terms: the 64-bit hashes under which the positions of a type, a tag, an id or a topic are indexed.
+//! The keys under which events are indexed by their type, tags, id or topic.
+//!
+//! For each *term*, the index has the list of the positions of its events. A term is a 64-bit hash of the name and its
+//! kind, so that all keys have the same small size, however long a tag is. The hash is disk format.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 

@@ -1,4 +1,7 @@
-//! The event topics and their indexing progress.
+//! The list of *event topics*: the topics whose records are indexed as events, with their keys as the names of streams.
+//!
+//! The index names a topic by a short number. If a topic already has records when it becomes an event topic, these are
+//! indexed in steps by later commands. This file remembers how far that has come in each partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,8 @@
-//! The aborted transactions of a partition. They are kept as long as their records, so that read-committed readers can
-//! skip those.
+//! The list of the aborted transactions of a partition.
+//!
+//! An abort removes no records: it only appends a marker. A `read_committed` consumer must therefore be told which
+//! ranges of offsets to skip, and SQL skips them too. This list answers that for any range. A transaction stays in it
+//! for as long as its records exist.
 
 use std::collections::VecDeque;
 use std::ops::Range;

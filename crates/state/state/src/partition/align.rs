@@ -1,4 +1,9 @@
-//! Gives both copies of a spread partition the same end, after one of their logs has lost entries.
+//! Gives the two copies of a spread partition the same end, after one of their logs has lost entries.
+//!
+//! The main shard has the offsets of such a partition, and a data shard has its records. After a recovery, one copy can
+//! be shorter. It is extended with *fillers*, which are batches without data, so that no offset is used twice. A
+//! transaction that is open only in the data shard gets its marker here, because the lost entries will never deliver
+//! it.
 
 use daybook_types::{Offset, ProducerEpoch, ProducerId};
 

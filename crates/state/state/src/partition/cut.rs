@@ -1,4 +1,7 @@
-//! A partition at one LSN: its end offset and its open transactions.
+//! The *cut* of one partition: what a reader needs to see it as of one LSN.
+//!
+//! The end offset alone is not enough. A record below it can belong to a transaction that was still open at that LSN,
+//! and must stay invisible even if the transaction has committed since. So a cut also lists the open transactions.
 
 use daybook_types::codec::Codec;
 use daybook_types::{Offset, ProducerId};

@@ -1,4 +1,8 @@
-//! The half of a partition that only apply touches.
+//! `Partition`, the side of a partition that only apply uses. Readers use `log.rs`.
+//!
+//! It decides whether a batch is appended: a retry of an idempotent producer gets its original answer, and a gap in its
+//! sequence numbers is refused. An accepted batch gets the next offsets, and is added to the *tail* in memory. The
+//! partition also applies trims and compactions, and collects its changes for the next checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! The latest batches of an idempotent producer, used to detect retries and refuse sequence gaps.
+//! Keeps the retry of an idempotent producer from being appended twice.
+//!
+//! Such a producer numbers its records, and can have five batches in flight. So the partition remembers its last five
+//! batches, in a *window*. A batch that equals one of them gets the original offsets, and one that leaves a gap in the
+//! numbers is refused.
 //!
 //! The rules are Kafka's (KIP-98; `ProducerAppendInfo` and `ProducerStateEntry` in Apache Kafka).
 

@@ -1,4 +1,8 @@
-//! The half of a partition that readers share.
+//! `PartitionLog`, the side of a partition that readers share. Only apply changes it (`decide.rs`).
+//!
+//! It has the start and end offsets, the aborted transactions, and the *tail*: the newest batches, which are not in a
+//! segment file yet. A consumer that keeps up reads only from the tail, and waits here for the next append. When a
+//! flush or a checkpoint has written the batches to a file, they are dropped from memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

@@ -1,4 +1,8 @@
-//! Appends at given offsets. Filler batches cover the offsets between them, so the log still has no gaps.
+//! Appends the batches of a mirrored topic, which keep the offsets that they have in another Kafka cluster.
+//!
+//! The original can have gaps, from compaction or from transactions that are not copied. But the offsets of a partition
+//! here must be consecutive. So a gap is covered by a *filler*, a batch that has no data for consumers. For example, if
+//! the next batch begins at 15 and the partition ends at 10, a filler covers 10 to 14.
 
 use bytes::Bytes;
 use daybook_command::{MirrorAppend, MirrorRefusal};

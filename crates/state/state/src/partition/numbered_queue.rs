@@ -1,4 +1,8 @@
-//! A queue whose items have consecutive numbers. Checkpoints store only the items that are in it at that moment.
+//! A queue whose items have consecutive numbers, for the exchange between the main shard and a data shard.
+//!
+//! The data shard keeps its batches in one until they get offsets, and the main shard keeps its decisions in one until
+//! the data shard has carried them out. By the numbers, both recognize a repeated command. Most items leave within
+//! milliseconds, so a checkpoint stores only those that are in the queue at that moment.
 
 use std::collections::VecDeque;
 use std::ops::Range;

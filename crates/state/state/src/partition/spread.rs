@@ -1,5 +1,8 @@
-//! A spread partition exists twice. The copy in the main shard decides every change and keeps no bytes.
-//! The copy in a data shard repeats these decisions with the bytes.
+//! The main shard's side of a *spread* partition, whose records are stored in a data shard.
+//!
+//! Such a partition exists twice. The copy in the main shard assigns the offsets and tracks producers and transactions,
+//! but keeps no bytes. For each change, it queues a *decision*. The copy in the data shard repeats these decisions with
+//! the bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! The checkpoint encoding of a partition.
+//! The value that a checkpoint stores for each partition: its start and end offsets, a hash of its batches, and its
+//! largest timestamp.
+//!
+//! Members compare the hash to check that they have the same records. The records themselves are in segment files, and
+//! the producers and aborted transactions have keys of their own. The order of the fields is disk format.
 
 use daybook_types::codec::{Codec, Trailing};
 use daybook_types::{Offset, TimestampMs};

@@ -1,4 +1,8 @@
-//! Transactions in one partition: their batches, and the markers that end them.
+//! The part of a Kafka transaction that happens in one partition.
+//!
+//! Its batches are appended at once, but `read_committed` consumers stop at the first offset of the oldest open
+//! transaction. The end appends a *marker*, which says whether it has committed. A reader must not see the commit in
+//! one partition and miss it in another. So the markers of all partitions are prepared first, and then shown together.
 
 use std::sync::Arc;
 

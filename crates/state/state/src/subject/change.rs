@@ -1,4 +1,9 @@
-//! Decides `ChangeSubject`. A refused command changes nothing. The limits are part of the apply rules.
+//! Applies `ChangeSubject`, which registers a schema, deletes versions or changes settings in the schema registry. A
+//! *subject* is a named list of schema versions, such as `orders-value`.
+//!
+//! The proposer has already parsed the schema and checked its compatibility, which would take too long here. Apply
+//! refuses the command if the subject has changed since then, and assigns the id of a new schema. A refused command
+//! changes nothing. The limits are part of the apply rules.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

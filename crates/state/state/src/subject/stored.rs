@@ -1,4 +1,8 @@
-//! The keys and values of the registry in the index store (`docs/formats/index.md`).
+//! Encodes the schema registry as keys and values of the index store, for checkpoints (`docs/formats/index.md`).
+//!
+//! The first byte of a key says what it is: a schema, a subject with its versions, the first registration of a schema
+//! in a subject, or the counters of changes. A checkpoint writes only what has changed. The lookup tables of the
+//! registry are not stored, but rebuilt at a start.
 
 use std::mem::take;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! The maps of the registry, and the reads of them.
+//! `Subjects`, the content of the schema registry in memory, and the lookups in it.
+//!
+//! A *schema* has an id, by which records name it. A *subject*, such as `orders-value`, is a list of versions that each
+//! point to a schema. The registry's API, the validation of produced records and SQL tables all read from here.
+//! `change.rs` has the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,9 @@
-//! Validates each step of a transaction and applies it to the state.
+//! The rules for each step of a Kafka transaction: starting a producer, adding partitions, writing, and ending it.
+//!
+//! A transactional id belongs to one producer at a time. A new producer gets a higher *epoch*, and the requests of the
+//! older one are then refused, which is called *fencing*. Clients repeat requests whose answers were lost, so each rule
+//! also recognizes a retry. A step that ends a transaction returns an `Ending`, which the caller carries out in the
+//! partitions and groups.
 
 use daybook_command::{
     AddToTransaction, EndTransaction, InitProducer, ProducerIdAllocated, TransactionRefusal, TransactionalProducer,

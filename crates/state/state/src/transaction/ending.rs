@@ -1,4 +1,8 @@
-//! The changes to partitions and groups when a transaction ends.
+//! What must change outside the list of transactions when one commits or aborts.
+//!
+//! This module only decides, and knows neither partitions nor groups. So it returns this description.
+//! `apply/transactions.rs` then writes a marker to each partition, and commits or discards the offsets that the
+//! transaction has sent for each group.
 
 use std::collections::BTreeSet;
 

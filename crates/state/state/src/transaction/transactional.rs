@@ -1,4 +1,8 @@
-//! The state of one transactional id.
+//! What the log stores about one *transactional id*, the name under which a Kafka application runs its transactions
+//! across restarts.
+//!
+//! That is the producer id and the epoch of its current instance, and its open transaction with the partitions and
+//! groups that it involves. Requests with an older epoch are from an instance that was replaced, and are refused.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
-//! All transactional ids of a shard, with secondary indexes.
+//! The collection of all transactional ids, which are the names under which Kafka's producers run transactions.
+//!
+//! It is also indexed by producer id, and by the deadline of each open transaction. So the leader can find the
+//! transactions that have timed out without visiting the others. `decide.rs` has the rules that change the collection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -1,4 +1,10 @@
-//! Makes a stopped data shard continue the stopped main shard, for a restore, a recovery or a repair.
+//! Makes the states of a stopped data shard and of the stopped main shard fit together, for a restore, a recovery or a
+//! repair.
+//!
+//! The main shard has the offsets of a spread partition, and the data shard has its records. After a loss, their logs
+//! can end at different times. Suppose that the partition ends at offset 120 in the main shard, and at 100 in the data
+//! shard. The shorter copy is then extended with batches without records, and the offsets 100 to 119 are reported as
+//! lost.
 //!
 //! Apply never calls this. The caller stores both states as the results of new entries, with which new logs begin.
 //!

@@ -1,4 +1,9 @@
-//! Applies the commands about jobs and about the health of data shards.
+//! Applies the commands with which the leader supervises data shards.
+//!
+//! A *job* is the move of a replica or the removal of a member, with a deadline. The leader extends the deadline while
+//! the job makes progress, and otherwise stops it. It also records which data shards are down, so that they get no new
+//! partitions. The rules are in `daybook-catalog`. This file changes a copy of the map of data shards, and publishes
+//! it.
 
 use daybook_command::{ExtendJob, StopJob};
 use daybook_types::{ShardId, TimestampMs};

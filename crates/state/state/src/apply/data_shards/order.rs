@@ -1,4 +1,9 @@
-//! Decides staged batches by their headers, with the rules of a direct append. Each batch gets exactly one decision.
+//! Applies `OrderBatches` in the main shard: assigns offsets to batches whose records are in a data shard.
+//!
+//! The data shard has *staged* these batches under consecutive numbers, and sends only their headers. Each is accepted
+//! or refused by the same rules as a direct append. It gets exactly one *decision*, "append at this offset" or
+//! "discard", which is queued for the data shard. Batches that were already ordered are skipped, so the command can be
+//! repeated.
 
 use daybook_command::state_machine::EntryId;
 use daybook_command::{AppendRefusal, Appended, Decision, OrderBatches, Ordered, ShardRefusal, StagedHeader};

@@ -1,4 +1,6 @@
-//! Continues a data shard from one of its replicas, while the main shard keeps running.
+//! Continues a data shard that has lost its majority from one remaining replica, for `daybook cluster recover-shard`.
+//! The main shard keeps running, and can have assigned offsets to records that this replica lacks. Those offsets are
+//! filled with batches without records.
 //!
 //! The main shard applies `RecoverShard`. The member of the replica then closes it, and changes its state as a
 //! [`RecoveryPlan`] says. A report of the loss runs the same plan on a copy of that state.

@@ -1,4 +1,8 @@
-//! Apply in a data shard: it keeps staged batches until their decisions arrive, and carries out all decisions in order.
+//! Apply in a data shard, which stores the records of some partitions for the main shard.
+//!
+//! Its log has two commands. One *stages* a batch: it is kept under a number, without offsets. The other *places* the
+//! decisions that the main shard has made, in their order. A decision appends or discards the oldest staged batch, or
+//! repeats a change such as a trim.
 //!
 //! It judges nothing. A decision that does not fit means that the two logs have different histories, and stops apply.
 

@@ -1,4 +1,8 @@
-//! Assigns partitions to data shards, and tells these about changes of their topics.
+//! Decides in the main shard whether a topic is *spread*, which means that its records are stored in data shards
+//! instead of on all members.
+//!
+//! It assigns the partitions of such a topic to the data shards in turn. When the topic is changed or deleted, it
+//! queues a *decision* that makes those shards repeat the change.
 //!
 //! Invariant: all partitions of a topic are spread, or none. Apply never needs the records of a spread topic.
 

@@ -1,4 +1,8 @@
-//! Computes the digest from every kind of state.
+//! Computes the *digest*, the hash by which members check that they have the same state, when apply reaches the command
+//! `TakeDigest`.
+//!
+//! It asks each kind of state, such as topics or users, for its hash. All writers wait meanwhile, so a large kind only
+//! takes a snapshot here. That is hashed when the digest is first read, on the reader's thread.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, LazyLock};

@@ -1,4 +1,10 @@
-//! Committed offsets of consumer groups, by group and partition. There can be millions, so apply does not encode them.
+//! Saves and restores the committed offsets of consumer groups.
+//!
+//! Each group and partition has its own key. There can be millions, and all writers wait for apply. So this file only
+//! takes snapshots, which are encoded and hashed on another thread.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

@@ -1,5 +1,10 @@
-//! Configs of brokers, client metrics and quotas, by resource. They are restored together, because they determine the
-//! defaults of topics.
+//! Saves and restores the configs of brokers, of subscriptions to client metrics and of client quotas.
+//!
+//! Each such resource has its own key. They are restored together and before the topics, because broker configs
+//! determine the defaults of topics.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

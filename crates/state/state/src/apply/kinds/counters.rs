@@ -1,4 +1,10 @@
-//! The LSN of the last applied entry, and the next producer id.
+//! Saves and restores the LSN of the last applied entry, and the next producer id.
+//!
+//! The LSN says from where a restart must replay the log. The counter keeps a restart from giving out a producer id
+//! twice.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

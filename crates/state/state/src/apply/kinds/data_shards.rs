@@ -1,5 +1,11 @@
-//! In the main shard: the data shards with their progress, as one value, and the decisions that are not known to be
-//! placed. Without data shards, nothing is stored.
+//! Saves and restores what the main shard knows about its data shards.
+//!
+//! A data shard stores the records of some partitions, and repeats the *decisions* that the main shard makes about
+//! them. One value has all data shards with their members and their progress. Each decision that its data shard may
+//! still need has its own key. Without data shards, nothing is stored.
+//!
+//! These are two *kinds* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

@@ -1,4 +1,10 @@
-//! SQL definitions by name, and the schema `public`, which is stored only after it was changed.
+//! Saves and restores the SQL definitions, such as tables, views and sinks.
+//!
+//! Each is stored under its name. The schema `public` always exists, so it is stored only after its owner, grants or
+//! properties were changed.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

@@ -1,4 +1,12 @@
-//! Erasures, by their number in the order of the log. Apply stores their rules, and reads no records.
+//! Applies the command `Erase`, and saves the erasures in checkpoints.
+//!
+//! An *erasure* is a set of rules that select records, usually those of one person. Apply only stores the rules, and
+//! reads no records. It completes them with the current ends of the partitions, and with rules for the topics that have
+//! dead letters of the selected records or events that they have caused. Readers then omit the selected data, and each
+//! member rewrites its files.
+//!
+//! A write can have read its data before an erasure, and arrive after it. Apply refuses such a command, because it
+//! would bring the data back.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
-//! Configs of groups, by group.
+//! Saves and restores the configs that were set for consumer groups, share groups and other groups.
+//!
+//! All configs of one group are one value, under the name of the group.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use bytes::Bytes;
 use daybook_kv::Space;

@@ -1,4 +1,10 @@
-//! The history of cuts, and when each topic last lost records.
+//! Saves and restores the history for queries with `AS OF`.
+//!
+//! It says where each partition ended at earlier LSNs, in blocks that are stored under their first LSN. For each topic,
+//! it also says when the topic last lost records. The history is not part of the digest.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::sync::Arc;
 

@@ -1,4 +1,10 @@
-//! In the main shard: the data shards that are down, the jobs, and the replicas of standbys.
+//! Saves and restores the supervision of data shards.
+//!
+//! That is one value with the data shards that are down, the *jobs* that move replicas or remove members, and the
+//! replicas of the standbys. Only a main shard with data shards stores it.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

@@ -1,4 +1,10 @@
-//! Stores the leases of definitions.
+//! Saves and restores the leases that say which member runs each sink, changelog or watermark.
+//!
+//! Apply refuses the writes of a member whose lease has ended, so their numbers must survive a restart. All leases are
+//! stored as one value.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

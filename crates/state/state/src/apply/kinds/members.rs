@@ -1,4 +1,9 @@
-//! The members of the cluster, as one value. A node that was never part of a cluster stores nothing.
+//! Saves and restores the list of the cluster's members, with their addresses and regions.
+//!
+//! The list is one value. A node that was never part of a cluster stores nothing.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

@@ -1,4 +1,10 @@
-//! Members, generations and assignments, by group.
+//! Saves and restores the members of consumer groups, with their generations and assignments.
+//!
+//! With them, a group continues after a restart or a failover. Each group is one value, whose parts only the group
+//! coordinator interprets.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use bytes::Bytes;
 use daybook_kv::Space;

@@ -1,4 +1,11 @@
-//! Partitions: offsets, compaction progress, producer windows, aborted transactions, and the records not yet in files.
+//! Saves and restores the partitions.
+//!
+//! Each has its offsets, the progress of its compaction, the last batches of its idempotent producers, and its aborted
+//! transactions. A checkpoint also takes each *tail*, which is the batches that are still only in memory, so that the
+//! shard writes them to the segment files.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;

@@ -1,4 +1,10 @@
-//! Offsets that open transactions will commit, by group, partition and producer.
+//! Saves and restores the consumer offsets that open transactions will commit.
+//!
+//! A transaction can stay open across a restart, and its offsets take effect only when it commits. Each is stored under
+//! its group, partition and producer.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use bytes::Bytes;
 use daybook_kv::Space;

@@ -1,4 +1,10 @@
-//! Stores the key hashes of the latest SQL transactions.
+//! Saves and restores the hashes of the keys that the latest SQL transactions have written to each partition.
+//!
+//! Apply uses them to decide whether a commit conflicts with a concurrent one. A member that has restarted must decide
+//! in the same way as the others, so they are stored although they are soon outdated.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use bytes::Bytes;
 use daybook_kv::Space;

@@ -1,4 +1,11 @@
-//! Stores the row locks of the latest SQL transactions, and the reservations of topics.
+//! Saves and restores the rows that the latest SQL transactions have locked, and the topics that a statement has
+//! reserved.
+//!
+//! Apply uses them to refuse a commit that conflicts with a `SELECT … FOR UPDATE` or with a long statement. A member
+//! that has restarted must decide in the same way as the others. Each topic has one value.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use bytes::Bytes;
 use daybook_kv::Space;

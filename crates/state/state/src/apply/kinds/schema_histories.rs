@@ -1,4 +1,9 @@
-//! The schema versions of captured tables. They belong to the topic, so they last as long as the records that name them.
+//! Applies the command `RegisterColumns`, and saves its results in checkpoints.
+//!
+//! When a migration changes a table that a source captures, the source registers the new columns as the next *schema
+//! version*, and its records name that version. The *history* of a topic has all its versions, so that readers can find
+//! a renamed column in old records. It belongs to the topic and not to the source, so it lasts as long as those
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

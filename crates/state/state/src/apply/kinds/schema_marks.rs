@@ -1,4 +1,10 @@
-//! Stores where each partition ended when schemas were registered.
+//! Saves and restores where each partition ended when schemas were registered.
+//!
+//! Tables use these *marks* to recognize a record that was written before its schema existed. Each partition has one
+//! value, which is a list of LSNs with offsets.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use bytes::Bytes;
 use daybook_kv::Space;

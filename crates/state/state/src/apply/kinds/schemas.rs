@@ -1,4 +1,9 @@
-//! The schemas and subjects of the registry.
+//! Saves and restores the schemas and subjects of the schema registry.
+//!
+//! `crate::subject` encodes their keys and values. The registry can be large, so it is hashed later, on another thread.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

@@ -1,4 +1,10 @@
-//! The counters of identity columns, by the id of their definition.
+//! Saves and restores the counters of identity columns.
+//!
+//! A restart must not give out a value twice. The counters of one table are one value, under the id of its definition,
+//! which a rename does not change.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use bytes::Bytes;
 use daybook_command::DefinitionId;

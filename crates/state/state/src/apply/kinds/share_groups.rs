@@ -1,4 +1,10 @@
-//! The delivery state of share groups, by group and partition.
+//! Saves and restores the delivery state of share groups, which use a topic as a queue (KIP-932).
+//!
+//! For each group and partition, one value has the start offset, and says which later records are finished or were
+//! already delivered.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use bytes::Bytes;
 use daybook_kv::Space;

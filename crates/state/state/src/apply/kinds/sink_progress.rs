@@ -1,4 +1,10 @@
-//! The progress and the parked rows of sinks, by name and number.
+//! Saves and restores the progress of each sink, and its *parked rows*, which are those that its target has refused.
+//!
+//! A key is the name of the sink and a number. Number 0 has the progress, and each parked row has its own number, so a
+//! checkpoint writes only the rows that have changed.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use bytes::Bytes;
 use daybook_kv::Space;

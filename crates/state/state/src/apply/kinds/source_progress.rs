@@ -1,4 +1,10 @@
-//! The progress of sources, by name.
+//! Saves and restores the progress of each source, such as its position in the log of the database that it captures.
+//!
+//! The source continues from there after a restart. The progress is from the same LSN as the records in the checkpoint,
+//! so no change is lost or repeated.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use bytes::Bytes;
 use daybook_kv::Space;

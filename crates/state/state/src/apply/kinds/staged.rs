@@ -1,4 +1,11 @@
-//! In a data shard: how far it has placed, and the batches that wait for their decisions.
+//! Saves and restores the batches that a data shard has stored, but not yet appended to their partitions.
+//!
+//! Such a batch is *staged*: it waits for the decision of the main shard, which assigns its offsets. The WAL is freed
+//! after a checkpoint, so the checkpoint must have these batches. It also has the number of the next decision to
+//! *place*, which means to carry out.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

@@ -1,4 +1,11 @@
-//! The stream index. Most of it stays in the index store; `crate::event_stream` defines its keys and values.
+//! Saves and restores the index of the event streams.
+//!
+//! Unlike other kinds, most of it stays in the index store, because there can be millions of streams. A checkpoint
+//! freezes the part that is in memory, writes it on another thread, and then frees it. `crate::event_stream` defines
+//! the keys and values.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

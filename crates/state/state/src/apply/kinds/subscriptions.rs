@@ -1,4 +1,9 @@
-//! Persistent subscriptions, by name. Apply does not interpret the values.
+//! Saves and restores the persistent subscriptions to events, whose position the server remembers for its clients.
+//!
+//! Each is one value under its name. Only the service that runs the subscriptions interprets it.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use bytes::Bytes;
 use daybook_kv::Space;

@@ -1,4 +1,11 @@
-//! The log's clock, and the watermarks of tables.
+//! Saves and restores the clock of the log, and the watermarks of tables.
+//!
+//! The clock is the value of `now()` in views. A *watermark* is the event time up to which a table assumes that all
+//! records have arrived. Each is stored with the LSN at which it took effect, so that a record is judged as late in the
+//! same way whenever it is read.
+//!
+//! These are two *kinds* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

@@ -1,4 +1,11 @@
-//! The history of timelines, and where the partitions began in each. A cluster in its first timeline stores nothing.
+//! Saves and restores the list of timelines.
+//!
+//! A restore or a promotion loses the latest entries, and begins a new *timeline* that uses their LSNs again. By this
+//! list, and by the offsets at which the partitions began in each timeline, the server recognizes the tokens and
+//! positions of lost writes. A cluster in its first timeline stores nothing.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

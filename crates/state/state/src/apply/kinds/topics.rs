@@ -1,4 +1,9 @@
-//! Topics, by id.
+//! Saves and restores the topics, with their names, numbers of partitions and configs.
+//!
+//! Each is one value under its id. `partitions.rs` stores their offsets and records.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use std::sync::Arc;
 

@@ -1,4 +1,10 @@
-//! Transactional ids, each with its producer and its open transaction.
+//! Saves and restores the transactional ids of Kafka's producers.
+//!
+//! Each is one value with its current producer, its epoch and its open transaction. So a transaction can continue after
+//! a restart, and a producer that was fenced stays fenced.
+//!
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
+//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
 
 use bytes::Bytes;
 use daybook_kv::Space;

@@ -1,4 +1,8 @@
-//! The checkpoint encoding of a share-partition.
+//! Encodes the progress of one share group in one partition for a checkpoint.
+//!
+//! A share group (KIP-932) acknowledges records one by one. The value has an epoch, the offset below which all records
+//! are finished, and then the *runs*: ranges of later records that are in the same state and were delivered equally
+//! often. This is disk format.
 
 use bytes::Bytes;
 use daybook_command::{SharePartitionState, ShareRun};

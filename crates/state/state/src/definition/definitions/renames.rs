@@ -1,4 +1,8 @@
-//! New names for definitions. Dependents, policies and the members of a schema follow a rename.
+//! Renames a SQL definition, for `ALTER … RENAME` and `SET SCHEMA`.
+//!
+//! Definitions refer to each other by name, so one rename can change many. The definitions that use it get the new name
+//! in their dependencies. The row policies of a table and the members of a schema are renamed too, because their names
+//! contain the old one. All new names are checked before the first change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

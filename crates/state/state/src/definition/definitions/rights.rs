@@ -1,4 +1,9 @@
-//! The owners, grants and properties of definitions. A refused change changes nothing.
+//! Changes the owner, the grants and the properties of a SQL definition, for statements such as `ALTER … OWNER TO`,
+//! `GRANT` and `COMMENT`.
+//!
+//! A *property* is a text under a key that the SQL engine chooses, such as the comment of a column. The session has
+//! already checked that its user may make the change, so only the sizes are checked here. A refused change changes
+//! nothing.
 
 use std::sync::Arc;
 
