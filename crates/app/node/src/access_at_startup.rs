@@ -1,4 +1,8 @@
-//! Access control at the start of a node: the first administrator, and the refusal to be open by accident.
+//! Sets up sign-in and authorization when a node starts, before any client can connect.
+//!
+//! It creates the first administrator from `security.admin_password`. If a listener can be reached from other machines
+//! while there are no users, the start fails unless the operator has allowed anonymous access. A server is thus never
+//! open by accident.
 
 use std::net::ToSocketAddrs;
 use std::time::Duration;

@@ -1,5 +1,8 @@
-//! The HTTP routes through which `daybook backup` reads a checkpoint. The client writes the files, so no request
-//! contains a path.
+//! The HTTP routes through which `daybook backup` copies a running server.
+//!
+//! The first request takes a checkpoint and *pins* it, which keeps it readable while the server continues. The later
+//! ones read parts of it. The client writes the files, so no request contains a path. A backup has all data and the
+//! verifiers of all passwords, so only administrators may use these routes.
 
 mod data_shards;
 

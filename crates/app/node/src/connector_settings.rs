@@ -1,4 +1,7 @@
-//! The kinds of sources and sinks, and the settings for their secrets and files.
+//! The lists of all kinds of sources and sinks that this program has. A new connector needs one line here.
+//!
+//! Only this crate depends on all connectors, so it passes the lists to the runtimes and to SQL. This file also turns
+//! the settings into the rules for connectors, such as which secrets and files a definition may use.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,8 @@
-//! What the sampler of distances needs from the node.
+//! Supplies the *sampler* with the figures that only the node can reach.
+//!
+//! The sampler regularly measures the *distances* of all readers: how far each is behind, and how long it has until
+//! retention removes unread records. It reads most from the shard. The positions of views and sinks are in the SQL
+//! process, so they come through this file, as do the figures about share groups and the disk.
 
 use std::path::PathBuf;
 use std::sync::Arc;

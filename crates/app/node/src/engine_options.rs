@@ -1,4 +1,6 @@
-//! Turns the settings into the options of the engine.
+//! Converts the server's settings, such as `wal.sync`, into the options of the *engine*: the crate `daybook`, which
+//! opens the data directory and runs the shard. Applications can embed that crate, so it knows nothing of configuration
+//! files.
 
 use std::time::Duration;
 

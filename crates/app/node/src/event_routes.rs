@@ -1,4 +1,6 @@
-//! The event store protocols served on the HTTP port.
+//! Collects the routes of the event store for the HTTP port: the gRPC protocols of KurrentDB and UmaDB, our own HTTP
+//! API, and Linked Data Event Streams (LDES). All use the same `EventStore`. The signal `stopping` ends their
+//! subscriptions when the node stops.
 
 use daybook_event_api::http::{self, HttpOptions};
 use daybook_event_api::{grpc_methods, kurrent, umadb};

@@ -1,4 +1,5 @@
-//! The read-only server of `daybook restore --follow`.
+//! The server of `daybook restore --follow`: a read-only copy of another cluster, which keeps applying the log that
+//! this cluster uploads to its bucket. It can be *promoted* to an ordinary node if the original is lost.
 //!
 //! One thread reads the bucket and answers requests for a promotion. To restore again or to be promoted, it records that
 //! in the data directory, and the process restarts.

@@ -1,4 +1,7 @@
-//! Offline inspection of a data directory: integrity checks and log dumps.
+//! `daybook log verify` and `daybook log dump`, which read the data directory of a stopped node.
+//!
+//! The verification checks the WAL, the index store and all segments, and applies the log in memory. It thus finds the
+//! damage that would stop the next start or a later read. The dump returns the entries of the WAL with their commands.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Turns the settings into the issuers of JWTs, and into the OpenID Connect provider of the console.
+//! Converts the settings about single sign-on into the options of access control.
+//!
+//! An *issuer* is an identity provider whose JSON Web Tokens (JWTs) clients can present instead of a password. The
+//! OpenID Connect provider is the one to which the console sends a browser for signing in. Mistakes in the settings
+//! fail the start, but a provider that is down does not.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

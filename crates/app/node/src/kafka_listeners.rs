@@ -1,4 +1,8 @@
-//! Binds `kafka.extra_listeners`, and derives from the settings what each Kafka listener advertises.
+//! Opens the further Kafka ports of the setting `kafka.extra_listeners`, and decides which address each Kafka listener
+//! advertises.
+//!
+//! A Kafka client connects to the addresses in the server's metadata. Clients inside and outside a container network
+//! need different ones, so each group gets its own listener.
 
 use std::collections::BTreeMap;
 

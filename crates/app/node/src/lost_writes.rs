@@ -1,4 +1,8 @@
-//! The writes that a member had and a promotion did not keep (`docs/formats/lost-writes.md`).
+//! The file in which a member saves the writes that a promotion has lost (`docs/formats/lost-writes.md`).
+//!
+//! In a *promotion*, a standby takes over from a failed region, and lacks its last writes. When a member of that region
+//! returns, it still has them, and saves them before it follows the new history. `daybook cluster lost-writes` shows or
+//! replays them.
 //!
 //! They are found by comparing states, because the log no longer has them after a checkpoint or an erasure. The member
 //! keeps them in one file for each promotion until the operator deletes it. Later erasures also apply to that file.

@@ -1,4 +1,11 @@
-//! Start and stop.
+//! Starts and stops a whole server. This file shows the order of all parts.
+//!
+//! 1. The member opens the data directory, joins its cluster, and starts the shard.
+//! 2. It waits until it has caught up. Meanwhile, the HTTP port serves only the routes for operators.
+//! 3. The services, the SQL process and the listeners for clients start.
+//!
+//! A stop first hands over the leadership, so that clients continue on another member. It then closes the listeners,
+//! completes the accepted requests, and writes a final checkpoint.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,4 +1,8 @@
-//! Changes a user while the node is stopped, for example to replace a lost password.
+//! Creates or changes a user in the data directory of a stopped node, for `daybook user … --data`.
+//!
+//! That is the way back in if the only administrator has lost the password. It opens the engine without listeners, and
+//! writes the ordinary command to the log. This is refused for a member of a cluster, whose log must not be changed
+//! alone.
 
 use anyhow::{anyhow, ensure};
 use daybook::{Daybook, OpenError};

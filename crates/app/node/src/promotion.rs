@@ -1,4 +1,6 @@
-//! What a promotion does to the files of the members, before they open their logs.
+//! Changes the files of a member for a *promotion*, in which a standby takes over after the primary region is lost. The
+//! latest writes can be missing, so the cluster continues on a new *timeline*, or branch of its history. This runs at a
+//! start, before the member opens its log.
 //!
 //! The chosen standby begins the new timeline (`begin`), and every other member moves to it (`follow`). The member file
 //! records that this has started, and the member cannot run until it has ended. Every step can be repeated after a crash.

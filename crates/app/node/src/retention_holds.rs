@@ -1,4 +1,9 @@
-//! Tells everything that removes records which tables, views and sinks read them, and what the members have stored.
+//! Tells retention, compaction and the other removers of records which of them tables, views and sinks still need. Such
+//! a reader *holds* the records that it has not stored yet.
+//!
+//! `daybook-upkeep` asks through the trait `Holds`, because it cannot parse SQL definitions. This implementation finds
+//! the readers of a topic in the catalog, and takes their positions from the SQL process and from the reports of the
+//! other members.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
-//! The server as a process: signals, the ready line, and the reasons to stop.
+//! `daybook serve` as a process. It starts the node, prints the *ready line* with the addresses of the listeners, and
+//! waits for a reason to stop.
+//!
+//! That is a signal, or a reason of the member itself, such as its removal. After a member has pulled a snapshot, the
+//! caller must execute the program again, because only that ends every reader of the old files.
 
 use std::io::Write;
 

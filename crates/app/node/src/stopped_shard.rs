@@ -1,4 +1,7 @@
-//! One shard of a stopped node: its checkpoint, and the log after it.
+//! Opens the files of one shard while its node is not running, for a restore, a recovery, a repair or a promotion.
+//!
+//! These commands need the state that the shard would have after a start, but without consensus. `StoppedShard` reads
+//! the checkpoint and the entries after it, and can apply them up to a chosen LSN to make a new checkpoint.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
-//! Collects the answers of the members for [`Safety`], and refuses the operations that it finds unsafe.
+//! Answers whether a member can be stopped now, for `daybook cluster can-stop` and for removals, and whether this
+//! member is ready, for `/readyz`.
+//!
+//! A member can stop if every shard keeps a majority with all its data without it. Shard 0 records the voters, but only
+//! the members know whether their replicas work at this moment. So this file asks all of them, and passes their answers
+//! to [`Safety`], which has the rule.
 
 use std::time::Duration;
 

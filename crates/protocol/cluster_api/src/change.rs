@@ -1,4 +1,7 @@
-//! Sends a change of members to the leader, and decodes it there.
+//! Sends a change of the cluster, such as a join or a removal, to the leader, and decodes it there.
+//!
+//! The sender need not know the leader. It asks any member, and follows one redirection. The answer says whether the
+//! change was made, was refused, or should be tried again.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
-//! The cluster as one member sees it: has the leader make changes, and keeps its own registration current.
+//! Gets a change of the cluster to the leader from any member, and keeps this member's own entry in the list of members
+//! current.
+//!
+//! An operator's request, such as a removal, is repeated across an election. Each member also *registers* every two
+//! seconds: it sends its addresses and its version to the leader. From the answer, it learns if it was removed while it
+//! was away, or if a copy of it is running.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,8 @@
-//! Collects the digests of the other members, so that their states can be compared.
+//! Compares this member's state with that of the others, to detect a bug or faulty memory.
+//!
+//! The leader regularly proposes a command at which each member computes a *digest*, a hash of its state. This file
+//! then asks the other members for theirs, several times if they are behind. If a majority agrees on another digest, it
+//! returns their addresses, and the node restarts to pull a snapshot from one of them.
 
 use std::time::Duration;
 

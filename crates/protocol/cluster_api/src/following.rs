@@ -1,4 +1,7 @@
-//! What the routes below `/cluster` need from a server that follows a bucket.
+//! Lets `daybook cluster status` and `daybook cluster promote` work on the server of `daybook restore --follow`.
+//!
+//! Such a server is not a member of a cluster. It is a read-only copy that applies the log which another cluster
+//! uploads to its bucket. The node implements the trait, and the routes below `/cluster` call it.
 
 use std::fmt;
 

@@ -1,4 +1,6 @@
-//! Connects the SQL processes of two members, so that one can forward queries to the other.
+//! Connects the SQL processes of two members. A view can be on some members only, and a member that lacks it forwards
+//! the query to one that has it. SQL runs in a child process without access to the member port, so the connection
+//! passes through both nodes.
 //!
 //! The nodes authenticate each other, and then only copy bytes.
 

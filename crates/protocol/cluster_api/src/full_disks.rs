@@ -1,4 +1,6 @@
-//! Decides whether a shard continues without a member whose disk is full.
+//! Decides whether a shard continues without a member whose disk is full. One small disk must not stop the cluster. But
+//! if all disks fill together, a majority must still be able to commit the deletion that frees them. A member is
+//! *dispensable* if a majority has space without it.
 //!
 //! The leader marks each member as dispensable or not. A full member that is dispensable falls behind. If a full member is
 //! needed, the leader refuses records, and that member uses its margin for the other entries.

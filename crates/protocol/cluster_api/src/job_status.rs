@@ -1,4 +1,8 @@
-//! The moves and removals that shard 0 has recorded, with their progress as the members last reported it.
+//! The list of jobs in `daybook cluster jobs` and `GET /cluster`.
+//!
+//! A *job* is the move of a data shard's replica to another member, or the removal of a member. Shard 0 records its
+//! state and its deadline. This file adds a description, and the bytes that are still to be copied according to the
+//! last reports of the members.
 
 use daybook_handle::{Job, JobKind, JobState, ShardHandle};
 use daybook_membership::{Progress, job_progress};

@@ -1,4 +1,7 @@
-//! Carries the requests that need a running source from a follower to the leader, where all sources run.
+//! Carries the SQL statements that need a running source, such as `WAIT FOR SOURCE`, to the leader.
+//!
+//! A client can be connected to any member, but sources run only on the leader. A follower sends the request over the
+//! member port, as JSON, and the leader calls its own source.
 
 use std::sync::Weak;
 use std::time::Duration;

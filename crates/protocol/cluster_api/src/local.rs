@@ -1,4 +1,8 @@
-//! This member: its open shards, and the parts of the node that requests from other members can reach.
+//! `Local`, which gives the handlers of this crate access to everything on this member: its open shards, its member
+//! file, and its views, sinks and sources.
+//!
+//! The member port opens before most of these have started, so the node fills them in later. Other files add methods to
+//! this type, for the requests that they answer.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};

@@ -1,4 +1,6 @@
-//! One open shard of this member, as the other members of that shard reach it: shard 0, or a replica of a data shard.
+//! `LocalShard`, one open shard of this member together with its connections to the other members: shard 0, or a
+//! replica of a data shard. Reports, snapshots and repairs work in the same way for both, and their files add methods
+//! to this type.
 //!
 //! A replica can be reopened only after every reference to it is dropped, so its requests end when it stops.
 

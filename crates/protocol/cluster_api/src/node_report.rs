@@ -1,4 +1,7 @@
-//! What a member reports about itself as a whole: views, sources, abilities, scavenges and erasures. Shard 0 carries it.
+//! Assembles the report that this member sends to the leader of shard 0 several times a second.
+//!
+//! It has the facts that are not in the log because they differ between members: the state of its views and sources,
+//! which outside systems it can reach, and how far it has carried out scavenges and erasures. `reports.rs` sends it.
 
 use daybook_handle::WorkKind;
 use parking_lot::Mutex;

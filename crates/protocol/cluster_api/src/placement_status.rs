@@ -1,4 +1,8 @@
-//! The part of `GET /cluster` that lists the tables, views, indexes and sinks with the option `members`.
+//! The part of `daybook cluster status` and `GET /cluster` that shows on which members the placed relations are.
+//!
+//! The option `members` restricts a table, a view, an index or a sink to the members with a label. Only the SQL process
+//! knows the result, so this file asks it, with a short timeout. The user sees only the relations that it has a right
+//! to see.
 
 use std::time::Duration;
 

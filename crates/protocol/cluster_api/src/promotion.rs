@@ -1,4 +1,6 @@
-//! `daybook cluster promote` on a running standby: the checks, and the choice of the member that continues.
+//! Handles `daybook cluster promote`, with which the standbys take over after the primary region is lost. The member
+//! that gets the request asks all standbys of its region how much of the log they have, and chooses the one with the
+//! most.
 //!
 //! Nothing changes until the chosen member has written its plan to its member file. It then restarts to carry it out.
 

@@ -1,5 +1,8 @@
-//! What a member reports for the placement of data shards: its free space, and the size and health of
-//! each replica.
+//! Measures this member's free disk space and the sizes of its replicas of data shards, and adds them to its report to
+//! the leader.
+//!
+//! The leader needs them to place a replica only where it fits, and to see whether a move makes progress. Measuring
+//! visits all files, so it runs in the background, and less often if there are many.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,8 @@
-//! Converts the report of a member to and from its Protobuf messages.
+//! Converts the parts of a member's report between our types and their Protobuf messages.
+//!
+//! Each member regularly reports facts that are not in the log, such as the state of its views and the progress of
+//! erasures. Members can run different releases, so the messages are defined separately, in `proto/peer.proto`. A new
+//! field must be added there and to both directions here.
 
 use std::time::Duration;
 

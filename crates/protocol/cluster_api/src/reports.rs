@@ -1,5 +1,8 @@
-//! Exchanges the facts that only a member itself knows. Each follower sends its report to the leader,
-//! and receives those of all members.
+//! Exchanges the facts that only a member itself knows, such as a full disk or how far its files are compacted.
+//!
+//! Four times a second, each follower sends its *report* to the leader of the shard. The answer has the reports of all
+//! members, with the leader's view of who is in sync. The reports are not written to the log, so an idle cluster writes
+//! nothing, and a new leader collects them again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

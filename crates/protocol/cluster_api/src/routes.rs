@@ -1,4 +1,7 @@
-//! The HTTP routes behind `daybook cluster`. Any member accepts them. They never reveal the secret.
+//! The HTTP routes below `/cluster`, which the commands of `daybook cluster` and the console call: the status, removing
+//! a member, creating data shards, a switchover and others.
+//!
+//! Any member accepts them, and passes a change on to the leader. They never reveal the cluster's secret.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! Limits the rate of all bulk transfers from this member together, so that they leave bandwidth for the log.
+//! Limits how fast this member sends snapshots and copies of views, so that they leave bandwidth for the log.
+//!
+//! All such transfers share one limit. Each message reserves the time that its bytes take at that rate, and waits until
+//! the earlier reservations have passed.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
-//! Reads a checkpoint of a data shard, and the log after it, from any of its replicas. A backup uses this.
+//! Lets a backup read a data shard, which the member that serves the backup may not have.
+//!
+//! It chooses a replica, on this member or another one, and *pins* a checkpoint there, which keeps it readable. It then
+//! carries the requests of the backup to that replica. The log after the checkpoint is kept and can be read too,
+//! because the backup needs the data shard at exactly the entry that shard 0 expects.
 
 use std::io;
 use std::ops::Range;

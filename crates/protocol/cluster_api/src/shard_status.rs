@@ -1,4 +1,7 @@
-//! The state of the data shards: what shard 0 has recorded, combined with what the replicas say now.
+//! The rows about data shards in `daybook cluster status` and `GET /cluster`.
+//!
+//! Shard 0 records the planned members and the last reported leader of each data shard. But a shard that is down cannot
+//! report that. So each member also describes its own replicas when it is asked, and this file combines both.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,7 @@
-//! The state of all members, for `daybook cluster status` and for metrics. Neither needs a leader.
+//! Builds the answer of `daybook cluster status` and `GET /cluster`, and the metrics about the cluster.
+//!
+//! The member that gets the request asks all others to describe themselves, and waits at most two seconds. It needs no
+//! leader, because operators need the status most when the cluster does not work.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
-//! What `daybook cluster status` and the console say if data is not divided among the members, or if work avoids a member.
+//! The advice at the end of `daybook cluster status` and in the console.
+//!
+//! Some states are not errors, but are probably not what the operator wants. For example, the cluster has three members
+//! but no data shards, so each stores all records. Or one member cannot reach the bucket, so the leadership avoids it.
+//! Each hint is one sentence with the cause.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
-//! Asks the standbys whether they can take over, before a switchover begins.
+//! Checks that the standbys can take over, before `daybook cluster switchover` makes their region the primary one.
+//!
+//! A standby that is far behind or lacks a replica would leave the cluster halfway between two regions. So the leader
+//! asks each of them, and waits a few seconds for it to catch up. Otherwise it refuses, and nothing has changed.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
-//! Carries `VERIFY SINK` to the holder of the lease, which is the only member that is connected to the target.
+//! Carries the statement `VERIFY SINK`, which compares a target with its input, to the member that runs the sink.
+//!
+//! A client can be connected to any member. But only the holder of the sink's lease is connected to the target, so the
+//! request and its result cross the member port.
 
 use std::sync::Weak;
 

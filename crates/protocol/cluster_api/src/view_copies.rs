@@ -1,4 +1,8 @@
-//! Carries the state of a materialized view from one member to another. The view decides when, and from which member.
+//! Copies the state of a materialized view or a stored table from one member to another.
+//!
+//! Each member normally computes its own. But if retention has removed the input, a new member cannot, and needs the
+//! state of another one. The view decides when, and from which member. This file has both ends of the transfer, which
+//! sends the state as *pages* of entries at a limited rate.
 
 use std::sync::Weak;
 

@@ -1,4 +1,8 @@
-//! What a member does while it has no leader: it looks for the others at new addresses, and ends its subscriptions.
+//! What a member does while it has no leader.
+//!
+//! The other members may have restarted at new addresses, as pods do. So it resolves the names in `cluster.join` again,
+//! and introduces itself there. After several election timeouts, it also marks itself as *isolated*. That ends its
+//! subscriptions, whose clients would otherwise wait here although another member has new data.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,9 @@
-//! The service that plans the data shards, and the operator's changes to them. It only writes plans to shard 0; the
-//! leader of each data shard carries them out.
+//! The service that decides which members hold the replicas of each data shard, and the operator's commands that create
+//! and abandon data shards.
+//!
+//! It runs on the leader of shard 0. Four times a second, it collects the state of the members, asks
+//! `shard_placement.rs` for the next moves, and writes them to the log as *plans*. It copies nothing itself: the leader
+//! of each data shard carries out its plan (`replicas.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,7 @@
-//! A request to change the cluster, and why it can fail.
+//! The changes of the cluster that can be requested from the leader, and the reasons for which they fail.
+//!
+//! A node asks to join or updates its addresses, and an operator asks for the others with `daybook cluster`. The error
+//! tells the sender whether to repeat the request, which is always safe. `change_members.rs` carries the changes out.
 
 use std::time::Duration;
 

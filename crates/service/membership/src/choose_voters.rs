@@ -1,4 +1,7 @@
-//! Decides which members vote. Pure: the leader passes its view of the members and carries out the result.
+//! Decides which members of shard 0 vote. A new member is first a *learner*, which only receives the log. The leader
+//! regularly asks here whether a learner should become a voter, replace a voter that is lost, or take a vote so that
+//! the voters are in different racks. The functions do no I/O: the leader passes its view of the members, and carries
+//! out the result.
 //!
 //! Invariants: only a learner that has caught up becomes a voter, and the number of voters never shrinks by itself.
 

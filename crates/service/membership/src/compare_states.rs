@@ -1,4 +1,6 @@
-//! Compares the states of the members at one LSN.
+//! Finds a member whose state differs from that of the others, as after a bug or faulty memory. The leader proposes a
+//! command at intervals, at which each member computes a *digest*, a hash of its state. A member that differs replaces
+//! its state by a snapshot.
 //!
 //! A member discards its state only if a majority of the voters agrees on another one. The leader has no special weight.
 

@@ -1,4 +1,8 @@
-//! Supervises moves and removals: measures their progress, extends their deadlines, and stops them.
+//! Gives up the moves of replicas and the removals of members that make no progress.
+//!
+//! Each is a *job* with a deadline in the log. A fixed deadline would be too short for a large shard. So the leader of
+//! shard 0 measures how many bytes the target has stored, and extends the deadline whenever that has grown. If the
+//! deadline passes, or an operator cancels the job, the replicas stay where they were.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

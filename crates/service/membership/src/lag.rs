@@ -1,5 +1,8 @@
-//! Converts the position of a member into its lag in time. Only the leader's clock is used, so that a wrong clock in
-//! another region cannot hide a lag.
+//! Computes how many seconds a member is behind the leader, for example a standby in another region.
+//!
+//! A member reports only its last applied LSN. The leader remembers when it applied each entry itself, and the lag is
+//! the age of the first entry that the member lacks. Only the leader's clock is used, so a wrong clock in another
+//! region cannot hide a lag.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,8 @@
-//! `member.toml`: what a member remembers outside the log (`docs/formats/data-dir.md`). Only its owner can read it.
+//! `member.toml`, the file with what a member must remember outside the log (`docs/formats/data-dir.md`).
+//!
+//! Some facts are needed before the log is open, or concern only this directory. Examples are the cluster's secret, the
+//! addresses of the other members, and the step that an interrupted join, recovery or promotion has reached. Because of
+//! the secret, only the owner of the file can read it.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,8 @@
-//! Moves the leadership of shard 0 to the rack of `cluster.leader_rack`. `shard_placement.rs` does so for the data shards.
+//! Moves the leadership of shard 0 to the rack that the setting `cluster.leader_rack` names, for example the one
+//! nearest to the clients.
+//!
+//! An election ignores racks. So a leader in another rack hands over when a voter in the preferred one has been in sync
+//! for some seconds. `shard_placement.rs` does the same for the data shards.
 
 use std::time::Duration;
 

@@ -1,4 +1,10 @@
-//! Decides from which standby and which entry a promotion continues.
+//! Decides from which standby and from which entry a cluster continues after its primary region is lost. This is called
+//! a *promotion*.
+//!
+//! The standbys receive each shard's log separately, so each has a different *prefix*: the part of the history that it
+//! has in all shards. The longest one wins. Each promotion has an id, by which a member that returns later learns that
+//! it has missed one. The steps of a member on its way to the new history are defined here too, because `member.toml`
+//! stores them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,8 @@
-//! Carries out the plan of one data shard: what each member does with its replica, and what the shard's leader does.
+//! Moves the replicas of one data shard to the members that its *plan* in shard 0 names.
+//!
+//! Each member creates its replica when it is in the plan, and deletes it when a plan without it is completed. The
+//! leader of the data shard adds the new replicas as learners, gives them their votes, removes the others, and reports
+//! the plan as completed.
 //!
 //! Invariants:
 //! - A leader changes nothing until shard 0 has recorded its term. It then knows every plan that an earlier leader has

@@ -1,5 +1,9 @@
-//! Decides which members hold each data shard, and which of them leads it. Pure: the leader of shard 0
-//! passes what it knows, and proposes the result.
+//! Decides which members hold each data shard, and which of them leads it.
+//!
+//! A data shard should have three replicas, in different racks, and all members should have about the same number.
+//! Given the present `Layout`, this file returns the next *plans* that come closer to that. Replacing lost replicas
+//! comes first, and balancing last. It does no I/O: the leader of shard 0 passes what it knows, and proposes the
+//! result.
 //!
 //! Invariants: a replica is planned only where it fits (`room`), and a shard without a working majority is left as it
 //! is. A member receives one replica at a time, except for small ones that shards lack.

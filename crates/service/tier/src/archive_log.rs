@@ -1,4 +1,8 @@
-//! The leader copies committed entries from the WAL to the bucket.
+//! Copies the committed entries of the log from the WAL to the bucket.
+//!
+//! A restore point is stored only every hour by default. With the entries after it, a restore can reach any LSN, and
+//! loses only the last seconds. The leader uploads them in each round, as objects called *parts*, and the WAL keeps the
+//! entries until then.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,6 @@
-//! Reads chunks for clients, through a bounded cache on the local disk.
+//! Serves the reads of old records whose segments are only in the bucket. Such a segment consists of *chunks*, which
+//! are objects of a few MiB. A consumer reads much less at a time, so each chunk is downloaded once into a cache of
+//! limited size on the local disk.
 //!
 //! A chunk is verified when it is downloaded, and readers verify the batches in it. The cache is emptied at every start.
 

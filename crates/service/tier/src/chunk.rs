@@ -1,4 +1,8 @@
-//! Chunks, their names in the bucket, and the lists that describe a file as a sequence of chunks.
+//! A *chunk* is one object in the bucket, with a piece of a segment file or of a restore point.
+//!
+//! Its name has the hash of its content, so members that have the same records can share it, and a download can be
+//! verified. A *chunk list* is a small local file that names the chunks of an uploaded file, and can take its place.
+//! This file has the names of chunks and the encoding of such lists.
 
 use std::path::Path;
 use std::{fs, io};

@@ -1,4 +1,8 @@
-//! Deletes expired restore points, the log before them, and the chunks that nothing refers to.
+//! Deletes the objects in the bucket that are no longer needed. The leader runs this at intervals.
+//!
+//! Those are the *restore points*, or stored checkpoints, that are too old for the restore window, and the log before
+//! them. They also include the *chunks*, or pieces of files, that no remaining restore point and no member's reference
+//! list names.
 //!
 //! Whatever is found to be unneeded stays unneeded. It is therefore safe if a deposed leader runs this, if several members
 //! do, and if a deletion arrives arbitrarily late.

@@ -1,4 +1,7 @@
-//! A disk on which a file that has only a chunk list is read from the bucket.
+//! Lets a shard read segments that have left the local disk, without knowing about the bucket.
+//!
+//! This is an implementation of `Disk`. If a file is missing but has a *chunk list*, which names its pieces in the
+//! bucket, it opens as usual, and reads download those pieces. All other operations go to the real disk.
 //!
 //! Only `read_at` of such a file sends requests. Recovery and checkpoints open, measure and remove closed segments but
 //! never read them, so they do not depend on the bucket.

@@ -1,4 +1,6 @@
-//! The erasures of a cluster in its bucket, and the marks that record how far the bucket has followed them.
+//! Stores the erasures of a cluster in its bucket, with *marks*: empty objects whose names say how far the erased data
+//! has left the bucket. An *erasure* is a set of rules that select the records of a person. By the marks, a new leader
+//! continues that work where the last one stopped.
 //!
 //! The rules are outside the restore points and never expire, because a restore of an earlier state needs them.
 //! A mark states a fact that stays true, so a late write by a deposed leader is harmless.

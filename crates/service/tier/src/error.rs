@@ -1,4 +1,8 @@
-//! Why the work of the tier, or a restore, has failed. Each message includes its cause.
+//! The errors of object storage: of the periodic uploads and deletions, of splitting a file into chunks, and of a
+//! restore.
+//!
+//! Operators see these messages in the log or from `daybook restore`, so each includes its cause. A failed round of the
+//! periodic work loses nothing, and the next round repeats it.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,4 +1,7 @@
-//! The parts of the log in the bucket, and the LSNs that they make restorable.
+//! The log as it is stored in the bucket, and the LSNs to which it can be restored.
+//!
+//! The leader uploads consecutive entries as one object, a *part*, whose name has its last entry and the one before its
+//! first. So a listing alone shows how far the log continues a restore point without a gap.
 //!
 //! A part contains only committed entries, so its name determines its content, whichever member writes it. Parts may overlap.
 

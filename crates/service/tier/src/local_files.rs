@@ -1,4 +1,8 @@
-//! The tier's own files in a shard's directory.
+//! The names of the small files that object storage keeps in a shard's directory, and functions that write them
+//! durably.
+//!
+//! The most important ones are the *chunk lists*, which stand beside or in place of the uploaded segments and name
+//! their pieces in the bucket. A lost list would lose the segment, so these files are synced before they are relied on.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};

@@ -1,4 +1,7 @@
-//! Reads the log of one shard while another cluster uploads it. It only lists and downloads objects.
+//! Reads the log of one shard from the bucket, in order, while its cluster may still be uploading it.
+//!
+//! `daybook restore --follow` uses this to keep a read-only copy current. A promotion and a recovery use it to get the
+//! entries that their member has missed. It only lists and downloads objects, so the other cluster is not affected.
 
 use std::collections::VecDeque;
 

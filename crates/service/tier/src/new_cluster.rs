@@ -1,4 +1,8 @@
-//! Prepares a stopped member for another cluster id. The objects of the old cluster are only read.
+//! Moves the segments of a stopped member to another cluster id in the bucket, for `daybook cluster recover`.
+//!
+//! Each cluster has its own directory in the bucket, and a recovery begins a new cluster. Members of the old one may
+//! return and delete their objects. So the segments that are only in the bucket are copied to the new directory. The
+//! objects of the old cluster are only read.
 
 use std::fs;
 

@@ -1,4 +1,7 @@
-//! Finds the clusters and reads the objects below a URL, whether or not anything refers to them.
+//! Lists what is stored below a bucket URL, without relying on any list of valid objects.
+//!
+//! An empty node asks which clusters are there, so that it does not start a new one beside the data of a lost one. The
+//! search that verifies an erasure reads every object, including those to which nothing refers.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,4 +1,7 @@
-//! What the tier must be told about its node.
+//! What the node passes to the *tier*, which is the part that keeps segments, restore points and the log in a bucket.
+//!
+//! `TierOptions` has the settings of the section `[tier]`. `TierDirectory` says which files on this member belong to
+//! the shard, and under which names it writes to the bucket.
 
 use std::path::PathBuf;
 

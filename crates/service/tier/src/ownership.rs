@@ -1,4 +1,8 @@
-//! Keeps a copy of a data directory from changing the objects of the original.
+//! Keeps a copy of a data directory from changing the objects of the original in the bucket.
+//!
+//! Each member publishes a *reference list* with the objects that it uses, and all others are deleted. If a copy that
+//! was started for a test replaced that list, the original could lose segments. So a directory writes to the bucket
+//! only if it is the *owner* of the list.
 //!
 //! A copy made with file tools has another inode number. A copy of the whole disk is detected when the bucket has a
 //! reference list that this directory has not written.

@@ -1,4 +1,7 @@
-//! The objects that keep chunks from being deleted: the reference lists of members, and restore points.
+//! The objects in the bucket that keep *chunks*, which are the pieces of uploaded files, from being deleted.
+//!
+//! A *reference list* names the chunks that one member uses. A *restore point* names those of one stored checkpoint.
+//! The leader deletes every chunk that none of them has. This file has their names and encodings.
 //!
 //! Both are immutable. They share one directory, so that one listing shows all of them.
 

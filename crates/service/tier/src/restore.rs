@@ -1,4 +1,8 @@
-//! Builds a shard from a restore point and the log after it. The objects of the original cluster are only read.
+//! Builds a shard from the bucket, for `daybook restore`.
+//!
+//! It chooses a *restore point*, which is a stored checkpoint, downloads it, and applies the uploaded log up to the
+//! requested LSN or time. Each data shard is restored in the same way, to the entry that shard 0 expects. The result is
+//! a checkpoint without a WAL. The objects of the original cluster are only read.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

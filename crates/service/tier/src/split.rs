@@ -1,4 +1,5 @@
-//! Splits a file into chunks.
+//! Splits a file into *chunks*, the objects in which it is uploaded. Equal chunks are stored only once, so it matters
+//! where they end.
 //!
 //! A chunk of a segment ends after a batch that is selected by its own header. Members whose segments begin at different
 //! offsets therefore produce mostly the same chunks, and so does a segment that has grown or was partly rewritten.

@@ -1,4 +1,6 @@
-//! Keeps the histories of two copies of a data directory apart.
+//! Keeps two copies of a data directory from mixing their histories in the bucket. Before a leader uploads anything of
+//! its Raft term, it *claims* the term: it checks that the bucket has nothing of that term or a later one from another
+//! process.
 //!
 //! Restore points and the log are ordered by term. An old copy that takes over can lead in a term that the original has
 //! used too. Its entries would be mixed with the original's in a restore, or expire as the older ones.

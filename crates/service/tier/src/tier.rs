@@ -1,4 +1,9 @@
-//! The tier of one member: its start, its two threads and its stop.
+//! Starts and stops the *tier* of one shard on this member: the part that keeps segments, restore points and the log in
+//! a bucket.
+//!
+//! The node opens it before the shard, because the shard must read its files through the tier's `Disk`. Two threads
+//! then run. One uploads the log. The other uploads segments and restore points, and deletes what has expired, so that
+//! a large upload never delays the log. At a stop, the last entries are uploaded.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};

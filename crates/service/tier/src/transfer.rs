@@ -1,4 +1,7 @@
-//! Reading sealed objects, and running several transfers at once.
+//! Two functions that all uploads and downloads use.
+//!
+//! One reads a *sealed* object, which has a format version and a checksum, and reports a wrong one as damage. The other
+//! runs a few transfers at once, because a single request to a bucket spends most of its time waiting.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;

@@ -1,4 +1,8 @@
-//! The periodic work of a member: uploading closed segments, and on the leader also restore points and deletions.
+//! One round of the periodic work with the bucket, which each member runs for each of its shards.
+//!
+//! Every member uploads its *closed* segments, which no longer grow, and removes local copies above the limits. A
+//! follower waits for the leader's upload, so that it finds most of its data already there. The leader also stores a
+//! *restore point*, which is a whole checkpoint, when one is due, and deletes the objects that are no longer needed.
 
 mod erase;
 mod evict;

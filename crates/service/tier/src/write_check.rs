@@ -1,4 +1,8 @@
 //! Moves the leadership away from a member that cannot write to the bucket while another one can.
+//!
+//! Only the leader uploads the log, so a broken route or wrong credentials on that member would stop all backups. While
+//! uploads fail, each member tries to write a small object, and reports the result. If all fail, the bucket itself is
+//! down, and the leadership stays.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,9 @@
-//! The thread that runs retention and compaction, and its options.
+//! The *cleaner*: the background thread that runs retention and compaction, as in Kafka.
+//!
+//! At intervals, it advances the start of the partitions that exceed their limits, and compacts the partition that
+//! needs it most. The leader of a partition proposes both as commands, and the cleaner of every member then rewrites
+//! that member's own files. This file has the loop and its options. The steps are in `propose_trims.rs` and
+//! `compact.rs`.
 
 use std::collections::HashMap;
 use std::sync::Arc;

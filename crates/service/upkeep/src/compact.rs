@@ -1,4 +1,6 @@
-//! Compacts one partition: builds the key map, decides the end offset, and rewrites the segments.
+//! Compacts one partition, which removes every record that a later record of the same key has superseded. It first
+//! reads the new records into a *key map*, which has the latest offset of each key, and then rewrites the segments
+//! without the superseded records.
 //!
 //! The order of the steps makes it safe to stop at any point. First, the log records the offset up to which the
 //! partition will be compacted; from then on every member may drop superseded records below it. Second, the segments

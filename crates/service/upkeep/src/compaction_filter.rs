@@ -1,6 +1,11 @@
-//! Decides which records compaction keeps: the latest record of each key, and tombstones only for
-//! `delete.retention.ms`. Records of aborted transactions are removed; transaction markers are removed when they are no
-//! longer needed. A partial record does not supersede the records that have what it omits.
+//! Decides for each record whether compaction keeps it. The rewrite of a segment calls this filter.
+//!
+//! - Of each key, the latest record stays.
+//! - A *tombstone*, which deletes its key, stays for `delete.retention.ms`, so that consumers can still see the
+//!   deletion.
+//! - The records of aborted transactions are removed, and transaction markers when no reader needs them any more.
+//! - A *partial* record is a captured update that omits large unchanged values. It does not supersede the earlier
+//!   records that have those values.
 
 use daybook_catalog::TopicSettings;
 use daybook_record::{BatchHeader, BatchMerger, Record};

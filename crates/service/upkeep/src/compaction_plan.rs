@@ -1,4 +1,5 @@
-//! Decides whether a partition needs compaction, up to which offset, and which segments are merged.
+//! Decides whether a partition needs compaction, up to which offset, and which segments are merged. It does no I/O. The
+//! records that were never compacted are called *dirty*.
 //!
 //! As in Kafka, the active segment is excluded, as are segments that extend past the last stable offset or are younger
 //! than `min.compaction.lag.ms`. Compaction is due if the dirty ratio is high enough or if records have waited longer

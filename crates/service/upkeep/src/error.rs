@@ -1,4 +1,7 @@
-//! Errors that interrupt the cleaning of a partition.
+//! The errors that interrupt retention or compaction.
+//!
+//! None of them loses data, because that work can stop at any point and is repeated later. Some are not failures at
+//! all, such as a stop of the node or the loss of the leadership, which `is_end` recognizes.
 
 use daybook_command::ProposeError;
 use daybook_handle::ReadError;

@@ -1,6 +1,9 @@
-//! Finds the appends of which compaction has left no record, so that the log can forget their LSNs.
+//! Lets the log forget the LSNs of records that compaction has removed.
 //!
-//! Without this, the LSNs of a compacted topic would grow with all its writes, and not with its keys.
+//! For a topic with several partitions, the log remembers at which LSN each append was made, so that tables can order
+//! the records of a key across partitions. In a compacted topic, that list would grow with all writes, and not with the
+//! number of keys. So after a compaction, the leader finds the appends of which no record is left, and proposes
+//! `ForgetAppends`.
 
 use std::ops::Range;
 

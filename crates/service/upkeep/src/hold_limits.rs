@@ -1,7 +1,10 @@
-//! Ends the holds of sinks and views a fixed time after a record was written.
+//! Limits how long a sink or a view can keep records from being removed.
+//!
+//! Such a reader *holds* the records that it has not processed, so retention waits for it. A sink that is paused
+//! permanently must not fill the disk. So the hold of a record ends a fixed time after it was written.
 //!
 //! The timestamp of a record cannot show that time, because an import writes records that are already old. The history
-//! of cuts can: it has the end that each partition had at an earlier time.
+//! for `AS OF` can: it has the end that each partition had at an earlier time.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

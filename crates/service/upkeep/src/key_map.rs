@@ -1,4 +1,6 @@
-//! The latest offset of each key in a part of a log, in bounded memory: Kafka's dedupe buffer.
+//! The *key map* of compaction: the latest offset of each key in a part of a partition. A record is superseded if the
+//! map has a later offset for its key. The memory of the map is limited, so a pass of compaction ends where the map is
+//! full. Kafka calls it the dedupe buffer.
 //!
 //! Keys are identified by 128-bit hashes with new random hash keys for each map. A collision is extremely unlikely, and
 //! a client cannot cause one deliberately.

@@ -1,4 +1,8 @@
-//! Finds out which unchanged values a change record omits, so that compaction keeps the records that have them.
+//! Recognizes the change records that omit some values of their row, so that compaction does not lose those values.
+//!
+//! If an `UPDATE` in PostgreSQL leaves a large value unchanged, the change record does not have it, and Debezium writes
+//! a placeholder instead. The value is then only in an earlier record of the key. Compaction would normally remove that
+//! record, so it asks here what the later one omits.
 
 use std::borrow::Cow;
 

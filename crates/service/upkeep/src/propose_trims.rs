@@ -1,4 +1,8 @@
-//! Proposes new starts for partitions that hold more than their topics' limits.
+//! Runs retention: checks each partition that this node leads, and proposes a new start for those that exceed the age
+//! or size limit of their topic.
+//!
+//! `retention.rs` computes that start from the segments. This file lowers it if a table, a view or a sink still needs
+//! the records, and proposes the commands in groups. The files are deleted later, by a checkpoint on each member.
 
 use daybook_command::TrimPartition;
 use daybook_handle::ShardHandle;

@@ -1,4 +1,6 @@
-//! Checks the requests that remove records against the readers in `holds.rs`.
+//! Keeps a request that removes records, such as `DeleteRecords` or the deletion of a topic, from destroying the input
+//! of a table or a view too early. `holds.rs` lists these readers. A *placed* relation is one that only some members
+//! keep, because of its option `members`.
 //!
 //! A request is refused if a placed table or view would lose its input before a majority of the voters has its state.
 //! Otherwise it waits a short time for the readers of the records. A view stores its state only every few

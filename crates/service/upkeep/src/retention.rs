@@ -1,4 +1,7 @@
-//! Computes the start offset of a partition from its age and size limits. Whole segments are removed, oldest first.
+//! Computes how much of a partition `retention.ms` and `retention.bytes` allow to be deleted.
+//!
+//! As in Kafka, only whole segments are removed, oldest first. The result is the new start offset, which
+//! `propose_trims.rs` proposes to the log. This file does no I/O.
 
 use daybook_catalog::TopicSettings;
 use daybook_segment::SegmentEnds;

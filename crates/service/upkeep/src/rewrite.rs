@@ -1,5 +1,8 @@
-//! Shared parts of scavenging, erasure and compaction: rate limiting, stopping on request, and waiting for the
-//! checkpoint that installs rewritten segments.
+//! What compaction, erasure and the scavenge of deleted events have in common. Each removes records by writing a new
+//! version of a segment file in the background.
+//!
+//! They all limit their rate and stop on request (`pace.rs`), and wait for the checkpoint that installs the new files
+//! (`takeover.rs`). This file retries a segment that a checkpoint is just appending to.
 
 mod local_storage;
 mod pace;

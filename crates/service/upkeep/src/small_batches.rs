@@ -1,4 +1,5 @@
-//! Finds the segments that have many small batches, and rewrites them with merged batches.
+//! Finds the segments that have many small batches, and rewrites them with merged batches. A row that arrives alone is
+//! a batch of its own, which hardly compresses, so such a topic can be many times larger than its table.
 //!
 //! This removes no record. So it needs no decision in the log, waits for no reader, and also serves topics that are not
 //! compacted. Each member does it for its own files, in the topics that have `daybook.compaction.delay.ms`.

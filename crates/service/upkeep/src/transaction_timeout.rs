@@ -1,5 +1,9 @@
-//! Uses this node's clock to propose aborting timed-out transactions and expiring unused transactional ids. Apply
-//! decides.
+//! Aborts the Kafka transactions that have exceeded their timeout, and removes transactional ids that are no longer
+//! used.
+//!
+//! If a producer crashes, its open transaction blocks all `read_committed` consumers of its partitions. Apply runs only
+//! when a command arrives, so this service on the leader watches the deadlines and proposes the abort. Apply checks
+//! again, because the producer may have committed meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;

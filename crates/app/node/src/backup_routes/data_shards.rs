@@ -1,7 +1,9 @@
-//! The data shards of a backup, which this member reads from any of their replicas.
+//! Adds the data shards to a backup. This member reads each from any of its replicas, so the client needs only one
+//! address. A backup must restore all shards to states that fit together, although their checkpoints are from different
+//! moments.
 //!
-//! They are pinned before shard 0, so none has placed a decision that shard 0 lacks. Their logs then supply the batches
-//! that shard 0 has ordered since.
+//! So the checkpoints of the data shards are *pinned*, or kept for the backup, before that of shard 0. None of them is
+//! then ahead of shard 0. Their logs then supply the batches that shard 0 has ordered since.
 
 use std::io;
 use std::ops::Range;

@@ -1,4 +1,6 @@
-//! Prepares the data directory of a server that follows a bucket, while that server is stopped.
+//! Prepares the data directory of `daybook restore --follow` before its server starts. That server applies the log of
+//! another cluster from the bucket. It needs a restore at its first start and after a gap in that log, and a new
+//! timeline when it is promoted to an ordinary node.
 //!
 //! [`FollowFile`] names the work that is due, and changes only after that work is durable. Each step can be repeated.
 

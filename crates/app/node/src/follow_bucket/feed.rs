@@ -1,4 +1,6 @@
-//! Applies the logs in the bucket to the running shards, in an order that keeps them consistent.
+//! Applies the logs that another cluster has uploaded to the running shards of `daybook restore --follow`. Shard 0 and
+//! each data shard have their own log in the bucket, and their entries refer to each other. The *feed* decides which
+//! can be applied next.
 //!
 //! Invariants:
 //! - shard 0 orders a batch only after the replica has stored it, so a promotion never lacks ordered records;

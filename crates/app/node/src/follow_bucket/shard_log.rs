@@ -1,4 +1,8 @@
-//! The entries of one shard that are downloaded and not yet applied.
+//! The queue between the bucket and one shard, on the read-only server of `daybook restore --follow`.
+//!
+//! It downloads up to 32 MiB of the other cluster's log ahead, and passes entries to the local shard when `feed.rs`
+//! allows it. The entries are decoded, because the feed must see what they refer to: a data shard may not *place* a
+//! decision, such as the offsets of a batch, before shard 0 has made it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

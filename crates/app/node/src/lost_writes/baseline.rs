@@ -1,4 +1,8 @@
-//! What the cluster had at the end of the kept history. It is in the index store of shard 0, so snapshots copy it.
+//! The *baseline* of a promotion: a summary of the state from which the promoted standby has continued.
+//!
+//! It has the end of each partition, and a hash of each user, right and definition. A member of the lost region that
+//! returns compares its own state with it, and so finds the writes that the promotion has lost. The baseline is in the
+//! index store of shard 0, so snapshots copy it to the other members.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
-//! Applies the erasures of a running member to its saved lost writes, and reports these files in the metrics.
+//! Applies erasures to the files of lost writes.
+//!
+//! After a promotion, a member of the lost region keeps the records that the new region lacks in a file, until the
+//! operator deletes it. If a person is erased meanwhile, that file must lose their data too. This task rewrites it,
+//! reports that as one location of the erasure, and shows the files in the metrics.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,8 @@
-//! Describes the users, rights, topics, schemas and definitions of a state as named facts, so that two states can be compared.
+//! Finds the changes of users, rights, topics, schemas and definitions that a promotion has lost.
+//!
+//! It describes a state as named *facts*, one for each such item. The promoted standby stores a hash of each, and a
+//! returning member compares its own facts with those. Each fact also says whether it allows or restricts access, so
+//! that the operator is warned of a lost revocation.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
-//! Compares a fenced member with the baseline of a promotion, and writes the difference to a file.
+//! Saves the writes that only this member has, before it discards its state.
+//!
+//! The member was in a region that failed, and a standby has been promoted without its last entries. That standby has
+//! stored a *baseline* of what it kept. Every record and every change beyond the baseline is written to a file for the
+//! operator.
 //!
 //! The member does not know which of its last entries were acknowledged, so it applies its whole logs first.
 

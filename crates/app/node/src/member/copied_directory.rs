@@ -1,7 +1,9 @@
-//! Recognizes a copy of a member's data directory.
+//! Recognizes a copy of a member's data directory, by the creation time of the directory of shard 0.
 //!
-//! A copy can be older than what the member has acknowledged, and its witness is then equally old. It therefore starts
-//! with an incomplete log. A directory that was renamed, or mounted on another machine, is not a copy.
+//! A copy can be older than what the member has acknowledged, and could then help to elect a leader that lacks
+//! committed writes. The *witness*, the file that normally detects lost entries, is equally old. So the log of a copy
+//! is marked as incomplete, which restricts its vote until it has caught up. A directory that was renamed, or mounted
+//! on another machine, is not a copy.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -1,4 +1,8 @@
-//! The start and the stop of this node as a member.
+//! Starts and stops this node as a member of its cluster. A single node takes the same path.
+//!
+//! `LocalMember` opens the data directory, the bucket, shard 0 and the *member port*, on which the members talk to each
+//! other. It then runs the tasks that every member needs, such as reports, repairs and the replicas of data shards,
+//! until one of them gives a reason to stop.
 //!
 //! The member port opens before the shard starts and closes after it has stopped, so that a leader can hand over.
 

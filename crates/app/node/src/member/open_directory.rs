@@ -1,4 +1,8 @@
-//! Opens the data directory and the member port. A node with an empty directory first joins a cluster, or founds one.
+//! The first step of a start: locks and opens the data directory, and binds the port for the other members.
+//!
+//! A directory that has data already has its identity. An empty one needs a node id and a cluster id, so the node joins
+//! a cluster or founds one, as the settings say. The start is refused if that could do harm, for example if the node
+//! was removed, or if its bucket already has a cluster.
 
 use anyhow::{Context, bail, ensure};
 use daybook::{DataDir, DataDirLock, Identity, MEMBER_FILE, SHARD};

@@ -1,4 +1,7 @@
-//! What this member reports about itself, according to its settings.
+//! Builds what this member registers with the leader from its settings: its rack, region, labels, role and version.
+//!
+//! The region and whether a member only serves cannot change after it has joined. So the start fails if the settings
+//! contradict what the cluster has recorded.
 
 use daybook_command::{DEFAULT_REGION, MemberId, MemberInfo, MemberProfile, MemberRefusal};
 use daybook_handle::ShardHandle;

@@ -1,4 +1,6 @@
-//! Replaces an unusable checkpoint by a snapshot before the shard starts.
+//! Replaces this member's checkpoint by a snapshot from another member, before the shard starts. That is needed if the
+//! checkpoint is damaged, if the last run found that its state differs from that of the majority, or if a snapshot fits
+//! on the disk only in place of the old files.
 //!
 //! The old files stay until the snapshot is complete and verified, unless it needs their space. The WAL and the vote are
 //! kept, so the member forgets nothing that it has acknowledged.

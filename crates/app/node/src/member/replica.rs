@@ -1,4 +1,8 @@
-//! Runs one replica of a data shard. Where shard 0 would restart the process, a replica is closed and opened again.
+//! Runs this member's replica of one data shard: opens its files, starts its Raft group and its services, and closes it
+//! again.
+//!
+//! A replica has the same reasons to stop as shard 0, such as a snapshot that must be installed. Shard 0 restarts the
+//! whole process for that, whereas a replica is only closed and opened again.
 //!
 //! Its files are replaced or deleted only after the last reader has dropped its handle.
 

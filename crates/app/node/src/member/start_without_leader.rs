@@ -1,4 +1,8 @@
-//! Decides when a member outside the primary region begins to serve reads, if it starts while that region is down.
+//! Lets a standby serve reads if it starts while the primary region is down.
+//!
+//! A member normally opens its client ports only after it has caught up with a leader. A standby is needed most when
+//! there is none. So it opens them when it has applied its own log as far as before the restart. It then never shows
+//! older data than it has shown before.
 
 use std::time::Duration;
 

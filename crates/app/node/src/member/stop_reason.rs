@@ -1,4 +1,8 @@
-//! Why a shard has to stop. For shard 0 the whole member stops; a replica of a data shard is reopened alone.
+//! The reasons for which a running shard must stop by itself, such as a snapshot that waits to be installed, or the
+//! removal of the member.
+//!
+//! Most need a change of files that is safe only while the shard is closed, so the next start makes it. For shard 0,
+//! the whole member stops or restarts. A replica of a data shard is reopened alone.
 
 use daybook_cluster_api::LocalShard;
 use daybook_command::{MemberStatus, Role, ShardStatus};

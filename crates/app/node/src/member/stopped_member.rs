@@ -1,4 +1,8 @@
-//! A member of a cluster with several regions, before it opens its log. It can reach the others, but not vote.
+//! Lets a member talk to the others before it opens its log, in a cluster with several regions.
+//!
+//! While this member was down, a standby may have been promoted. If its region simply started again, it could elect a
+//! leader and accept writes that are certain to be lost. So it first asks the others, without being able to vote. If it
+//! has missed a promotion, it pulls a snapshot of the new history.
 
 use daybook::{DataDir, MEMBER_FILE, SHARD};
 use daybook_cluster_api::peer::{Credentials, PeerPort, Secret};

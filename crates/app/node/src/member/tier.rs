@@ -1,4 +1,6 @@
-//! Turns the settings `tier` and a data directory into the inputs of the object-store tier.
+//! Converts the settings of the section `[tier]` and a data directory into the options of the *tier*, which keeps
+//! segments, restore points and the log in a bucket. The running member and the offline commands, such as a restore or
+//! a repair, share these functions.
 
 use std::sync::Arc;
 

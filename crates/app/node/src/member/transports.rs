@@ -1,4 +1,8 @@
-//! Turns the settings `tls` and `listen` into the transports of the client ports and of the member port.
+//! Converts the TLS settings into the *transports* of the listeners, which say whether and with which certificates a
+//! port uses TLS.
+//!
+//! The client ports and the port for other members can have different certificates. Each transport gets a task that
+//! reloads its files, so that certificates can be renewed without a restart.
 
 use std::path::PathBuf;
 use std::time::Duration;

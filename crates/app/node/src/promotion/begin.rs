@@ -1,4 +1,6 @@
-//! Makes the stopped standby the only voter of all shards, on a new timeline.
+//! Makes the standby that a promotion has chosen the only voter of all shards. It runs when that member restarts,
+//! before it opens its log. The member applies the entries that it keeps, and begins a new *timeline*, so that the lost
+//! writes of the failed region cannot be confused with new ones.
 //!
 //! Unlike a recovery, this keeps the cluster id and all members, so clients and the bucket need no change.
 

@@ -1,4 +1,6 @@
-//! Moves a stopped member to the timeline of a promotion that has happened without it.
+//! Moves a stopped member to the new history after a standby was promoted without it. The member can have writes that
+//! the promoted one lacks. It saves those in a file for the operator, sends its lost erasures to the new leader, and
+//! then replaces its state by a snapshot.
 //!
 //! Invariant: its state is replaced only after its lost writes are saved, and its lost erasures are in the new log.
 

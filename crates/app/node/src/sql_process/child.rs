@@ -1,4 +1,8 @@
-//! The SQL process: views, the query engine and the SQL listener.
+//! The main function of the SQL process, which the node starts as its child.
+//!
+//! Queries, views and sinks run here, so that a crash or a lack of memory cannot stop the log. The child gets its
+//! settings, the SQL port and a link to the shard from the node. It then opens the views, starts the sinks and serves
+//! SQL clients, until the node stops it or ends.
 
 use std::io;
 use std::os::fd::AsFd;

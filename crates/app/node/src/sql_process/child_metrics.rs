@@ -1,4 +1,8 @@
-//! The metrics of views and sinks, which the SQL process computes for each request.
+//! The Prometheus metrics of each view and sink. The node asks the SQL process for them whenever `/metrics` is
+//! requested.
+//!
+//! They are computed from the current state into a new recorder each time, so the series of a dropped view or sink
+//! disappear.
 
 use daybook_connector_statements::sink::{SinkState, SinkStatus};
 use daybook_view::{ViewHandle, ViewState, ViewStatus, Views};

@@ -1,4 +1,8 @@
-//! What the node asks of the SQL process, and how that process answers.
+//! The requests that the node sends to its SQL process, and their handlers in that process.
+//!
+//! The node has no SQL engine and no views of its own. So it asks the child whenever it needs them: for metrics, to
+//! check a produced batch against constraints, to plan an erasure, or to copy the views for a backup. One row of the
+//! table declares a request, its answer and its handler. `node_services.rs` has the other direction.
 
 use std::io;
 use std::time::Duration;

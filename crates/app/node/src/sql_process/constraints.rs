@@ -1,4 +1,8 @@
-//! Lets the SQL process check the batches of producers against constraints.
+//! Checks the batches of Kafka producers against the constraints of a table, such as `NOT NULL` and `CHECK`, before
+//! they are written.
+//!
+//! That needs the SQL engine, which does not run in the process that takes writes. So the node sends each such batch to
+//! the SQL process, and gets back the first record that violates a constraint.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,8 @@
-//! Forwards the SQL routes of the HTTP port to the SQL process. The node signs the client in, and only copies bytes.
+//! Forwards SQL over HTTP from the node to the SQL process.
+//!
+//! The node owns the HTTP port, but must not run queries. It signs the client in, passes the request to its child, and
+//! copies the response back in chunks. It also limits the waiting requests and open responses of each user, so that
+//! slow clients cannot use up its descriptors and memory.
 
 use std::io;
 use std::sync::Arc;

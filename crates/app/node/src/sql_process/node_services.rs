@@ -1,4 +1,8 @@
-//! What the SQL process needs from the node besides the shard: sources, erasures, the audit topic, and the other members.
+//! The requests that the SQL process sends to its node, other than reads and writes of the shard.
+//!
+//! Only the node runs sources and erasures, writes the audit topic, and has connections to the other members. One row
+//! of the table declares a request, its answer and its handler in the node. `NodeClient` sends them from the child.
+//! `child_requests.rs` has the other direction.
 
 use std::io;
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,8 @@
-//! Reports the positions of stored tables, views and sinks to the sampler of the node.
+//! Describes how far each stored table, view and sink has read its input.
+//!
+//! The node's *sampler* measures the lag of all readers, and warns before retention removes unread records. These
+//! readers run in the SQL process, so the sampler asks for them at intervals. The answer also has the *flows*, which
+//! say which reader gets its data from which topic or view.
 
 use std::time::Duration;
 

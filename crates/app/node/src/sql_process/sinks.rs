@@ -1,4 +1,8 @@
-//! The sinks in the SQL process: requests that only a lease holder can answer.
+//! Connects the SQL statements about sinks to the sinks of this member.
+//!
+//! Most statements only read or change state in the log, so any member can answer them. `VERIFY SINK` needs the
+//! connection to the target, which only the member with the sink's lease has. This wrapper sends that one request
+//! there, and passes all others to the local runtime.
 
 use std::sync::Arc;
 

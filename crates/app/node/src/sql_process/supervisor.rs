@@ -1,5 +1,8 @@
-//! Starts the SQL process, and restarts it when it ends. It suspends a view that ends it twice, and an end user who ends
-//! it once.
+//! The thread of the node that starts the SQL process, and restarts it when it ends. It also kills a child that hangs
+//! or uses too much memory.
+//!
+//! The same cause must not end each new process again. So a view that has ended the process twice is suspended. An end
+//! user whose statement has ended it once is suspended for an hour.
 
 use std::collections::BTreeSet;
 use std::io;

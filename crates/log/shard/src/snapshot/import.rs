@@ -1,4 +1,4 @@
-//! Builds a new shard directory from a copy of a checkpoint, for a restore or a snapshot.
+//! Builds a new shard directory from a copy of a checkpoint, for a restore from the bucket.
 //!
 //! The caller passes the entries of the index store, which this file writes to a new store. Those entries also list the
 //! segment files. The caller then writes these files, from whichever source it has, and calls `finish`.

@@ -1,4 +1,7 @@
-//! Why a connection to a member failed.
+//! Why a request to another member has failed: the connection broke, or the other side refused the handshake.
+//!
+//! Callers must distinguish the two. A broken connection is retried. A refusal, such as a wrong secret or a removed
+//! member, needs an operator, and its message says what to do.
 
 use thiserror::Error;
 

@@ -1,4 +1,6 @@
-//! Both sides of the handshake.
+//! The handshake with which every connection between members begins. Both sides prove that they have the cluster's
+//! secret, without sending it. They also check that they belong to the same cluster, and that neither has missed a
+//! promotion of a standby.
 //!
 //! Each side sends an HMAC-SHA256 over its role, the hello and the challenge. Both contain a fresh nonce, so a recorded
 //! proof is useless. The caller proves first, so a stranger learns nothing from which to guess the secret.

@@ -1,4 +1,10 @@
-//! Finds out which process is behind an address, and admits one process for each member.
+//! Keeps two processes from acting as the same member.
+//!
+//! If an operator starts a copy of a data directory, both processes have one identity, and could vote twice. So each
+//! start chooses a random number, and sends it in its handshakes. When a member appears with a new number, this file
+//! calls its previous address. If the earlier process still answers there, the new one is refused.
+//!
+//! The same request, `identify`, also lets a node find out who is behind an address.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! The member port: accepts connections, performs the handshake and dispatches the request.
+//! The *member port*, on which a node accepts connections from the other members of its cluster.
+//!
+//! Each connection begins with a handshake that proves the cluster's secret. Messages of Raft then go directly to their
+//! shard. All other requests go to the `Host`, which is the running member, or an empty node that waits to form a
+//! cluster.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,7 @@
-//! The messages that follow a request, with the types that the request's row declares.
+//! A connection to another member, for a request that exchanges several messages, such as a snapshot.
+//!
+//! The table in `requests.rs` declares the message types of each request. This wrapper carries them as type parameters,
+//! so the compiler checks that the caller and the handler send what the other expects.
 
 use std::marker::PhantomData;
 

@@ -1,4 +1,5 @@
-//! Carries the consensus messages of one shard: a queue and a connection for each member and lane.
+//! The transport for the Raft messages of one shard. Each other member has two *lanes*, each with its own queue and
+//! connection: one for entries, and one for small messages such as heartbeats, which must not wait behind entries.
 //!
 //! Sending never blocks. Messages are dropped when a queue is full or a connection fails; consensus repeats them.
 //! Shards do not share connections, so the entries of shard 0 never wait in a queue behind the records of a data shard.

@@ -1,4 +1,5 @@
-//! Messages of any size in both directions of one gRPC call.
+//! One connection between two members. It is a single gRPC call that streams in both directions, and carries messages
+//! of any size, such as entries and parts of snapshots.
 //!
 //! Messages are split into small frames, so that a caller cannot make the listener allocate much before the handshake.
 

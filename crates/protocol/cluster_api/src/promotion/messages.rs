@@ -1,4 +1,8 @@
-//! The operator's request for a promotion, and the report that answers it.
+//! The request of `daybook cluster promote`, and the report that answers it.
+//!
+//! A *promotion* lets the standbys of a second region take over after the primary region is lost, and can lose the
+//! latest writes. So without the operator's confirmation, the same request only reports from which entry the cluster
+//! would continue.
 
 use daybook_membership::Prefix;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,7 @@
-//! Plans the data shards of a switchover.
+//! Plans the replicas of the data shards during a *switchover*, which moves the cluster to the region of its standbys.
+//!
+//! After the primary region has changed, the data shards still have their voters in the former one. This file gives all
+//! of them new plans at once. Nothing is copied, because every standby already has a replica of every data shard.
 
 use daybook_command::{PlanShard, REPLICAS};
 use daybook_handle::MemberRoles;

@@ -1,4 +1,9 @@
-//! Decides whether a replica fits on a member, and explains why it does not.
+//! Decides whether a member has the disk space for a further replica of a data shard, so that a move never fills a
+//! disk.
+//!
+//! The free space must cover the replica, what is still to arrive of other replicas, and some headroom. A move that
+//! only improves the balance needs more headroom than a repair. This file also refuses the removal of a member whose
+//! replicas fit nowhere, and explains to the operator why a member gets no replica.
 
 use daybook_command::REPLICAS;
 use daybook_types::NodeId;

@@ -1,4 +1,8 @@
-//! Finds the files of closed segments, and removes the local copies that exceed the limits.
+//! Frees local disk space by removing segments that are in the bucket. Reads of them then download the data.
+//!
+//! Only *closed* segments, which no longer grow, are removed: the oldest first, while they exceed
+//! `tier.local_bytes_max` or the `local.retention.*` configs of their topic. The uploaded copy is first read back and
+//! verified, because it will be the only one.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,8 @@
-//! The leader stores a whole checkpoint in the bucket: the index store, the views and the files, as far as they are not there yet.
+//! Stores a *restore point*: a whole checkpoint in the bucket, from which `daybook restore` can begin.
+//!
+//! The leader does this at an interval, and at the start of each term. It pins a checkpoint, and uploads the index
+//! store, the state of the views and the segments, as far as the bucket does not have them yet. The object that lists
+//! all these pieces is written last, so an interrupted upload leaves no restore point.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

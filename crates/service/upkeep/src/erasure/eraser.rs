@@ -1,4 +1,8 @@
-//! Removes erased bytes from the files of one shard on this member.
+//! Removes erased data from the files of one shard on this member.
+//!
+//! An *erasure* is a set of rules in the log that select records, usually those of one person. Reads obey it at once,
+//! but the bytes are still on the disk. So on every member, this task rewrites the affected segments, replaces the
+//! files of the WAL and of the index store, and then reports the erasure as done for this shard.
 //!
 //! Every step can be repeated. Progress is stored only after the last one, so a crash or a lost file causes another run.
 

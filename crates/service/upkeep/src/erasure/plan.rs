@@ -1,4 +1,10 @@
-//! Turns a request into an erasure and its tombstones. Messages name records by offset, never by key or value.
+//! Turns a request to erase, such as "all records of `users` with the key 7", into commands for the log.
+//!
+//! The *plan* reads the topic first, so that it can show what would be erased, and refuse a request that would not have
+//! the intended effect. It contains the *erasure*, whose rules select the records, and tombstones for the erased keys,
+//! so that consumers and tables delete them too. Nothing changes until `Plan::commit`.
+//!
+//! Error messages name records by offset, never by key or value, because those are the data to be erased.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

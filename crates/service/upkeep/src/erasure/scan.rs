@@ -1,4 +1,8 @@
-//! Finds the records that a new rule names. Producers choose their own partitions, so a key can be in any of them.
+//! Reads a topic to find the records that a requested erasure would select, before anything is changed.
+//!
+//! The result says how many there are, which keys need a tombstone, and whether something prevents the erasure, such as
+//! a value that is not JSON when fields are to be erased. All partitions are read: producers choose their own
+//! partitions, so a key can be in any of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

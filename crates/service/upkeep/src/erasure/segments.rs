@@ -1,4 +1,8 @@
-//! Rewrites the segments of one partition. This includes aborted and open transactions, and records below its start.
+//! Rewrites the segment files of one partition without the records and fields that erasures select.
+//!
+//! The eraser of each member calls this for every affected partition. The aim is that the bytes leave the disk. So
+//! unlike compaction, it also covers the records of open transactions, and those below the start of the partition that
+//! are still in a file.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
-//! The files of a shard other than its segments, from which scavenges and erasures also remove data.
+//! The interface through which an erasure or a scavenge cleans the files of a shard other than its segments.
+//!
+//! Removed data can also be in the WAL, in old files of the index store, and in the files that a running backup keeps.
+//! Only the code that has opened the shard can reach those, so it implements this trait.
 
 use std::fmt::Debug;
 use std::path::PathBuf;

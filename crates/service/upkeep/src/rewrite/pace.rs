@@ -1,4 +1,8 @@
-//! Limits disk work to a number of bytes per second, and stops it on request.
+//! Keeps background work on files, such as compaction, from slowing down the writers, and lets the node stop it.
+//!
+//! That work runs on ordinary threads, which cannot be canceled like a task. It reports the bytes that it reads and
+//! writes to a `Pace`, which sleeps as long as the rate limit requires. It also checks a `Stop` signal regularly, and
+//! returns `Stopped` when that is set.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

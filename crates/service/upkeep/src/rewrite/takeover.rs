@@ -1,4 +1,8 @@
-//! A rewritten segment replaces the original at the next checkpoint. Until then both use disk space.
+//! Waits until rewritten segments have replaced their originals.
+//!
+//! Compaction and erasure write a new file beside the old one. Only the next checkpoint lists the new file and deletes
+//! the old one, which is called the *takeover* here. Until then, both use disk space, and erased data is still on the
+//! disk. So the work asks for a checkpoint and waits: whenever much is pending, and at its end.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
