@@ -90,7 +90,7 @@ impl ShardHandle {
         VisibleEvents { versions: stream.first()..next, oldest, next }
     }
 
-    /// The same as of `cut`. May read the index store and records.
+    /// The events of the stream `name` that were not hidden as of `cut`. May read the index store and records.
     pub fn visible_events_at(&self, topic: TopicId, name: &[u8], cut: &HidingCut) -> Result<VisibleEvents, QueryError> {
         // The metadata is looked up last, so it includes every change that the state of the stream has.
         let Some(events) = StreamEvents::of(self, topic, name)? else { return Ok(VisibleEvents::default()) };

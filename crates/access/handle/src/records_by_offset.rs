@@ -67,7 +67,7 @@ struct OpenBatch {
     batch: Batch,
     /// All records of the batch, for restarting from its beginning.
     whole: Records,
-    /// Those from `next` on.
+    /// The records of the batch from the offset `next` on.
     left: Records,
     next: Offset,
 }

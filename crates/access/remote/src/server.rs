@@ -60,7 +60,7 @@ pub struct ShardServer {
 /// The server's side of one link.
 pub(crate) struct Session {
     shard: ShardHandle,
-    /// Its sender is dropped when the link closes.
+    /// Signals the end of the link: its sender is dropped when the link closes.
     is_open: watch::Receiver<()>,
 }
 

@@ -94,7 +94,7 @@ pub fn verify(path: &Path, tier: &TierSettings, mut progress: impl FnMut(u64)) -
     }
 }
 
-/// Also returns the state at the end of the log.
+/// Verifies one shard. Also returns its state at the end of the log.
 fn verify_shard(
     StoppedShard { id, disk, kv, .. }: StoppedShard,
     mut progress: impl FnMut(u64),

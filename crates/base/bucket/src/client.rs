@@ -1,4 +1,8 @@
-//! The requests to one bucket, for the tier, for sinks, and for statements that use files.
+//! `ObjectClient`, which writes, reads, lists and deletes the objects of one bucket in S3, Google Cloud Storage or
+//! Azure.
+//!
+//! Backups to object storage, the sinks for files and Iceberg, and SQL's file functions all use it. It wraps the
+//! library `object_store`, hides the differences between the providers, and keeps credentials out of error messages.
 
 use std::error::Error;
 use std::io::{self, Read};

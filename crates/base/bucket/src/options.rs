@@ -1,4 +1,8 @@
-//! Where a bucket is, and how requests to it are signed.
+//! The address of a bucket, such as `s3://backups/prod`, and the options for reaching it: the endpoint, the credentials
+//! and the encryption.
+//!
+//! They come from the server's settings or from the options of a SQL statement. The types check their text when it is
+//! parsed, so a mistake is reported before any request is sent. `connect.rs` makes a client from them.
 
 use std::fmt;
 use std::path::PathBuf;

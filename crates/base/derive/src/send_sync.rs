@@ -1,4 +1,8 @@
-//! The code of `#[derive(SendSync)]`.
+//! The code of `#[derive(SendSync)]`, which exists only to make the build faster.
+//!
+//! The compiler proves `Send` and `Sync` by visiting all fields of a type, and repeats that for each `#[async_trait]`
+//! method that holds the type. For large shared types, this took most of the build time of some crates. The macro
+//! checks the fields once and implements both traits explicitly, so later proofs end at this type.
 
 use proc_macro2::TokenStream;
 use quote::quote;

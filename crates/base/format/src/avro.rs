@@ -1,4 +1,6 @@
-//! Reads and writes values in Avro's binary encoding.
+//! The entry point for record values in Avro's binary encoding. Tables use it to read columns from a value, `INSERT` to
+//! write one from JSON, and `UPDATE` to replace one field. Avro's bytes have neither names nor types, so each operation
+//! needs the schema with which the value was written.
 //!
 //! The given schema is used as the writer schema. Fields are found by name.
 

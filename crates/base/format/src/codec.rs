@@ -1,4 +1,6 @@
-//! Reads and writes the values of one registered schema.
+//! Reads and writes the record values of one schema from the schema registry, in Avro, Protobuf or JSON Schema. A
+//! reader keeps one `Codec` for each schema id that it meets, so that it parses each schema only once. The framing is
+//! that of Confluent's serializers.
 //!
 //! Such a value begins with a prefix: a zero byte and the schema's id in four bytes. In Protobuf, the indexes of the
 //! message in its file follow.

@@ -1,4 +1,5 @@
-//! Why a schema or a value is refused.
+//! The errors of this crate. `SchemaError` means that no reader can be built from a schema, for example in
+//! `CREATE TABLE`. A `Mismatch` is the text that says why one value does not fit its schema.
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SchemaError {

@@ -1,4 +1,5 @@
-//! An order in each binary format, with its schema. The tests of tables include this file too.
+//! Test data: one order, encoded by hand in Avro and in Protobuf, with its schemas. The tests of this crate decode it,
+//! and the tests of tables include this file too.
 
 pub mod avro {
     /// A number as Avro writes it.

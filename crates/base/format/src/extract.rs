@@ -1,4 +1,7 @@
-//! Fills slots while a reader of a binary format visits the parts of a value.
+//! Collects the values of a table's columns while an Avro or Protobuf value is decoded.
+//!
+//! Each column has a path, such as `$.customer.name`, and a *slot* that receives the part at this path. The decoder
+//! calls the `Extractor` for each part that it meets, and parts that no column needs are skipped.
 //!
 //! The columns get the same values as if the value were converted to JSON and scanned. JSON is only written for an object
 //! or array that a column takes as a whole.

@@ -1,4 +1,8 @@
-//! The JSON value that an encoder reads. Numbers keep all their digits.
+//! A view of a JSON text, from which the encoders of Avro and Protobuf read.
+//!
+//! SQL writes a row as JSON first, and an encoder then converts that to the format of the topic. An `Input` is one part
+//! of that text. It is not parsed into a tree, so numbers keep all their digits. This file also has the messages for
+//! values that do not fit the schema.
 
 use std::borrow::Cow;
 

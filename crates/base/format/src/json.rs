@@ -1,5 +1,6 @@
-//! A single-pass JSON scanner. It records the locations of the values that columns need, and validates and skips the
-//! rest.
+//! Finds the values of a table's columns in a JSON record, in a single pass. Each column has a path, such as
+//! `$.customer.name`, and a *slot* that receives the kind and the byte range of the value there. The rest of the text
+//! is only validated.
 //!
 //! It builds no tree and converts no numbers, so no digits are lost.
 

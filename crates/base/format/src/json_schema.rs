@@ -1,4 +1,8 @@
-//! The structure that a JSON Schema describes: types, properties and items. Other constraints are not checked.
+//! Reads the structure that a JSON Schema describes: types, properties and items.
+//!
+//! A table takes its columns from it. When SQL writes a row, it also decides how the names are spelled and which nulls
+//! must be omitted. Other constraints, such as patterns, are not checked. The compatibility rules of the registry are
+//! in `schema/json.rs`.
 
 use daybook_types::SchemaSource;
 use daybook_types::codec::write_json_string;
@@ -12,7 +16,7 @@ use crate::{JsonPath, Mismatch, SchemaError, Step, value};
 const DEPTH_MAX: usize = 12;
 const SCANNED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The default accepts any value.
+/// The structure of one subschema. The default accepts any value.
 #[derive(Debug, Default)]
 pub(crate) struct JsonSchema {
     /// Empty if all are allowed.

@@ -1,4 +1,8 @@
-//! Replaces one part of a JSON text. All other bytes stay as they are.
+//! Replaces one part of a JSON text, for a SQL `UPDATE`.
+//!
+//! A record can have fields that the table does not know, and they must survive. So the text is not parsed and printed
+//! again: all other bytes stay as they are. For example, setting `$.b` to 3 turns `{"a": 1.50, "b": 2}` into
+//! `{"a": 1.50, "b": 3}`.
 
 use daybook_types::codec::write_json_string;
 

@@ -1,4 +1,7 @@
-//! Paths into JSON: `$.customer.addresses[0]."zip code"`.
+//! Parses and prints paths such as `$.customer.addresses[0]."zip code"`.
+//!
+//! A path says where in a record's value a column is, or which field an erasure removes. It is a list of field names
+//! and array indexes, without wildcards. The same paths apply to Avro and Protobuf values.
 
 use std::fmt;
 

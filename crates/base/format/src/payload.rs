@@ -1,4 +1,8 @@
-//! Reads a record's value in a given format.
+//! One interface for reading the values of records in any format: JSON, Avro, Protobuf, plain text or bytes.
+//!
+//! `Format` is what the definition of a table says about its topic. A `Payload` is the reader for one schema. It
+//! extracts the parts that columns need, converts a value to JSON, or replaces one part, and passes each call on to the
+//! module of the format.
 
 use std::borrow::Cow;
 

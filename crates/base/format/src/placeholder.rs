@@ -1,4 +1,8 @@
-//! What Debezium writes instead of a large value that an update did not change. Tables and compaction must agree on it.
+//! The text that Debezium writes instead of a large value that an update did not change, by default
+//! `__debezium_unavailable_value`.
+//!
+//! A table must then take the value from an earlier record, and compaction must keep that record. Both recognize the
+//! placeholder by this type, so they cannot disagree.
 
 use std::fmt::Write;
 

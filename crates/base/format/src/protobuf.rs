@@ -1,4 +1,8 @@
-//! Reads and writes values in the binary encoding of Protocol Buffers. Field names come from the `.proto` text.
+//! The entry point for record values in the binary encoding of Protocol Buffers.
+//!
+//! Tables use it to read columns from a value, `INSERT` to write one from JSON, and `UPDATE` to replace one field. The
+//! bytes have only field numbers, so names and types come from the `.proto` text. A file can define several messages,
+//! and a value from the registry begins with indexes that say which one it is.
 
 mod convert;
 mod patch;

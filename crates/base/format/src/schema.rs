@@ -32,9 +32,9 @@ pub struct InvalidSchema {
 
 /// A valid schema.
 pub struct ParsedSchema {
-    /// Without differences of layout. Fields keep their order.
+    /// The text of the schema in a fixed layout. Its fields keep their order.
     pub canonical: String,
-    /// Also without differences of order that do not affect the encoding.
+    /// Like `canonical`, but also sorted wherever the order does not affect the encoding.
     pub normalized: String,
     model: Model,
 }

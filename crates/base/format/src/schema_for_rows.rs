@@ -1,4 +1,5 @@
-//! Makes a schema for rows.
+//! Generates an Avro, Protobuf or JSON schema from a list of columns. The server needs one when it writes rows to a
+//! topic whose values must have a registered schema.
 //!
 //! Every field is optional, so adding or removing a column is backward compatible. The same columns give the same text.
 

@@ -1,4 +1,8 @@
-//! The types of values, in a form that all schema languages and SQL share.
+//! A description of a value's type that does not depend on the schema language.
+//!
+//! `CREATE TABLE` can take its columns from an Avro, Protobuf or JSON schema, and the server can generate a schema from
+//! columns. Each side converts to and from a `Shape`, so SQL knows no schema language, and this crate needs no SQL
+//! types.
 
 /// The type of a value. Every value can also be null.
 #[derive(Clone, Debug, PartialEq, Eq)]

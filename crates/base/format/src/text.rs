@@ -1,4 +1,7 @@
-//! The text of decimals, dates and times in decoded values.
+//! Prints the decimals, dates and times of Avro and Protobuf values.
+//!
+//! Those formats store them as integers, such as the days since 1970. When a value is converted to JSON, or read by a
+//! text column, they need a readable form such as `2024-02-29`.
 
 use daybook_types::calendar::{DAY_MICROS, SECOND_MICROS, civil};
 use num_bigint::BigInt;

@@ -1,4 +1,7 @@
-//! The numbers and times of binary formats. A column of the same type takes one as it is; any other column reads its text.
+//! A number or a time that was decoded from Avro or Protobuf, and is not yet converted to text.
+//!
+//! Columns usually parse their values from text, as they must for JSON. Printing a binary number only to parse it again
+//! would be slow. So a column of the same type takes a `Typed` value as it is, and any other column reads its text.
 
 use std::fmt;
 

@@ -1,4 +1,8 @@
-//! Parses text into numbers, times and bytes. Numbers are parsed from their digits, without intermediate rounding.
+//! Parses the text of a record's field into a number, a boolean, a date, a time or bytes.
+//!
+//! Tables use this for the columns of JSON records, and the encoders of Avro and Protobuf for their input. Numbers are
+//! parsed from their digits, without passing through a float, so a large integer or a decimal is never rounded on the
+//! way.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE};

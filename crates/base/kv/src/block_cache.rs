@@ -1,4 +1,7 @@
-//! The cache of blocks, which an index store and any number of tables can share.
+//! The memory in which recently read blocks of sorted files are cached.
+//!
+//! A process has the index store, and a store for each of possibly thousands of views. With a cache for each, memory
+//! would grow with their number. So they share one, with one limit.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use fjall::{Config, Database};
 use lsm_tree::Cache;
 
-/// Clones share the memory and its limit.
+/// A cache of blocks. Clones share the memory and its limit.
 #[derive(Clone)]
 pub struct BlockCache(Arc<Cache>);
 

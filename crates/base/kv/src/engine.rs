@@ -1,4 +1,7 @@
-//! All reads and writes of the index store's engine, which is fjall, or a map in memory for simulations.
+//! The thin layer between the index store and its storage engine.
+//!
+//! The engine is fjall, an LSM tree. Simulations use a map in memory instead, which needs no files or threads. This
+//! file gives both the same reads, snapshots and atomic commits, so `store.rs` need not know which one it has.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,7 +29,7 @@ pub(crate) struct Files {
     pub keys: Keyspace,
     /// The stream index. It is large, so its tables must not be merged repeatedly with those of the small spaces.
     pub events: Keyspace,
-    /// Of `keys` and of `events`.
+    /// The sizes at which the memtables of `keys` and of `events` are written to files.
     pub memtable_bytes_max: [u64; 2],
     pub integrity: Arc<Integrity>,
     pub dir: PathBuf,

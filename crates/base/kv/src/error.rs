@@ -1,4 +1,7 @@
-//! Errors of the index store.
+//! The errors of the *index store*, the key-value store in which checkpoints save all state other than records.
+//!
+//! Callers react differently to a full disk, to damaged files and to other failures. For example, a member replaces a
+//! damaged store by a snapshot. The methods here derive that from the errors of the engine.
 
 use std::error::Error as _;
 use std::io;

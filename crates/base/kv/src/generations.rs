@@ -1,4 +1,6 @@
-//! Replaces the files of an open store by a copy of its live entries, so that no file has a removed value.
+//! Removes deleted values from the files of the index store, for an erasure or a scavenge. An LSM tree keeps an old
+//! value on disk until a merge happens to reach it. So the live entries are copied to a new directory, the next
+//! *generation*, while the store stays open, and the old files are deleted.
 //!
 //! Generation 0 is the store's directory itself, and each later one is a directory in it. The highest generation without
 //! an `.incomplete` file is current, so removing that file is the switch. While a copy is made, commits go to both.

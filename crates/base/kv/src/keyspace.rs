@@ -1,4 +1,7 @@
-//! Key spaces.
+//! The list of the *spaces* of the index store, in which checkpoints save the state of a shard.
+//!
+//! A space is like a table: each kind of state, such as topics or committed offsets, has its own, so their keys cannot
+//! collide. On disk, a key begins with the tag of its space. A new kind of state adds a variant here.
 
 use std::fmt;
 

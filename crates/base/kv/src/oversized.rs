@@ -1,5 +1,7 @@
-//! Entries whose key or value is too long for the engine. They are stored as consecutive parts: the two lengths, then
-//! pieces of the key, then pieces of the value.
+//! Stores the entries whose key or value is too long for the storage engine.
+//!
+//! Clients choose many keys, and a checkpoint must never fail because of their length. So such an entry is split into
+//! consecutive parts: first the two lengths, then pieces of the key, then pieces of the value. Reads join them again.
 
 use bytes::{Buf, Bytes};
 

@@ -1,4 +1,8 @@
-//! The index store, implemented on fjall.
+//! `Store`, the *index store*: the key-value store in which a checkpoint saves all state of a shard other than its
+//! records.
+//!
+//! A checkpoint commits one atomic and durable batch. A start scans the state back into memory, and lookups of old
+//! events read it directly. This file has that interface, and configures the engine, fjall, for few large commits.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -28,7 +32,7 @@ const WORKERS: usize = 1;
 const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Every space has a handful of tables at most; the rest of the process needs its descriptors for sockets and segments.
 const FILES_OPEN_MAX: usize = 64;
-/// Of both keyspaces together.
+/// The limit for the memtables of both keyspaces together.
 const MEMTABLE_BYTES_MAX: u64 = 20 * 1024 * 1024;
 
 /// How much memory a store takes.

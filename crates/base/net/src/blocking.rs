@@ -1,4 +1,8 @@
-//! Lets blocking code send HTTP requests. Their connections belong to one thread, which starts with the first request.
+//! Lets code on ordinary threads, such as the command line or the download of an issuer's keys, use the asynchronous
+//! HTTP client.
+//!
+//! The client needs a Tokio runtime for its connections. All such callers share one with a single thread, which starts
+//! with the first request, and each caller blocks until its request is complete.
 
 use std::io::{self, Read};
 use std::sync::LazyLock;

@@ -1,4 +1,8 @@
-//! The HTTP client, and requests whose answers have a limited size.
+//! The HTTP client with which the server and the command line call other systems, such as the targets of sinks and
+//! identity providers.
+//!
+//! All callers get the same precautions from here. Redirects are not followed, because they could send data to another
+//! host. Answers that are read into memory have a size limit. Errors omit the parts of a URL that can contain a secret.
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,4 +1,7 @@
-//! Verifies less of a server's certificate than usual, for a user who has asked for that.
+//! TLS connections that verify less of the server's certificate than usual, for a user who has asked for that.
+//!
+//! PostgreSQL's `sslmode`, for example, can check the issuer but not the host name, or only encrypt. The library rustls
+//! has no such options, so this file implements its verifier for those two cases.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
-//! Certificates and keys in PEM, from a file or from an option.
+//! Reads certificates and private keys in the PEM format, from a file in the settings or from the text of a SQL option.
+//!
+//! Listeners and clients both build their TLS configuration from these. An error names the file or the option, but
+//! never quotes its content.
 
 use std::fs::File;
 use std::io::Read;

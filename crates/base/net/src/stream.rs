@@ -1,4 +1,7 @@
 //! A TCP connection with or without TLS.
+//!
+//! Our listeners and clients read and write through this one type, so they need no second code path for encryption. The
+//! TLS variant has larger buffers than the library's defaults, which saves system calls.
 
 use std::io::{self, IoSlice};
 use std::os::fd::AsFd;

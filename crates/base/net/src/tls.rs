@@ -1,4 +1,7 @@
-//! The client side of TLS 1.2 and 1.3. The server's certificate and name are verified by default, and sessions are never resumed.
+//! The TLS configuration with which Daybook connects to other systems and to other members.
+//!
+//! All clients build theirs here, so they treat certificates in the same way. TLS 1.2 and 1.3 are supported, the
+//! server's certificate and name are verified by default, and sessions are never resumed.
 
 use std::error::Error;
 use std::path::Path;

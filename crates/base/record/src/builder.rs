@@ -1,4 +1,8 @@
-//! Makes batches, for our own clients, tools and tests.
+//! Builds a record batch in Kafka's format from single records.
+//!
+//! The batches of Kafka producers are stored as they arrive. But SQL, the event store, sources and our own Kafka client
+//! must make theirs. The builder encodes each record as it is added, and fills in the header, the compression and the
+//! checksum at the end.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use daybook_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};

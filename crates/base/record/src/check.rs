@@ -1,4 +1,8 @@
-//! Checks that a batch is complete and undamaged, and that a client may write it.
+//! Checks a record batch before it is stored or served.
+//!
+//! There are three levels. `verify` checks the length and the checksum, which is enough for our own files. `check` adds
+//! Kafka's rules for the header of a produced batch. `check_records` also decodes the records, which costs more, so
+//! callers use it only when they need to.
 
 use bytes::Bytes;
 use daybook_types::TimestampMs;

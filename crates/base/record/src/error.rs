@@ -1,4 +1,7 @@
-//! Batch errors.
+//! Why some bytes are not a valid record batch in Kafka's format, or not one that a producer may send.
+//!
+//! For a Produce request, these errors become Kafka's error codes. For a stored batch, they are the cause in a report
+//! of damage.
 
 use daybook_types::{FaultKind, TimestampMs};
 use thiserror::Error;

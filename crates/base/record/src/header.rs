@@ -1,4 +1,8 @@
-//! The 61 bytes in front of a batch's records.
+//! The header of a record batch in Kafka's format: the 61 bytes before its records.
+//!
+//! It has the offsets, timestamps, producer and checksum of the batch, and is never compressed. Most of the server,
+//! including apply, reads only this. The checksum does not cover the base offset and the leader epoch, so the log can
+//! assign them without computing it again.
 
 use daybook_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 

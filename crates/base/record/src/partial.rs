@@ -1,4 +1,8 @@
-//! Partial records, which have a meaning only together with earlier records of their partition.
+//! The header that marks a *partial* record.
+//!
+//! If an `UPDATE` in a captured database leaves a large value unchanged, its change record omits that value. The record
+//! then has a meaning only together with an earlier one of its key. Sources set this header, so that compaction keeps
+//! the earlier record.
 
 use crate::Record;
 

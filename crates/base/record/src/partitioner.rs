@@ -1,4 +1,7 @@
-//! Which partition a key belongs to.
+//! Chooses the partition for a record's key, when the server or our own client writes the record.
+//!
+//! All records of a key must be in one partition to keep their order, also if Kafka producers write to the same topic.
+//! So this uses the same hash as Kafka's Java client.
 
 use daybook_types::PartitionIndex;
 

@@ -1,4 +1,8 @@
-//! Records, one by one.
+//! Iterates over the records of a batch in Kafka's format.
+//!
+//! A compressed batch is decompressed first. The keys, values and headers of the records are then slices of that
+//! buffer, and are not copied. Producers choose the bytes, so the memory after decompression has a limit, and invalid
+//! input is an error.
 
 use bytes::Bytes;
 use daybook_types::{Offset, TimestampMs};

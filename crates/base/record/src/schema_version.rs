@@ -1,11 +1,15 @@
-//! The header with which a captured record names its schema version.
+//! The header with which a captured record says which columns its table had when it was written.
+//!
+//! A migration can rename a column, or give its name to another one. So a source numbers each set of columns as a
+//! *schema version*, and readers look that up to find a column in a record of any age. A record without the header has
+//! the first version.
 
 use bytes::Bytes;
 use daybook_types::TableVersion;
 
 use crate::{Record, RecordHeader};
 
-/// Its value is a decimal number.
+/// The name of the header. Its value is the version as a decimal number.
 const SCHEMA_VERSION_HEADER: &str = "daybook-schema-version";
 
 /// Returns `None` for the first version, so that the records of a table without migrations need no header.

@@ -1,4 +1,8 @@
-//! Zigzag varints, as records write their numbers.
+//! The variable-length integers in which Kafka's records store their lengths, and the differences of their offsets and
+//! timestamps.
+//!
+//! Each byte has seven bits of the number, and a flag that says whether more follow. The *zigzag* step first maps 0,
+//! -1, 1, -2 to 0, 1, 2, 3, so that small negative numbers are short too.
 
 use bytes::BufMut;
 

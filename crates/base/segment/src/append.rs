@@ -1,4 +1,9 @@
-//! Appending, by one thread at a time.
+//! Appends batches to the segment files of a partition. A checkpoint or a flush calls this with the batches that were
+//! in memory, on one thread at a time.
+//!
+//! When the last segment is too large or too old, the next one is started, which is called *rolling*. The sparse index
+//! gets an entry every few KiB. Writing, syncing and *publishing*, which shows the data to readers, are separate calls,
+//! so that the caller can choose their order.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;

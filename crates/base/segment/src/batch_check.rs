@@ -1,4 +1,8 @@
-//! Verifies consecutive batches whose bytes arrive in parts of any size: lengths, checksums and the order of offsets.
+//! Verifies the batches of a segment while its bytes are read in pieces of any size.
+//!
+//! A piece can end inside a batch, and a damaged length could be huge. So this state machine never holds a whole batch.
+//! It checks each length and checksum, and that the offsets ascend. After an error, it knows where the last intact
+//! batch has ended.
 
 use std::ops::Range;
 

@@ -1,4 +1,9 @@
-//! The length of each file of a partition, as recorded by a checkpoint.
+//! What a checkpoint records about the files of one partition: the list of its segments, with the valid length of each
+//! file. These are its *ends*.
+//!
+//! The files themselves cannot be trusted after a crash, because a write may have been interrupted. A start therefore
+//! truncates them to these lengths, and removes those that are not listed. Backups and snapshots derive their list of
+//! files from the ends too.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,8 @@
-//! The segments in which any reader has found damage. They take no appends until they are reconstructed.
+//! The list of the segments in which damage was found, by any reader or by the periodic check of all files.
+//!
+//! The reader only gets its error. A background task of the member takes the reports from here, and repairs each
+//! segment from another member or from the bucket. Until then, the segment takes no appends, but its intact parts are
+//! still served.
 
 use std::fmt::Display;
 use std::path::Path;

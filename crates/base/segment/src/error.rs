@@ -1,4 +1,7 @@
-//! Errors of record files.
+//! The errors of reading segment files, and of opening them at a start.
+//!
+//! A damage error names the file, the byte and the first offset that cannot be read, so that a repair and an operator
+//! know what is affected. `Removed` is not damage: retention or compaction has deleted the file during the read.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,8 @@
-//! Names of directories and files.
+//! The names of the segment files, which are disk format.
+//!
+//! Each partition has a directory. A segment is a data file and an index, named after its first offset, such as
+//! `00000000000000001000.seg`. A rewrite, as for compaction, cannot overwrite a file that the last checkpoint lists. So
+//! it adds a *generation* number: `00000000000000001000.1.seg`.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,8 @@
-//! The files of one partition, and which parts of them are visible to readers.
+//! `PartitionFiles`, the segment files of one partition.
+//!
+//! A *segment* is a file of consecutive record batches with a sparse index, as in Kafka. This type has the list of the
+//! segments, with the lengths up to which readers may see them. Appended or rewritten data becomes visible only when it
+//! is *published*. Other files add the methods for appending, reading and rewriting.
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;

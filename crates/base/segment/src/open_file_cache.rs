@@ -1,4 +1,7 @@
-//! Open files, a bounded number of them: ten thousand partitions must not hold ten thousand descriptors.
+//! Keeps the most recently used segment files open, and closes the others.
+//!
+//! Opening a file for each read would be slow. But a process has a limited number of file descriptors, and ten thousand
+//! partitions must not hold ten thousand of them. The shards of a process divide one limit among them.
 
 use std::collections::HashMap;
 use std::sync::Arc;

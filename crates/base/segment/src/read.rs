@@ -1,4 +1,5 @@
-//! Reading, by any number of threads.
+//! Finds and reads batches in the segment files of a partition, by offset or by time. Any number of threads can read
+//! while one appends.
 //!
 //! A lookup finds a nearby position in the index and then scans batch headers. The checksum does not cover base
 //! offsets, so their order is checked during the scan. Where batches have no gaps, this detects any wrong base offset.

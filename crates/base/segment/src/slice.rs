@@ -1,4 +1,5 @@
-//! The bytes of batches in a segment file. Every copy of them is verified.
+//! A range of a segment file that a read has found, before its bytes are fetched. The caller either copies it, which
+//! verifies the checksums of its batches, or sends it to a socket with `sendfile`.
 //!
 //! sendfile makes no copy, so it relies on an earlier verification, which expires.
 

@@ -1,4 +1,8 @@
-//! The partitions of a shard.
+//! `PartitionStore`, which has the segment files of all partitions of one shard.
+//!
+//! At a start, it restores each partition to the lengths in the last checkpoint, and removes all other files.
+//! Afterwards, checkpoints and readers look up a partition here. The partitions share its caches of open files and of
+//! index blocks.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,8 @@
-//! Support for segments in a bucket. The object-store tier provides the `Disk` that reads them.
+//! What this crate must know about segments that have moved to a bucket.
+//!
+//! Such a file is replaced by a small *chunk list*, and `daybook-tier` provides a `Disk` that downloads it on demand,
+//! so reads need no change. But if the server starts without its bucket, the missing file must not be taken for damage.
+//! This file also keeps the offsets up to which a partition is uploaded.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,7 @@
-//! Which bytes of a segment were verified recently.
+//! Remembers which bytes of a segment file had their checksums verified recently.
+//!
+//! `sendfile` passes a file to a consumer without a copy that could be checked, so the range must be read and verified
+//! before. Doing that for each consumer would remove the benefit. So one verification counts for 30 seconds.
 
 use std::iter;
 use std::ops::Range;

@@ -1,4 +1,7 @@
-//! What a caller should do about an error.
+//! The classification of errors by what the caller should do next.
+//!
+//! Each layer has its own error types. A protocol or a retry loop cannot know all their variants, so it asks for the
+//! `FaultKind`, and then refuses the request, redirects it, retries or stops.
 
 use std::fmt;
 

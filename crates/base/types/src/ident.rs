@@ -1,4 +1,7 @@
-//! Identifiers.
+//! The types that identify nodes, shards, topics, partitions, producers and groups.
+//!
+//! Each has its own type, so that the compiler refuses one in the place of another. Most have the same range and the
+//! same special values as in Kafka's protocol.
 
 use std::borrow::Borrow;
 use std::fmt;

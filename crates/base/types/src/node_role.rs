@@ -1,4 +1,7 @@
-//! What a member of a cluster is for.
+//! The roles that a member of a cluster can have.
+//!
+//! Only voters count for a commit. The other roles receive the log without slowing writes: a serving member takes the
+//! load of queries and views, and a standby keeps a copy in a second region.
 
 use std::fmt;
 

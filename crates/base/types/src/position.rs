@@ -1,4 +1,8 @@
-//! Positions in an ordered sequence.
+//! The types of positions in ordered sequences, such as the LSN of an entry in the log and the offset of a record in
+//! its partition.
+//!
+//! All are integers, and confusing two of them would silently read the wrong data. So a macro gives each its own type,
+//! with the same few methods.
 
 use std::fmt;
 

@@ -1,4 +1,8 @@
 //! The version of the rules by which apply decides commands.
+//!
+//! The log stores commands and not their results. If a new release decided one differently, a replay after an upgrade
+//! could refuse a write that was acknowledged. So the state has this version, and a changed rule applies only from the
+//! version that introduced it. A program refuses data with a version that it does not implement.
 
 use std::fmt;
 

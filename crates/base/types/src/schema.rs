@@ -1,4 +1,7 @@
-//! Schemas as the registry stores them. Nothing here interprets their text.
+//! The types of the schema registry that several layers share: ids, versions, and a schema with its references.
+//!
+//! Commands carry them, the state stores them, and tables read them. Here a schema is only text in Avro, JSON Schema or
+//! Protobuf. `daybook-format` parses it.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The characters that may surround a value in text form.
+//! Which characters count as white space around a number or a time in text form. All parsers of values use this, so
+//! that they accept exactly what PostgreSQL accepts.
 
 /// Whether PostgreSQL ignores this character around a number, a time or an element of an array.
 ///

@@ -1,4 +1,5 @@
-//! Wall-clock time as Kafka writes it.
+//! `TimestampMs`, the time of records and of entries in the log. As in Kafka, it counts milliseconds since 1970, and -1
+//! means that there is no timestamp. The clock itself is in `daybook-world`.
 
 use std::fmt;
 

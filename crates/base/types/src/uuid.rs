@@ -1,4 +1,5 @@
-//! Text forms of UUIDs.
+//! Parses the text of a UUID as PostgreSQL does, for casts and for the columns of tables. PostgreSQL accepts more
+//! spellings than the `uuid` library, such as hyphens in other places.
 
 use uuid::Uuid;
 

@@ -1,4 +1,5 @@
-//! The pauses between retries. They have no jitter, so that a simulation can repeat them.
+//! The pauses between the retries of a failed operation. They double up to a maximum, so a short fault is overcome
+//! quickly, and a long one causes little load. They have no random part, so that a simulation can repeat them.
 
 use std::time::Duration;
 

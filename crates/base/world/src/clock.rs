@@ -1,4 +1,7 @@
-//! The clock.
+//! The trait through which all code reads the time, and the system's implementation of it.
+//!
+//! Tests and simulations pass a clock of their own, so that they can make it jump or stop. The trait separates the time
+//! of day, which an operator can set wrongly, from the elapsed time, which cannot be set.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -1,4 +1,8 @@
-//! The disk operations that the log needs.
+//! The traits through which the WAL and the segments use files.
+//!
+//! Besides the real file system, there are two implementations. Tests use a disk that fails, or that loses all unsynced
+//! data as in a power failure. Object storage uses one that reads missing files from a bucket. So each method states
+//! what is durable when it returns, and callers may rely on nothing more.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -27,7 +31,7 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     fn sync_dir(&self, path: &Path) -> Result<(), DiskError>;
     /// Bytes that can still be written to this disk.
     fn bytes_free(&self) -> Result<u64, DiskError>;
-    /// The same for an existing directory, which can be a link to another device.
+    /// The free space for the existing directory `dir`, which can be a link to another device.
     fn bytes_free_in(&self, _dir: &Path) -> Result<u64, DiskError> {
         self.bytes_free()
     }

@@ -1,4 +1,7 @@
-//! The real file system.
+//! The implementation of `Disk` that the server uses: files below one directory of the real file system.
+//!
+//! Each method is one or a few system calls. It adds the operation and the path to each error, which the errors of the
+//! operating system lack.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};

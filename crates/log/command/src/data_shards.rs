@@ -75,7 +75,7 @@ pub struct PutSpreadShare {
     pub shard: ShardId,
     pub term: Term,
     pub put: PutSharePartition,
-    /// This and `letters` are as in [`crate::WriteDeadLetters`].
+    /// An entry that was applied before the records of `letters` were read, as in [`crate::WriteDeadLetters`].
     pub read_at: daybook_types::Lsn,
     pub letters: Option<AppendBatch>,
 }

@@ -35,7 +35,8 @@ pub struct MemberInfo {
 /// The settings of a member that decide which work it gets. Its role also depends on the primary region.
 #[derive(Clone, Debug, PartialEq, Eq, Codec, Serialize, Deserialize)]
 pub struct MemberProfile {
-    /// This and `region` do not change after the member has joined.
+    /// Whether the member only serves queries, and never votes. This field and `region` do not change after the member
+    /// has joined.
     pub is_serving: bool,
     pub region: String,
     pub labels: BTreeSet<String>,

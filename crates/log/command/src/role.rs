@@ -76,7 +76,7 @@ pub struct DeleteRole {
 pub struct AlterMembers {
     pub role: String,
     pub remove: Vec<String>,
-    /// Each with whether it must be a stored user or role.
+    /// The names of the new members, each with whether it must be a stored user or role.
     pub add: Vec<(String, bool)>,
 }
 

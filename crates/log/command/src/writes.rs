@@ -30,9 +30,9 @@ pub struct CommitWrites {
     pub delete_topics: Vec<TopicId>,
     /// If the id exists, that topic keeps its records and takes the name.
     pub create_topics: Vec<CreateTopic>,
-    /// Loses the records from before this transaction.
+    /// The topics that lose all records from before this transaction.
     pub truncate_topics: Vec<TopicId>,
-    /// Without producer ids.
+    /// The records that this command appends. Their batches have no producer ids.
     #[codec(with = Each<SizedBatch>)]
     pub batches: Vec<AppendBatch>,
     pub definitions: Option<ChangeDefinitions>,

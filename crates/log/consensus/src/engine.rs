@@ -58,10 +58,10 @@ pub struct Consensus<M: ApplyTarget> {
 pub(crate) struct Local {
     /// See [`Consensus::replays_to`].
     pub replays_to: Lsn,
-    /// The last term whose leadership it gave up. openraft follows once the disk allows it.
+    /// The last term in which this member has given up its leadership. openraft follows once the disk allows it.
     pub resigned: Term,
     pub is_handing_over: bool,
-    /// It starts no election.
+    /// Whether this member starts no election.
     pub abstains: bool,
     pub may_have_lost_writes: bool,
     /// The cause of `may_have_lost_writes` is damage.

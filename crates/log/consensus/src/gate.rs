@@ -21,7 +21,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// longer, because the engine would otherwise stop answering heartbeats.
 pub(crate) const BLOCKED_ENTRIES_MAX: u64 = 50_000;
 
-/// Shared by the engine and its state machine. The default admits every entry.
+/// The wait before an entry is applied. The engine and its state machine share it. The default admits every entry.
 #[derive(Clone, Default)]
 pub(crate) struct Gate {
     rule: Option<Arc<dyn ApplyGate>>,

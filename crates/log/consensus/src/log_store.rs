@@ -47,7 +47,7 @@ const REPLICATION_CACHE_BYTES: usize = 16 * 1024 * 1024;
 /// Larger entries are worth a sync thread, so that the next one is written meanwhile.
 const ALONE_BYTES_MAX: usize = 64 * 1024;
 
-/// Shared by openraft's log store, its readers and the state machine.
+/// The WAL with its witness and its cache. openraft's log store, its readers and the state machine share it.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     wal: Arc<Wal>,

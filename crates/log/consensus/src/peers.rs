@@ -66,7 +66,7 @@ pub(crate) struct Contact {
     /// When the peer last acted as a leader.
     pub led_at: Option<Instant>,
     led_term: u64,
-    /// Since then its connection broke, or it resigned.
+    /// Whether the peer's connection has broken, or it has resigned, since `led_at`.
     pub is_lost: bool,
     /// When the peer last forwarded commands or asked for the read index.
     pub forwarded_at: Option<Instant>,

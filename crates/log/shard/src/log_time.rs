@@ -14,7 +14,7 @@ use crate::storage::key;
 
 const FORMAT_VERSION: u8 = 1;
 
-/// Apply advances it and the proposer reads it, both on the shard's thread.
+/// The latest time of an applied entry. Apply advances it and the proposer reads it, both on the shard's thread.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogTime(Arc<AtomicI64>);
 

@@ -25,7 +25,8 @@ use crate::storage::{OpenStorageError, Storage, key};
 /// Bytes of entries between checkpoints, which limits the memory of a replay.
 const CHECKPOINT_BYTES: usize = 64 * 1024 * 1024;
 
-/// Changes of the Raft membership are ignored, so the caller must replace it afterwards.
+/// Applies entries to a stopped shard. Changes of the Raft membership are ignored, so the caller must replace it
+/// afterwards.
 pub struct Replay {
     applier: Applier,
     /// The last entry and the bytes that were applied since the last checkpoint.

@@ -187,7 +187,7 @@ impl Storage {
         Ok(Self::checkpoint_id(kv)?.map(|(_, lsn)| lsn))
     }
 
-    /// The same, with the term of that entry.
+    /// The term and the LSN of the last entry in the checkpoint.
     pub fn checkpoint_id(kv: &Store) -> Result<Option<(Term, Lsn)>, KvError> {
         let meta = kv.get(Space::Meta, key::RAFT)?;
         Self::checkpoint_id_in(|_| meta)

@@ -33,7 +33,7 @@ impl LeaderSources {
         self.call(SourceRequest::CatchUp { name, age }).await
     }
 
-    /// The same for `SourceControl::verify`.
+    /// `SourceControl::verify` on the leader, which can be this member.
     pub async fn verify(&self, request: VerifyRequest) -> Result<Polled<Verified>, SqlError> {
         self.call(SourceRequest::Verify(request)).await
     }

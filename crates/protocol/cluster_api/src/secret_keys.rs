@@ -24,7 +24,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct UnreadableSecrets {
     pub(crate) key_ids: BTreeSet<String>,
-    /// Each with the kind and the name of its definition.
+    /// The options with such a secret, each with the kind and the name of its definition.
     options: Vec<String>,
 }
 

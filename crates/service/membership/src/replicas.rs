@@ -35,7 +35,7 @@ const CONTACT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Clone)]
 pub struct ReplicaService {
     pub main: ShardHandle,
-    /// Of the data shard.
+    /// Changes the members and the leader of the data shard.
     pub control: ShardControl,
 }
 

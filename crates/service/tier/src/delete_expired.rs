@@ -34,7 +34,7 @@ pub(crate) fn expire(
     })
 }
 
-/// The same for a data shard, which must be restorable from `needed` on.
+/// Deletes what a data shard does not need to be restorable from the LSN `needed` on.
 pub(crate) fn expire_before(bucket: &Bucket, needed: Lsn, is_removed: &dyn Fn(u32) -> bool) -> Result<(), BucketError> {
     expire_first(bucket, is_removed, |points| {
         points.iter().take_while(|point| point.entry.1 <= needed).count().saturating_sub(1)

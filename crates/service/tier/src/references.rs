@@ -37,7 +37,7 @@ pub(crate) struct ListId {
     pub process: u64,
 }
 
-/// Both parts are sorted.
+/// The chunks that a member holds, and those of others that it wants to share. Both lists are sorted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub(crate) struct ReferenceList {
     pub held: Vec<Chunk>,

@@ -168,7 +168,7 @@ impl Tier {
         of_cluster(&self.root, &self.cluster_id, shard)
     }
 
-    /// Those of shard 0 have no label.
+    /// The labels of this shard's metrics. The metrics of shard 0 have none.
     pub(crate) fn labels(&self) -> Vec<Label> {
         Vec::from_iter((self.shard != MAIN).then(|| Label::new("shard", self.shard.to_string())))
     }

@@ -56,10 +56,11 @@ pub(crate) struct Worker {
     pub collected: Option<Instant>,
     /// The number of damaged chunks that were known at the last restore point.
     pub damage_at_point: usize,
-    /// Likewise for abandoned data shards.
+    /// The number of data shards that were abandoned at the last restore point.
     pub abandoned_at_point: usize,
     pub erased: ErasureProgress,
-    /// Of the last restore point of this process, while it leads.
+    /// The hashes of the entries in the last restore point of this process, while it leads. The next one makes its
+    /// patches from them.
     pub hashes: HashCache,
     /// The time of the oldest patch in that restore point.
     pub patched_since: Option<TimestampMs>,
@@ -222,7 +223,7 @@ impl Worker {
         Ok(true)
     }
 
-    /// For a data shard, which has no restore window of its own.
+    /// Deletes the restore points of a data shard that shard 0 no longer needs. It has no restore window of its own.
     fn expire_unneeded_points(&self) -> Result<(), BucketError> {
         let needed = positions::oldest_needed(&self.tier.bucket_of(MAIN), self.tier.shard)?;
         expire_before(&self.tier.bucket, needed, &|node| self.is_removed(node))

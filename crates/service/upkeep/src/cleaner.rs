@@ -76,7 +76,7 @@ pub struct Worker {
     /// Partitions that could not be compacted, and when.
     pub(crate) failed: HashMap<PartitionId, Instant>,
     pub(crate) small_batches: HashMap<PartitionId, SmallBatches>,
-    /// Of one partition that is likely to need another pass.
+    /// The lowest and highest keys of the batches of one partition that is likely to need another pass.
     pub(crate) key_ranges: Option<(PartitionId, KeyRanges)>,
     pub(crate) started: Instant,
 }

@@ -107,7 +107,7 @@ impl Worker {
         Ok(Some(done))
     }
 
-    /// Also returns the readers that the plan has considered.
+    /// Returns the partition that needs compaction most, and the readers that its plan has considered.
     fn most_due(&mut self) -> Option<(Due, HoldList)> {
         self.failed.retain(|_, since| since.elapsed() < RETRY_INTERVAL);
         let mut most: Option<Due> = None;

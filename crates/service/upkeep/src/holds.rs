@@ -35,7 +35,7 @@ pub trait Holds: Debug + Send + Sync {
     /// What a majority of the voters, and the bucket, have stored. `None` while that is not known.
     fn held(&self) -> Option<HeldRecords>;
 
-    /// The same for only this member.
+    /// The first offsets that the readers on this member need.
     fn held_here(&self) -> Option<HeldRecords> {
         self.held()
     }
@@ -94,9 +94,9 @@ pub(crate) struct HoldList {
 /// The first offsets that the readers of one partition need. `None` if it has no such reader.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PartitionHolds {
-    /// Of the running tables.
+    /// The first offset that the running tables need. Their hold has no limit.
     pub unlimited: Option<Offset>,
-    /// Of the views, the sinks and the stalled tables.
+    /// The first offset that the views, the sinks and the stalled tables need. Their holds have a limit.
     pub limited: Option<Offset>,
 }
 

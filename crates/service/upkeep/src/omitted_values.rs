@@ -13,7 +13,7 @@ use daybook_record::Record;
 /// Searches the records of one topic for the placeholders of Debezium.
 pub(crate) struct OmittedValues {
     placeholders: Vec<Placeholder>,
-    /// The same as JSON strings with their quotes.
+    /// The placeholders as JSON strings with their quotes.
     in_json: Vec<String>,
 }
 

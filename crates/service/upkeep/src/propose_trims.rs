@@ -20,7 +20,7 @@ const TRIMS_MAX: usize = 500;
 #[derive(Default)]
 struct Checked {
     trimmed: usize,
-    /// Those with expired records that a table, a view or a sink still needs.
+    /// The number of partitions with expired records that a table, a view or a sink still needs.
     held: usize,
 }
 

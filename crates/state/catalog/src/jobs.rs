@@ -56,7 +56,7 @@ pub enum JobKind {
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct Move {
     pub shard: ShardId,
-    /// Of its plan.
+    /// The generation of the plan that has started this move.
     pub generation: u64,
     /// The plan to which the shard returns if the move is stopped.
     pub previous: Vec<NodeId>,

@@ -29,7 +29,7 @@ const REPORT_DELAY: Duration = Duration::from_millis(50);
 pub(super) struct Orders<'a> {
     link: &'a Link,
     progress: watch::Receiver<OrderProgress>,
-    /// Each with the number after its last batch.
+    /// The orders that are not answered yet, each with the number after its last batch.
     in_flight: VecDeque<(BatchNumber, Pending<Result<Ordered, ShardRefusal>>)>,
     /// The first batch that was not sent.
     next: BatchNumber,

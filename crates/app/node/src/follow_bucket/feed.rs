@@ -37,7 +37,7 @@ pub(super) struct FeedParts {
     pub runtime: Handle,
 }
 
-/// All methods block. After an error, the caller must open a new feed.
+/// Applies the logs of all shards. All methods block. After an error, the caller must open a new feed.
 pub(super) struct Feed<'a> {
     parts: &'a FeedParts,
     main: ShardLog,

@@ -23,7 +23,7 @@ const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// One append to the local log exceeds this by at most one entry.
 const APPEND_BYTES: usize = 4 * 1024 * 1024;
 
-/// All methods block.
+/// The downloaded entries of one shard, with the reader of its log in the bucket. All methods block.
 pub(super) struct ShardLog {
     pub local: Arc<LocalShard>,
     pub reader: LogReader,

@@ -37,7 +37,7 @@ pub(crate) struct Replicas {
     pub settings: Settings,
     pub budget: ShardBudget,
     pub prefix: ConsistentPrefix,
-    /// Without the identity and the transport.
+    /// The options of consensus for all replicas. Each adds its own identity and transport.
     pub cluster: ClusterOptions,
 }
 

@@ -1,4 +1,8 @@
-//! Replaces one part of an Avro value. A record has no lengths or offsets, so the bytes around the part stay as they are.
+//! Replaces one field of an Avro value, for a SQL `UPDATE`.
+//!
+//! Decoding and encoding the whole value could change the fields that the statement does not set. An Avro record is
+//! only its fields one after the other, without lengths or offsets. So this file finds the bytes of the one field, and
+//! puts the new bytes in their place.
 
 use super::read;
 use super::schema::{Schema, Type, TypeId};

@@ -1,4 +1,8 @@
-//! Visits the parts of one Avro value.
+//! Decodes one Avro value by its schema.
+//!
+//! It builds no tree. It passes each part to an `Extractor`, which keeps the parts that the columns of a table need.
+//! The bytes come from producers, so lengths and the depth are checked, and invalid input is an error. The same code
+//! measures the length of a value, for replacing one field.
 
 use daybook_types::calendar::DAY_MICROS;
 

@@ -1,4 +1,8 @@
-//! Avro schemas in the form that the reader and the writer use: only the types in use, with their logical types evaluated.
+//! An Avro schema in the form that decoding and encoding use.
+//!
+//! `crate::schema` parses the text with all its attributes, which the registry needs. This file reduces that to a list
+//! of the types in use. It also evaluates the logical types once, so that a reader knows directly that a `long` is a
+//! timestamp, for example.
 
 use std::collections::HashMap;
 

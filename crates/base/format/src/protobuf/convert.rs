@@ -1,4 +1,8 @@
-//! Builds a [`Schema`] from the descriptor that `crate::schema` has compiled.
+//! Converts a compiled `.proto` file into the [`Schema`] with which values are decoded and encoded.
+//!
+//! The descriptors of the Protobuf library are general, and slow to search for each field. So this file collects the
+//! messages and enums into plain lists, once for each schema. Well-known types such as `google.protobuf.Timestamp`
+//! become single values, so that a column sees a timestamp and not a message.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,7 @@
-//! Replaces one field of a message. All other fields keep their bytes, also those that the schema does not have.
+//! Replaces one field of an encoded Protobuf message, for a SQL `UPDATE`.
+//!
+//! The producer may use a newer schema than the table, and decoding and encoding the whole message would drop its new
+//! fields. So all other fields keep their bytes, including those that the schema does not have.
 
 use super::schema::{Field, Kind, MessageId, Schema};
 use super::wire::{Raw, Wire, put_field};

@@ -1,4 +1,8 @@
-//! Visits the parts of one message, in the order in which its fields are declared.
+//! Decodes one Protobuf message by its schema.
+//!
+//! It builds no tree. It passes each field to an `Extractor`, which keeps the parts that the columns of a table need.
+//! Fields can occur in any order and several times, so they are collected first, and then visited in the order of their
+//! declaration. An absent field is null or has its zero value, as the schema says.
 
 use std::borrow::Cow;
 

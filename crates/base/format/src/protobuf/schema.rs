@@ -1,4 +1,8 @@
-//! The messages and enums of a `.proto` text, in the form that the reader and the writer use.
+//! A `.proto` file in the form that decoding and encoding use: plain lists of messages, fields and enums, which refer
+//! to each other by index. `convert.rs` builds it.
+//!
+//! This file also adapts the schema of an old record to that of a table, by the numbers of the fields, and describes a
+//! message as column types.
 
 use std::collections::HashMap;
 
@@ -7,7 +11,7 @@ use crate::shape::{FIELDS_MAX, RECORD_DEPTH_MAX, Shape};
 
 #[derive(Debug)]
 pub(super) struct Schema {
-    /// Those of the file itself come before the imported ones.
+    /// The messages of the file itself come before the imported ones.
     pub messages: Vec<Message>,
     pub enums: Vec<HashMap<i32, String>>,
 }

@@ -1,4 +1,8 @@
-//! The wire format of fields.
+//! The lowest level of Protobuf's encoding, which needs no schema.
+//!
+//! A message is a sequence of fields. Each begins with a tag that has its number and its *wire type*: a variable-length
+//! integer, 4 bytes, 8 bytes, or bytes with a length. This file splits a message into such fields, and writes them. The
+//! input comes from producers, so every length is checked.
 
 /// A field's value before its type is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,5 @@
-//! Converts JSON to one message. A null is an absent field.
+//! Encodes a JSON value as a Protobuf message, when SQL or a sink writes to a topic with a Protobuf schema. A null is
+//! an absent field.
 //!
 //! As in Protobuf's own libraries, fields are ordered by number and zero values are omitted, so equal keys have equal
 //! bytes.

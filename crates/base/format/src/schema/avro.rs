@@ -1,4 +1,5 @@
-//! Avro schemas with all their attributes.
+//! Parses and validates an Avro schema for the schema registry. The result keeps all attributes, because the registry
+//! must print the schema again and compare it with other versions.
 //!
 //! apache-avro is not used here: it evaluates defaults without a depth limit, and does not keep all attributes.
 

@@ -1,4 +1,8 @@
-//! The result of comparing two schemas, and the bounded search through pairs of types that may be recursive.
+//! What the compatibility checks of Avro, JSON Schema and Protobuf share.
+//!
+//! `Incompatibility` is their answer to a client whose new schema is refused: the rule, the field and the reason.
+//! `Search` tracks which pairs of types were already compared. Types can contain themselves, and clients choose the
+//! schemas, so it ends cycles and limits the depth and the work.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -45,7 +49,8 @@ impl fmt::Display for Incompatibility {
     }
 }
 
-/// A pair is assumed to be compatible while it is being compared. If it is not, all that was concluded meanwhile is forgotten.
+/// The pairs of types that a comparison has visited. A pair is assumed to be compatible while it is being compared. If
+/// it is not, all that was concluded meanwhile is forgotten.
 #[derive(Default)]
 pub(crate) struct Search {
     compatible: HashSet<Pair>,

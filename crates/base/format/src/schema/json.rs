@@ -1,4 +1,8 @@
-//! JSON Schemas (drafts 4 to 2020-12) as a graph of constraints, in which a `$ref` is an edge.
+//! A JSON Schema (drafts 4 to 2020-12) in the form in which the registry compares two versions.
+//!
+//! The text becomes a graph. Each node has the constraints of one subschema, and a `$ref` is an edge, so a recursive
+//! schema is a cycle. `json/parse.rs` builds the graph, and `json/compare.rs` decides whether one accepts all values of
+//! another.
 
 mod compare;
 mod parse;

@@ -1,4 +1,8 @@
-//! Compiles a Protobuf schema and its imports. protox parses texts, and prost-reflect checks files and resolves their names.
+//! Compiles a `.proto` text from the schema registry into a descriptor, which the compatibility check and the decoders
+//! use.
+//!
+//! Its imports come from other registered schemas or from built-in files, never from the disk. The library protox
+//! parses the texts, and prost-reflect checks the files and resolves their names.
 
 mod built_in;
 mod compare;

@@ -1,4 +1,8 @@
-//! Changes in memory. They have the same encoding in a batch, in a sorted buffer and in the journal.
+//! The recent changes of a view's store, which are still in memory.
+//!
+//! A batch collects `Changes` in the order in which they were made. A commit sorts them into a `Buffer`, which readers
+//! search before the files. Both are one block of bytes, in the encoding that the journal also has, so a change needs
+//! no allocation of its own.
 
 use std::sync::Arc;
 
@@ -8,7 +12,7 @@ use super::version::KeyRange;
 
 /// The length of the key (u16), and the length of the value (u32).
 const HEADER_BYTES: usize = 6;
-/// In place of the length of a value.
+/// Marks a removed key. It is stored in place of the length of the value.
 const REMOVAL: u32 = u32::MAX;
 
 /// A key with its value. Without a value, the key is removed.

@@ -18,7 +18,7 @@ type Identity = (u64, u64, Option<u64>);
 static CLAIMED: Mutex<BTreeSet<Identity>> = Mutex::new(BTreeSet::new());
 static RELEASED: Condvar = Condvar::new();
 
-/// Released when it is dropped.
+/// The right to use one directory. It is released when this value is dropped.
 pub(super) struct Claim(Identity);
 
 impl Claim {

@@ -1,4 +1,8 @@
-//! Opens a directory of tables, and commits to it.
+//! Opens the directory in which one view or table stores its state, and commits batches to it.
+//!
+//! A small batch is appended to the *journal*, and kept in a *buffer* in memory. When the buffers are full, they become
+//! a *run*, which is a set of sorted files. Each commit makes a new *version*: the list of the buffers and runs that
+//! readers use.
 //!
 //! Invariants:
 //! - The files of a run are durable before the journal lists them, and are removed only after it durably no longer does.

@@ -23,7 +23,7 @@ use super::version::Version;
 use crate::integrity::damaged;
 
 pub(super) const FILE_NAME: &str = "journal";
-/// Of a journal that has not replaced the old one yet.
+/// The extension of a new journal that has not replaced the old one yet.
 pub(super) const NEW_EXTENSION: &str = "new";
 const FORMAT_VERSION: u8 = 1;
 /// The id, the durable length, and that length with all bits inverted.

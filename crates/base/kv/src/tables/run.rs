@@ -1,4 +1,6 @@
-//! A run: changes in the order of their keys, with one for each key, in compressed files that never change.
+//! A *run* of a view's store: changes in the order of their keys, with one for each key, in compressed files that never
+//! change. A commit writes one when the changes in memory exceed their limit, and merges later combine several runs
+//! into one.
 //!
 //! `lsm-tree` writes and reads the files, with their indexes, Bloom filters and checksums.
 

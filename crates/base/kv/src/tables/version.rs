@@ -1,4 +1,6 @@
-//! The contents of a directory as of one commit, and how they are read.
+//! Reads the store of a view as of one commit. Such a *version* is a list of *buffers*, with the recent changes in
+//! memory, and of *runs*, which are sorted files. A lookup searches them from the newest to the oldest, and a scan
+//! merges them.
 //!
 //! A version never changes, and its files are open. A reader that has one therefore needs no lock, and can continue
 //! after a merge has removed the files or the directory was closed.
@@ -18,7 +20,8 @@ use super::run::{Run, SortedFile};
 
 pub(super) type KeyRange = Range<Slice>;
 
-/// Both lists begin with their oldest part, and all buffers are newer than all runs. The newest change of a key counts.
+/// The runs and the buffers of a directory after one commit. Both lists begin with their oldest part, and all buffers
+/// are newer than all runs. The newest change of a key counts.
 #[derive(Clone, Default)]
 pub(super) struct Version {
     pub runs: Vec<Arc<Run>>,

@@ -1,4 +1,7 @@
-//! A sequence of messages in both directions. A message is its length (`u32`) and its postcard encoding.
+//! One socket between the node and its SQL process, which carries one request at a time.
+//!
+//! Both sides run the same program, so a message is only its length (`u32`) and its encoding in postcard. Most requests
+//! have one answer. Those with more messages wrap the channel in a `Stream`, which has their types.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::marker::PhantomData;

@@ -1,4 +1,8 @@
-//! The socket between two processes. It carries only file descriptors (`SCM_RIGHTS` in unix(7)).
+//! The connection between the node and its SQL process.
+//!
+//! A slow request must not delay the others, so each concurrent one gets its own *channel*, which is a pair of sockets.
+//! The link itself carries only the file descriptors of new channels (`SCM_RIGHTS` in unix(7)). The other process
+//! serves each channel on a thread of its own, and unused channels are kept for later requests.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -30,7 +34,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Link {
     socket: UnixStream,
-    /// Each with the time of its last use, oldest first.
+    /// The unused channels, each with the time of its last use, oldest first.
     idle: Mutex<Vec<(Channel, Instant)>>,
 }
 

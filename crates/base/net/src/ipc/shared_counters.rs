@@ -1,4 +1,7 @@
-//! Counters in memory that two processes share. Reading one needs no system call.
+//! Atomic counters in memory that the node and its SQL process both map.
+//!
+//! Reading one needs no system call. The SQL process thus checks before each statement whether its copies of the
+//! metadata are current, and the node sees whether its child still runs.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};

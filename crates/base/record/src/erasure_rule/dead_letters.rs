@@ -1,4 +1,5 @@
-//! The records from which a dead letter was copied.
+//! Finds the records from which a dead letter was copied. A *dead letter* is the copy of a record that a share group
+//! could not deliver. If the original is erased, the copy must be erased too.
 //!
 //! The headers of KIP-1191 name only the last of them. A letter of a letter therefore gets one more header for each earlier
 //! one, so that an erasure finds it even after the topics between them have lost their records.

@@ -1,4 +1,8 @@
-//! One erasure and its encoding, which commands, checkpoints, buckets and exported files share (`docs/formats/entry.md`).
+//! An *erasure*: one request to remove records or their fields, usually those of one person.
+//!
+//! It has a rule for each affected topic. A rule selects records by the hashes of their keys, headers or offsets, so
+//! the erasure does not itself contain the personal data. It applies only below the offsets at which the partitions
+//! ended. Commands, checkpoints, buckets and exported files share this encoding (`docs/formats/entry.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +44,7 @@ pub struct ErasureRule {
     pub topic: TopicId,
     /// The topic for which the hashes were made.
     pub salt: TopicId,
-    /// For reports, also after the topic is deleted.
+    /// The name of the topic, so that reports can show it after the topic is deleted.
     pub topic_name: String,
     /// If not empty, the selectors name records of that topic, and the rule erases their dead letters.
     pub letters_of: String,

@@ -1,4 +1,8 @@
-//! All erasures of a log, indexed so that the cost of checking a record does not grow with their number.
+//! Decides what is left of a record after all erasures of the log.
+//!
+//! An *erasure* has rules that select records by hashes, and removes them or some of their fields. Readers apply the
+//! rules to each record until the files are rewritten, and the rewrite uses the same function. Erasures are never
+//! deleted, so their hashes are indexed by topic, and the cost for one record does not grow with their number.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,11 +28,11 @@ pub struct Erasures {
 #[derive(Clone, Debug, Default)]
 struct TopicRules {
     last: Lsn,
-    /// The highest of all rules.
+    /// For each partition, the highest offset at which any rule ends.
     ends: Vec<Offset>,
-    /// Each with [`ErasureRule::salt`] and [`ErasureRule::letters_of`].
+    /// The kinds of selectors that occur, each with [`ErasureRule::salt`] and [`ErasureRule::letters_of`].
     kinds: BTreeSet<(TopicId, String, SelectorKind)>,
-    /// Each with the numbers of its erasure and its rule.
+    /// The hashes of all selectors, each with the numbers of its erasure and its rule.
     hashes: BTreeSet<(SelectorHash, usize, usize)>,
 }
 

@@ -1,4 +1,7 @@
-//! Replaces fields of a JSON value by null. All other bytes stay, so numbers keep their digits and fields their order.
+//! Erases fields of a JSON value by replacing them with null. For example, erasing `$.email` turns
+//! `{"id":7,"email":"a@b.c"}` into `{"id":7,"email":null}`.
+//!
+//! All other bytes stay, so numbers keep their digits and fields their order.
 
 use std::ops::Range;
 

@@ -1,4 +1,7 @@
-//! Selectors, and the hashes that the log stores in their place.
+//! How an erasure names the records to remove: by key, by a header, by offset, or all of a topic.
+//!
+//! A key such as an email address is itself personal data, and erasures are kept permanently. So the log stores only
+//! the kind of each *selector* and a hash of its value. To check a record, a reader hashes the same part of it.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, DecodeError, Reader, Writer};

@@ -1,4 +1,8 @@
-//! Complete events, for writing and reading.
+//! Converts between an event and the Kafka record that stores it.
+//!
+//! The key is the name of the stream, and the value is the event's data. Its id, type, tags and metadata are headers,
+//! with the names of CloudEvents where those exist. Any record can be read as an event, so a plain Kafka producer can
+//! append to a stream.
 
 use bytes::Bytes;
 use daybook_types::{Offset, TimestampMs};

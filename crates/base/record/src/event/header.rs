@@ -1,4 +1,8 @@
-//! Names of record headers.
+//! The names of the record headers in which an event has its id, type, tags and other attributes.
+//!
+//! An event is stored as an ordinary Kafka record. The names that begin with `ce_` are those of CloudEvents, so other
+//! tools understand them. Those that begin with `daybook-` are our own. Clients see these names, and stored records
+//! have them, so they must not change.
 
 /// CloudEvents' version, always `1.0`.
 pub const SPEC_VERSION: &str = "ce_specversion";

@@ -1,4 +1,8 @@
-//! The parts of a record that the stream index needs.
+//! Extracts from a record what apply needs to append it as an event: its stream, the hash of its id, its type and tags,
+//! and the version that a Kafka producer expects.
+//!
+//! These are called its *facts*. The index of the streams is built from them. The value of the record is read only for
+//! a metadata event, which changes how long its stream keeps events.
 
 use bytes::Bytes;
 use daybook_types::StreamVersion;

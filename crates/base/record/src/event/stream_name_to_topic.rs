@@ -1,4 +1,8 @@
-//! Stream names, and their mapping to topics and partitions.
+//! Decides in which topic and partition an event stream is stored.
+//!
+//! The *category* of a stream is the part of its name before the first hyphen, and is normally the name of its topic.
+//! So `order-17` is in the topic `order`, with its name as the key. Names without a usable category share a few fixed
+//! topics. Stored streams are found by these rules, so they must not change.
 
 use std::borrow::Borrow;
 use std::fmt;

@@ -1,4 +1,8 @@
-//! Tracks the running, completed and adopted rewrites of a partition.
+//! Tracks the rewritten segments of one partition until they replace the old ones.
+//!
+//! Compaction and erasure write a new file, but readers must not use it before a checkpoint lists it. Otherwise a crash
+//! could bring removed records back after they had disappeared. So a rewrite is first *running*, then *done*, then
+//! *adopted* by a checkpoint that begins, and finally *published* when that checkpoint is committed.
 
 use daybook_types::Offset;
 

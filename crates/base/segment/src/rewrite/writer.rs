@@ -1,4 +1,9 @@
-//! Writes a segment's next generation.
+//! Writes the new version of a segment, which is called its next *generation*, for compaction, a scavenge or an
+//! erasure.
+//!
+//! It reads one or more old segments, asks the caller's filter which records stay, and writes them to a new file with a
+//! new index. It can also merge small batches. The file is synced in steps, so that the fsyncs of the log do not wait
+//! behind it.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -23,7 +28,7 @@ pub(super) struct GenerationWriter<'a> {
     files: &'a PartitionFiles,
     generation: u32,
     index_interval_bytes: u64,
-    /// With all batches so far; `None` before the first.
+    /// The ends of the new segment after the batches so far. `None` before the first batch.
     pub ends: Option<SegmentEnds>,
     pub has_changed_values: bool,
     pub merger: Option<BatchMerger>,

@@ -1,4 +1,8 @@
-//! The trait of types that have an encoding, and the encodings of standard types. All of them are disk format.
+//! `Codec`, the trait of types that can be written to the log or to a checkpoint, and its implementations for numbers,
+//! strings, options and collections.
+//!
+//! A type that derives the trait is encoded as its fields with these implementations. Stored data depends on all of
+//! them, so none may change.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! Writes a string as JSON.
+//! Writes a text as a quoted JSON string, for code that builds JSON directly in a buffer. It escapes the same
+//! characters as PostgreSQL, and in the same way, so that SQL's JSON functions return the same text.
 
 use std::fmt;
 

@@ -1,4 +1,8 @@
-//! Encodings that a field can choose with `#[codec(with = …)]`, instead of the encoding of its type.
+//! Other encodings for a field of a command or a stored value.
+//!
+//! With `#[derive(Codec)]`, each field has the encoding of its type. A *layout*, chosen with `#[codec(with = …)]`,
+//! replaces that. For example, `Rest` stores a record batch without a length and without copying it, and `Trailing`
+//! lets old data lack a last field.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::marker::PhantomData;

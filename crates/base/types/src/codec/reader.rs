@@ -1,4 +1,7 @@
-//! Reads the fields that a `Writer` wrote.
+//! Decodes the commands of the log and the values of checkpoints, field by field. `writer.rs` encodes them.
+//!
+//! The bytes can be damaged or come from another member, so no input causes a panic, and no length is trusted for an
+//! allocation. Byte strings are returned as slices of the input, so record batches are not copied.
 
 use bytes::{Buf, Bytes};
 

@@ -1,4 +1,7 @@
-//! Writes fields one after the other.
+//! Encodes the commands of the log and the values of checkpoints, field by field. `reader.rs` decodes them.
+//!
+//! Integers are big-endian, and texts and lists begin with their length. The result can be a list of parts for one
+//! vectored write, so that a record batch is not copied into the entry that contains it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

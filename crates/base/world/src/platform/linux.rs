@@ -1,4 +1,7 @@
-//! The calls that only Linux has. [`Platform`] describes each of them.
+//! The implementation of [`Platform`] for Linux.
+//!
+//! It has the system calls that other Unix systems lack, for example to preallocate a file, to evict it from the page
+//! cache, or to change how a thread is scheduled. The trait describes each method, and has a portable fallback for it.
 
 use std::ffi::c_char;
 use std::fs::{File, read_to_string};

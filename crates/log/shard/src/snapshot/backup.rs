@@ -50,7 +50,7 @@ pub struct BackupPins {
     pub main: PinId,
     /// The sender has called [`crate::snapshot::Pins::attach_views`].
     pub has_views: bool,
-    /// Those of [`crate::snapshot::Pins::attach_data_shard`].
+    /// The pins of the data shards, from [`crate::snapshot::Pins::attach_data_shard`].
     pub data_shards: Vec<(ShardId, PinId)>,
     /// The data shards that the sender cannot read.
     pub omitted_shards: Vec<ShardId>,
@@ -235,7 +235,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Also reads it back.
+    /// Writes the manifest, and reads it back to check it.
     fn write(&self, dir: &Path) -> Result<(), SnapshotError> {
         let file = OpenFile::writable(&dir.join(MANIFEST_FILE), 0)?;
         file.write(&seal(|out| out.put(self)), 0)?;

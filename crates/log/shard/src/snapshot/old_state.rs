@@ -61,15 +61,15 @@ pub(crate) struct WantedFile {
 /// The space that a snapshot takes and frees, in bytes.
 #[derive(Default)]
 struct Demand {
-    /// Of segments that must be received.
+    /// The size of the segments that must be received.
     missing: u64,
-    /// Of the new index store, if there was no room for it.
+    /// The size of the new index store, if there was no room for it.
     missing_index: u64,
-    /// Of old files that are complete.
+    /// The size of the old files that the snapshot contains unchanged.
     equal: u64,
-    /// Of old files that must be extended. They are copied if the shard is open.
+    /// The size of the old files that must be extended. They are copied if the shard is open.
     extended: u64,
-    /// Of old segments that the snapshot does not contain.
+    /// The size of the old segments that the snapshot does not contain.
     obsolete: u64,
     old_index: u64,
 }

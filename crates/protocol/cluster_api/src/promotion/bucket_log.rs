@@ -25,7 +25,7 @@ use crate::local_shard::LocalShard;
 
 const DIRECTORY: &str = "promotion-log";
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
-/// For all shards together, because the entries are kept in memory.
+/// The limit of the download for all shards together, because the entries are kept in memory.
 const BYTES_MAX: usize = 1 << 30;
 
 /// Consecutive entries of each shard of which the bucket has more than the member.

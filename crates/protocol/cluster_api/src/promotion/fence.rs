@@ -30,7 +30,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// A running member with a later promotion than this one.
 pub struct Later {
     pub address: String,
-    /// Those of this member on the later timeline.
+    /// The credentials with which this member calls it.
     pub credentials: Credentials,
 }
 

@@ -67,7 +67,7 @@ pub struct Found {
     pub topic: String,
     /// Those to remove or change. Aborted and expired records are erased too, but not counted.
     pub records: u64,
-    /// Those to append.
+    /// The number of tombstones that the erasure appends.
     pub tombstones: u64,
     /// A record with a key that is removed by a header or an offset. In a table with keys, an older value would take its
     /// place. The caller must refuse that, because only SQL knows the tables.

@@ -48,7 +48,7 @@ pub(crate) struct Matches {
     pub may_have_letters: bool,
     /// A record of a row that the database of a source still has.
     pub captured_row: Option<(PartitionIndex, Offset)>,
-    /// Of all rows in a captured topic.
+    /// The forms of the keys of all rows in a captured topic.
     pub key_forms: KeyForms,
 }
 

@@ -51,7 +51,7 @@ impl ShardState {
         self.change_access(|access, out| access.alter_members(alter, out))
     }
 
-    /// For a user or role that is being deleted. Fails if it owns a definition.
+    /// Removes the grants of a user or role that is being deleted. Fails if it owns a definition.
     fn remove_grants(&mut self, name: &str) -> Result<(), AccessRefusal> {
         let before = self.definitions();
         // The view of a sink is given away and dropped with its sink, so the user needs to know only the sink.

@@ -83,7 +83,8 @@ impl ShardState {
         topics.try_for_each(|topic| self.check_topic_writer(topic, writer))
     }
 
-    /// For every writer except SQL.
+    /// Refuses a topic that belongs to SQL, or to another source than `writer`. Every writer except SQL must pass this
+    /// check.
     pub(crate) fn check_topic_writer(&self, topic: &Topic, writer: Option<&str>) -> Result<(), ReadOnlyTopic> {
         if self.derived.definitions.borrow().is_sql_only(topic.name.as_str()) {
             return Err(ReadOnlyTopic::SqlOnly { topic: topic.name.clone() });

@@ -76,7 +76,7 @@ pub(crate) struct Changed {
     pub forgotten_appends: BTreeMap<PartitionId, Vec<Range<Offset>>>,
     /// The number of new erasures.
     pub erasures: usize,
-    /// Those that readers do not see yet.
+    /// The erasures of the entry that is being applied. Readers do not see them yet.
     pub erasures_of_entry: Vec<Erasure>,
     /// Partitions whose ends or transactions the current entry changed; may contain duplicates.
     pub step: Vec<PartitionId>,

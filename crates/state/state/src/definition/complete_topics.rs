@@ -10,7 +10,7 @@ use std::ops::Range;
 use daybook_types::Lsn;
 use daybook_types::codec::Codec;
 
-/// For each topic. Before the oldest period, it counts as incomplete.
+/// The periods that are kept for each topic. Before the oldest one, the topic counts as incomplete.
 const PERIODS_MAX: usize = 8;
 const NO_END: Lsn = Lsn(u64::MAX);
 

@@ -34,7 +34,7 @@ pub struct StoredSink {
     pub epoch: u32,
     pub progress: Bytes,
     pub needed: Option<NeededRecords>,
-    /// Of a sink that writes records or events to this cluster.
+    /// The position of a sink that writes records or events to this cluster.
     pub position: Bytes,
     pub report: Bytes,
     /// The last request to commit.

@@ -1,4 +1,8 @@
-//! Whether one Avro schema reads the data of another, by the section "Schema Resolution" of the specification.
+//! Decides whether a reader with one Avro schema can decode the data of a writer with another. The schema registry asks
+//! this before it accepts a new version.
+//!
+//! The rules are those of the section "Schema Resolution" of Avro's specification. For example, an `int` can be read as
+//! a `long`, and a field that the writer lacks needs a default.
 
 use std::collections::{HashMap, HashSet};
 use std::mem::discriminant;

@@ -1,4 +1,7 @@
-//! The canonical text of an Avro schema. Standard attributes have the order of Avro's Java library, and others are sorted.
+//! Prints an Avro schema in a canonical form, so that the registry recognizes the same schema in another spelling.
+//!
+//! Standard attributes have the order of Avro's Java library, and others are sorted. The types of referenced schemas
+//! can be included, which gives a text that is complete by itself.
 
 use std::collections::HashSet;
 

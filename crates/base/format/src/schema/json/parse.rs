@@ -1,4 +1,7 @@
-//! Builds the graph of a JSON Schema, and checks the form of its keywords. It does not recurse.
+//! Parses a JSON Schema into a graph of constraints, which the registry uses to check compatibility.
+//!
+//! It refuses keywords of the wrong form, such as a `required` that is not a list. Clients choose the schema, so the
+//! parser keeps a list of pending subschemas instead of recursing, and deep nesting cannot overflow the stack.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -46,7 +49,7 @@ const APPLICATORS: [&str; 10] = [
     "contains",
 ];
 
-/// Also returns the text with sorted keys.
+/// Returns the graph of the schema, and its text with sorted keys.
 pub(crate) fn parse(source: &SchemaSource) -> Result<(Graph, String), String> {
     let read = |text| serde_json::from_str::<Value>(text).map_err(|error| error.to_string());
     let mut own = read(&source.schema.text)?;

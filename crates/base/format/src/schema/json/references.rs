@@ -1,4 +1,7 @@
-//! Finds the target of a `$ref` among a schema and its references.
+//! Finds the subschema that a `$ref` in a JSON Schema means, such as `#/definitions/address` or `customer.json`.
+//!
+//! The target can be in the same document, or in another registered schema that this one lists as a reference. Nothing
+//! is ever downloaded, even if the reference is a URL.
 
 use std::collections::HashMap;
 

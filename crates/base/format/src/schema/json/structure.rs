@@ -1,4 +1,6 @@
-//! Separates a node from its edges, so that two subschemas can be compared for equality.
+//! Compares two parts of JSON Schemas for equality. The compatibility check of the registry needs this for keywords
+//! such as `if`, whose effect it does not compute, and which it accepts only if they are unchanged. Each call compares
+//! one node, and returns the pairs of children that must be equal too.
 //!
 //! The graph has no titles or descriptions, and it has the target of each `$ref`. So equal graphs have the same meaning,
 //! which is not true of equal texts.

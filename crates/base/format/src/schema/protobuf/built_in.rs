@@ -1,4 +1,7 @@
-//! The files besides `google/protobuf/*` that serializers import without registering them.
+//! The `.proto` files that a schema may import although they are not in the registry.
+//!
+//! Confluent's serializers assume that the registry knows Google's common types, such as `google/type/date.proto`, and
+//! Confluent's own. This file has short texts for them. The library already has those in `google/protobuf/`.
 
 /// The names and numbers are those of Google's common types and of Confluent's wire format.
 pub(super) fn text(file: &str) -> Option<String> {

@@ -1,5 +1,6 @@
-//! The limits that protect protox and prost-reflect. They recurse for each level of a definition or an option, and protox's lexer
-//! can recurse for each character of a token.
+//! Checks a `.proto` text from a client before the libraries protox and prost-reflect read it. They recurse for each
+//! level of a definition or an option, and the lexer of protox can recurse for each character of a token. A crafted
+//! schema could thus overflow the stack and end the server.
 
 use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DynamicMessage, Value};

@@ -1,4 +1,8 @@
-//! Splits a `.proto` text into tokens without recursion, so that it can be checked before protox reads it.
+//! Splits a `.proto` text into words, strings, symbols and comments.
+//!
+//! The parser library can overflow the stack on deep nesting or very long tokens, and clients choose the text. This
+//! tokenizer does not recurse, so `limits.rs` can check a text with it first. `standalone.rs` uses it to remove imports
+//! and options.
 
 /// A word with its dots, a string with its quotes, a symbol, a comment or one character of white space.
 #[derive(Clone, Copy)]

@@ -17,7 +17,7 @@ use daybook_types::{SchemaHistory, TableVersion, TopicId};
 use crate::apply::kind::MapKind;
 use crate::apply::{DerivedState, ShardState};
 
-/// For one topic. A table with 100 columns can have about 2,000 versions.
+/// The limit for the history of one topic. A table with 100 columns can have about 2,000 versions.
 const HISTORY_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// MySQL's limit, which is higher than PostgreSQL's.
 const COLUMNS_MAX: usize = 4096;
