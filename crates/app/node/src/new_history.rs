@@ -1,7 +1,8 @@
-//! Lets a stopped node continue alone after entries were lost: in a restore, a recovery or a repair.
+//! Lets a stopped node continue alone after its latest entries were lost, in a restore, a recovery or a repair.
 //!
-//! Clients can still hold identities that the lost entries gave out. The node therefore begins a new timeline.
-//! Each data shard is brought to the state that shard 0 expects.
+//! Clients can still hold identities that the lost entries gave out. The node therefore begins a new *timeline*, which
+//! is a branch of the history with its own id, and skips the numbers that may have been used. Each data shard is
+//! brought to the state that shard 0 expects.
 
 mod lost_time;
 

@@ -1,4 +1,5 @@
-//! Collects the metrics of a node for one request.
+//! Builds the answer of `/metrics` for Prometheus, from the counters of this process, the current state, and the series
+//! of the SQL process.
 //!
 //! Series of topics, groups and views are computed from the current state into a new recorder, so they end when their
 //! object is removed.

@@ -1,4 +1,5 @@
-//! Carries erasures into a state that is older than they are.
+//! Repeats the erasures that were made after a backup was taken. Otherwise a restore would bring back the data of a
+//! person who was erased since.
 //!
 //! A restore leaves them in a file. The first start repeats them, and removes the file when the segments are rewritten.
 //! Until then no client is served, because a Kafka fetch returns the stored bytes.

@@ -1,4 +1,5 @@
-//! Detects the damage that the engine would accept or find late (`docs/formats/index.md`).
+//! Detects the damage in the files of the index store that its engine, fjall, would accept or find late
+//! (`docs/formats/index.md`). A checkpoint that silently lacks a commit would give this member a wrong state.
 //!
 //! The engine verifies each block that it reads. It does not verify its lists of tables, and it takes a missing or older
 //! file for the result of a crash. That can lose commits of one keyspace only, or from the middle of the history.

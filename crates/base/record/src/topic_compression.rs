@@ -1,4 +1,5 @@
-//! Gives a batch the compression that its topic asks for.
+//! Compresses a batch as the config `compression.type` of its topic asks. This applies to the batches of producers, and
+//! to those that SQL, sources and sinks build.
 //!
 //! The writer does this before it proposes the batch. Apply never compresses, because all other writers would wait, and
 //! because two versions of a library can give different bytes.

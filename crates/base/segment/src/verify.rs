@@ -1,4 +1,6 @@
-//! Verifies whole segments, for the scrub, for copies and for `daybook log verify`.
+//! Reads whole segments to find damage: it checks the checksum of each batch, the order of the offsets, and the index.
+//! It is used by the *scrub*, which is the periodic check of all files, by the receivers of snapshots and backups, and
+//! by `daybook log verify`.
 //!
 //! Files are opened by name, because a cached descriptor would hide that one was deleted or replaced.
 

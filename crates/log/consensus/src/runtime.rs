@@ -1,5 +1,8 @@
-//! The tasks of one shard. They run on tokio, but draw random numbers from one seed and can be cancelled together, so
-//! that a simulation can repeat a history and crash a member.
+//! The async runtime that openraft and the other tasks of one shard use.
+//!
+//! They run on Tokio. But a simulation must repeat a history exactly, and must be able to crash one member of several
+//! in the same process. So all tasks of a shard belong to a `TaskGroup`, which draws their random numbers from one
+//! seed, and can cancel them together.
 
 mod watch;
 

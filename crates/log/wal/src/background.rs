@@ -1,5 +1,8 @@
-//! The background work of a log that has no threads. A simulation runs it on its own executor and decides how long a
-//! sync takes. The threads of an ordinary log run the same steps.
+//! Lets a simulation use the WAL without threads.
+//!
+//! An ordinary WAL has one thread that syncs, and one that prepares the next file. Threads would make a simulated
+//! history impossible to repeat. So the simulation gets this handle, runs the same steps on its own executor, and
+//! decides how long a sync takes.
 
 use std::future::poll_fn;
 use std::sync::Arc;

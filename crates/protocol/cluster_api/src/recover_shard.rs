@@ -1,4 +1,6 @@
-//! Continues a data shard that has lost its majority from the replica with the longest log.
+//! Handles `daybook cluster recover-shard`. If a data shard has permanently lost two of its three replicas, it cannot
+//! elect a leader. This command makes it continue from the remaining replica with the longest log, which can lack the
+//! latest records.
 //!
 //! Any member asks the remaining replicas what they lack, and records the choice in shard 0. The member of the chosen
 //! replica then changes its files.

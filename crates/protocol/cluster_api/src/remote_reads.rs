@@ -1,4 +1,5 @@
-//! Reads from the data shards of other members, and answers their reads.
+//! Both sides of a read from another member's data shard. The records of a spread partition are on only three members,
+//! but queries, views and consumers can be on any.
 //!
 //! Connections are reused, because a view asks again for every few entries. Each carries one read at a time.
 

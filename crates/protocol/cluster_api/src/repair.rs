@@ -1,4 +1,6 @@
-//! Repairs the damage that readers and the scrub report, and sends batches to members that do the same.
+//! Repairs this member's damaged segments with intact batches from other members or from the bucket. Readers and the
+//! *scrub*, which is the periodic check of all files, report the damage. This file also sends batches to the members
+//! that repair theirs.
 //!
 //! A damaged member keeps voting and keeps serving its intact records, so that damaged members can repair each other.
 

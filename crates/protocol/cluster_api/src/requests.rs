@@ -1,4 +1,5 @@
-//! What one member can ask of another. `proto/peer.proto` defines the bytes, and `dispatch.rs` answers.
+//! The table of all requests that one member can send to another, each with the types of its messages.
+//! `proto/peer.proto` defines their bytes, and `dispatch.rs` has the handlers.
 //!
 //! The caller and the handler get their message types from the same row, so they cannot disagree about a message.
 

@@ -1,4 +1,5 @@
-//! How a member gets the keys of stored secrets, and reports those that it lacks.
+//! Copies the keys with which stored secrets, such as the passwords of connections, are encrypted. Every member needs
+//! them to run a source or a sink. This file also reports the secrets that this member cannot decrypt.
 //!
 //! The keys must not be in the log, so replication does not deliver them. Instead, a member asks the others whenever it
 //! has no key, or a definition needs one that it lacks. That one rule covers a join, a replaced disk, a deleted file, and

@@ -1,5 +1,8 @@
-//! Decides whether this member is ready. Operators and Kubernetes stop the next member as soon as it is,
-//! so it must by then have all that the cluster expects it to hold.
+//! Decides whether this member is ready, for `/readyz` and for systemd.
+//!
+//! During a rolling restart, operators and Kubernetes stop the next member as soon as this one is ready. So being able
+//! to serve clients is not enough. The member must have its vote, and all the replicas and views that the cluster
+//! expects it to hold. Otherwise the next stop could remove the last copy.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

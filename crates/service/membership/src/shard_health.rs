@@ -1,5 +1,7 @@
-//! Records in shard 0 which data shards are down, so that apply can assign new partitions to the others.
-//! A shard without a leader cannot report this itself.
+//! Records in shard 0 which data shards are down, so that new partitions are assigned to the others.
+//!
+//! Apply makes that assignment, and can use only what is in the log. A data shard without a leader cannot report its
+//! own failure. So the leader of shard 0 watches the reports of the members, and proposes the list whenever it changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Keeps the restore points of shard 0 usable when the cluster has data shards.
+//! Keeps the restore points of shard 0 usable when the cluster has data shards. A *restore point* is a checkpoint in
+//! the bucket. Each shard stores its own at its own time, but a restore needs states that fit together.
 //!
 //! A state of shard 0 needs each data shard at the entry that it has last ordered: that shard's *position*.
 //!

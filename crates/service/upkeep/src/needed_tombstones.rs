@@ -1,4 +1,5 @@
-//! Finds the expired tombstones that a table still needs.
+//! Finds the tombstones that compaction must keep although their `delete.retention.ms` has passed, because a table
+//! still needs them.
 //!
 //! As in Kafka, a tombstone removes only the records of its own partition whose keys have the same bytes. For a table, it
 //! also deletes a row in another partition, or with another spelling of the key. That record stays, so the tombstone must

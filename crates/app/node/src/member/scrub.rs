@@ -1,4 +1,5 @@
-//! The scrub: reads all files at a limited rate, so that damage is found while other copies are intact.
+//! The *scrub*: a background pass that reads all files of a shard at a limited rate, once a day by default. Old records
+//! are rarely read, so damage could otherwise stay unnoticed until the other copies are damaged too.
 //!
 //! It only reads. Each store records what is found, and is repaired as if a client's read had found it.
 

@@ -1,4 +1,6 @@
-//! Finds the writes that the bucket has and a stopped member lacks, as a promotion does for a standby.
+//! Finds the writes that the bucket has and a stopped member lacks, for `daybook cluster recover`. The last surviving
+//! member can have been behind the leader, which has uploaded its log. Without those entries, the recovery would lose
+//! writes that still exist.
 //!
 //! Nothing is changed here. An interrupted recovery downloads again what it has not applied yet.
 

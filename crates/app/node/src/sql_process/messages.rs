@@ -1,4 +1,5 @@
-//! What the SQL process receives at its start, and the pages of views that both processes send.
+//! The messages between the node and its SQL process that are not requests: the configuration that the child gets at
+//! its start, and the *pages* in which the state of a view is copied.
 //!
 //! The link is the child's standard input. The node first sends three descriptors: the link to the shard, the
 //! supervisor's counters, and the SQL port. [`Start`] follows.

@@ -1,4 +1,6 @@
-//! Adapts the schema of a writer to that of a reader ("Schema Resolution" in Avro's specification).
+//! Lets a table read a record that was written with another version of its Avro schema. It adapts the schema of the
+//! writer to that of the reader, so that a renamed field is found and a missing one gets its default ("Schema
+//! Resolution" in Avro's specification).
 //!
 //! Only names and defaults are resolved, because columns convert the types. The aliases of both schemas count, since
 //! the reader's schema is usually the older one.

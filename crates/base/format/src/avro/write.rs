@@ -1,5 +1,5 @@
-//! Converts JSON to one Avro value. A value that would have to be rounded or shortened is refused, except that a time
-//! is truncated to the unit of its field.
+//! Encodes a JSON value in Avro, when SQL or a sink writes to a topic with an Avro schema. A value that would have to
+//! be rounded or shortened is refused, except that a time is truncated to the unit of its field.
 
 use daybook_types::calendar::SECOND_MICROS;
 use daybook_types::uuid_of_text;

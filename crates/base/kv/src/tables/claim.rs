@@ -1,4 +1,5 @@
-//! Keeps a process from opening one directory twice.
+//! Keeps a process from opening the store of one view twice, for example while a replaced view is still closing. Two
+//! writers would destroy each other's files. So the process keeps a list of the open directories in memory.
 //!
 //! A file lock would need a descriptor for each directory. Other processes are excluded by the lock of the data directory.
 

@@ -1,4 +1,5 @@
-//! Exports the tables of a directory as the entries of [`crate::pages`], and builds a directory from such entries.
+//! Copies the store of a view for another member or for a backup. It exports the tables of a directory as the entries
+//! of [`crate::pages`], and builds a new directory from such entries.
 //!
 //! Tables get their numbers in the order of their first use, which can differ between members. An entry therefore names
 //! its table. The first section has an empty name, and lists the tables, including those without entries.

@@ -1,4 +1,5 @@
-//! The file `journal`: the list of the runs, and the small commits that are not in a run yet (`docs/formats/tables.md`).
+//! The file `journal` in the store of a view (`docs/formats/tables.md`). It lists the *runs*, which are the sorted
+//! files of the store, and has the small commits that are not in a run yet.
 //!
 //! A commit appends one block. When the list changes, a new file replaces the old one by a rename. The file is open only
 //! while it is written.

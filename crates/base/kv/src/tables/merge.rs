@@ -1,4 +1,5 @@
-//! Merges runs, so that a read searches few of them, and replaced and removed values leave the disk.
+//! Merges the *runs* of a view's store, which are its sets of sorted files. Each large commit adds one. Merging keeps
+//! their number small, so that a read searches few of them, and removes replaced and deleted values from the disk.
 //!
 //! A run is merged with all newer ones once these together are as large as it is. For example, the sizes 32, 4, 1, 1, 1, 1
 //! become 32, 8. An entry is thus written again only when the data after it has doubled, and the newer runs together stay

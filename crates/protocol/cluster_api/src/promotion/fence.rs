@@ -1,4 +1,6 @@
-//! How a member learns that a standby was promoted without it.
+//! Keeps a member from taking writes after a standby was promoted without it. In a *promotion*, a second region takes
+//! over from one that has failed. If the failed region returned and simply continued, the cluster would have two
+//! leaders with different histories.
 //!
 //! A running member learns it in its first handshake with the new timeline. That is too late for a region that starts
 //! again as a whole, because it could elect a leader first. A voter therefore asks before it opens its log.

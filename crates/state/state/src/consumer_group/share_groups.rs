@@ -1,5 +1,6 @@
-//! The durable state of share groups (KIP-932): the start offset in each partition, and which later records were
-//! settled or delivered. Members, sessions and acquisition locks are soft state of the engine.
+//! What the log stores about share groups (KIP-932), whose consumers use a topic as a queue and acknowledge single
+//! records. For each partition, that is the offset below which all records are finished, and which later records were
+//! finished or delivered. Members, sessions and the locks of delivered records are only in the memory of the leader.
 //!
 //! Invariants: a group exists while it has state for at least one partition; within one state epoch a start offset
 //! never decreases.

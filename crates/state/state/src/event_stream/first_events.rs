@@ -1,4 +1,5 @@
-//! The first event of each stream, by position. The stream `$streams` is computed from this list.
+//! Keeps a list of the first event of each stream, in the order of their positions. KurrentDB's clients read the stream
+//! `$streams` to discover all streams, and it is computed from this list.
 //!
 //! An entry has the name of its stream, because a scavenge can remove the first record of a stream that still exists.
 //! Metadata streams and other streams whose names begin with `$` are not listed.

@@ -1,4 +1,6 @@
-//! Lists the streams of a topic that can have hidden events, so that a scan need not look up all others.
+//! Lists the streams of a topic that can have hidden events. A deletion or a setting such as `$maxCount` hides events
+//! whose records still exist, and a SQL scan must omit them. Most streams have neither, so with this list the scan need
+//! not look up each stream.
 //!
 //! A stream is *limited* from its first metadata event or its tombstone on. In both cases the index has an entry for its
 //! metadata stream, and the names of these entries are adjacent in the index store.

@@ -1,4 +1,6 @@
-//! Wakes the subscriptions of the streams that get new events, and no others.
+//! Wakes the subscribers of a single event stream when it gets new events. A server can have thousands of them, each on
+//! its own stream. If all woke at every append, most would only find nothing, so apply wakes them by the name of the
+//! stream.
 //!
 //! Streams are identified by name, so a subscription can wait for a stream whose topic does not exist yet.
 

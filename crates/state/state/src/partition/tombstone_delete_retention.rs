@@ -1,4 +1,5 @@
-//! The compaction bounds and pass times of a partition, which determine when tombstones may be removed.
+//! Decides when compaction may remove a *tombstone*, the record that deletes a key. For that, each partition remembers
+//! how far it was compacted at which time.
 //!
 //! A tombstone is kept for a grace period after its first compaction, so that a reader that saw the value also sees the
 //! deletion. Apache Kafka stores that time in each batch (KIP-534). Here it is derived from the compaction entries in

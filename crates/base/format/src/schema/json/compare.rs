@@ -1,4 +1,5 @@
-//! Whether one JSON Schema accepts every value that another accepts.
+//! Decides whether one JSON Schema accepts every value that another accepts. The schema registry asks this before it
+//! accepts a new version, so that consumers can still read the records.
 //!
 //! As in Confluent's registry, a required property with a default may be absent, the branches of a `oneOf` are assumed not
 //! to overlap, and a keyword such as `properties` implies its type. Apart from that, a change is refused unless a rule

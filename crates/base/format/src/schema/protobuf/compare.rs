@@ -1,4 +1,6 @@
-//! Whether one Protobuf file reads the data of another, by the section "Updating A Message Type" of the language guide.
+//! Decides whether a reader with one Protobuf file can decode the data of a writer with another. The schema registry
+//! asks this before it accepts a new version. The rules are those of the section "Updating A Message Type" of the
+//! language guide.
 //!
 //! Messages correspond by name, and fields by number. A record can hold any message of its file, so none may be missing.
 

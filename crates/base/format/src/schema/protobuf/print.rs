@@ -1,4 +1,5 @@
-//! The canonical text of a Protobuf file. A text and the descriptor that a compiler makes of it give the same result.
+//! Prints a Protobuf file in a canonical form, so that the registry recognizes the same schema in another spelling.
+//! Clients send either a text or a compiled descriptor, and both give the same result.
 //!
 //! Records name their message by its position among its siblings, so messages keep their order. That includes the entry
 //! message that each map field declares implicitly.
