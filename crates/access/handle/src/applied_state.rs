@@ -14,7 +14,7 @@ use daybook_command::SharePartitionState;
 use daybook_segment::PartitionStore;
 use daybook_state::access::AccessState;
 use daybook_state::consumer_group::{ConfigsOfGroup, GroupOffsets, Memberships, SharePartitions};
-use daybook_state::definition::{Definitions, Progress};
+use daybook_state::definition::{Definitions, StoredSource};
 use daybook_state::event_stream::StreamIndex;
 use daybook_state::partition::{PartitionLog, ProducerWindow};
 use daybook_state::subject::Subjects;
@@ -273,7 +273,7 @@ impl ShardHandle {
     }
 
     /// The progress of a source; step 0 if it has none yet.
-    pub fn source_progress(&self, source: &str) -> Progress {
+    pub fn source_progress(&self, source: &str) -> StoredSource {
         self.derived.source_progress(source)
     }
 }

@@ -27,12 +27,12 @@ const MAIN: ShardId = ShardId(0);
 /// The progress of all shards of one member. It has no effect unless that member is a standby. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct ConsistentPrefix {
-    shards: Arc<Mutex<BTreeMap<ShardId, Progress>>>,
+    shards: Arc<Mutex<BTreeMap<ShardId, AppliedShard>>>,
     changes: watch::Sender<()>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Progress {
+struct AppliedShard {
     applied: (Term, Lsn),
     /// The replica is still to be copied. That can take hours, and there is no prefix to protect until then.
     is_empty: bool,
@@ -71,7 +71,7 @@ impl ConsistentPrefix {
         progress.status = Some(shard.status());
     }
 
-    fn progress(&self, shard: ShardId) -> Option<Progress> {
+    fn progress(&self, shard: ShardId) -> Option<AppliedShard> {
         self.shards.lock().get(&shard).cloned()
     }
 
@@ -83,7 +83,7 @@ impl ConsistentPrefix {
     }
 }
 
-impl Progress {
+impl AppliedShard {
     fn votes(&self) -> bool {
         self.status.as_ref().is_some_and(|status| {
             let status = status.borrow();

@@ -41,13 +41,13 @@ type Request = (PromoteRequest, oneshot::Sender<Result<PromotionReport, String>>
 pub(crate) struct Follower {
     file: FollowFile,
     shard: ShardHandle,
-    progress: Mutex<Progress>,
+    progress: Mutex<FollowProgress>,
     requests: mpsc::Sender<Request>,
     must_restart: watch::Sender<bool>,
 }
 
 #[derive(Clone)]
-struct Progress {
+struct FollowProgress {
     last_entry_at: TimestampMs,
     /// See [`Feed::current_at`].
     current_at: TimestampMs,
@@ -80,7 +80,12 @@ impl Follower {
         let follower = Arc::new(Self {
             file: followed.file.clone(),
             shard: local.main.shard.clone(),
-            progress: Mutex::new(Progress { last_entry_at: time, current_at: time, problem: None, promotion: None }),
+            progress: Mutex::new(FollowProgress {
+                last_entry_at: time,
+                current_at: time,
+                problem: None,
+                promotion: None,
+            }),
             requests,
             must_restart: watch::Sender::new(false),
         });

@@ -16,7 +16,7 @@ use schema::Schema;
 use crate::error::SchemaError;
 use crate::extract::{Extractor, Target};
 use crate::input::Input;
-use crate::path::Step;
+use crate::path::PathStep;
 use crate::schema::avro_types;
 use crate::shape::Shape;
 
@@ -50,7 +50,7 @@ impl Avro {
         write::AvroWriter::new(&self.schema, input.json().len(), out).value(self.schema.root, input)
     }
 
-    pub(crate) fn patch(&self, value: &[u8], steps: &[Step], new: &str) -> Result<Vec<u8>, String> {
+    pub(crate) fn patch(&self, value: &[u8], steps: &[PathStep], new: &str) -> Result<Vec<u8>, String> {
         patch::value(&self.schema, self.schema.root, value, steps, new)
     }
 

@@ -4,7 +4,7 @@
 //!
 //! It builds no tree and converts no numbers, so no digits are lost.
 
-use crate::path::{JsonPath, Step};
+use crate::path::{JsonPath, PathStep};
 use crate::typed::Typed;
 
 /// Maximum nesting depth, to prevent stack overflow.
@@ -69,8 +69,8 @@ impl WantedPaths {
         let mut at = self;
         for step in &path.steps {
             at = match step {
-                Step::Field(name) => child(&mut at.fields, name.clone()),
-                Step::Element(index) => child(&mut at.elements, *index),
+                PathStep::Field(name) => child(&mut at.fields, name.clone()),
+                PathStep::Element(index) => child(&mut at.elements, *index),
             };
         }
         at.slots.push(slot);

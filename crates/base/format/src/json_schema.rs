@@ -10,7 +10,7 @@ use daybook_types::codec::write_json_string;
 use crate::input::{Input, find, in_field, missing_field, unknown_field};
 use crate::json::Kind;
 use crate::shape::{FIELDS_MAX, RECORD_DEPTH_MAX, Shape};
-use crate::{JsonPath, Mismatch, SchemaError, Step, value};
+use crate::{JsonPath, Mismatch, PathStep, SchemaError, value};
 
 /// References can be recursive. A part beyond these limits accepts any value.
 const DEPTH_MAX: usize = 12;
@@ -55,8 +55,8 @@ impl JsonSchema {
         let mut spelled = path.clone();
         for step in &mut spelled.steps {
             schema = match step {
-                Step::Element(_) => schema.items.as_deref().unwrap_or(&any),
-                Step::Field(name) => match find(&schema.properties, |(name, _)| name, name, 0) {
+                PathStep::Element(_) => schema.items.as_deref().unwrap_or(&any),
+                PathStep::Field(name) => match find(&schema.properties, |(name, _)| name, name, 0) {
                     Some(at) => {
                         name.clone_from(&schema.properties[at].0);
                         &schema.properties[at].1

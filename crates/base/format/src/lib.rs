@@ -39,7 +39,7 @@ pub mod value;
 
 pub use codec::{Codec, schema_type_of_option, split_prefix};
 pub use error::{Mismatch, SchemaError};
-pub use path::{JsonPath, Step};
+pub use path::{JsonPath, PathStep};
 pub use payload::{Format, Payload, RegistryFormat};
 pub use placeholder::Placeholder;
 pub use schema_for_rows::{derive_schema, is_derived};

@@ -9,19 +9,19 @@ use daybook_types::codec::write_json_string;
 use crate::error::Mismatch;
 use crate::input::Input;
 use crate::json::{self, Kind, Slot};
-use crate::path::Step;
+use crate::path::PathStep;
 
 /// No decoder reads a deeper value.
 pub(crate) const STEPS_MAX: usize = 128;
 pub(crate) const NOT_EXACT: &str = "the part around the field cannot be encoded again with the same bytes";
 
 /// Returns `text` with `new` at the path, and creates the objects that the path needs. `None` removes a field.
-pub(crate) fn json(text: &str, steps: &[Step], new: Option<&str>) -> Result<String, Mismatch> {
+pub(crate) fn json(text: &str, steps: &[PathStep], new: Option<&str>) -> Result<String, Mismatch> {
     let value = json::whole(text).ok_or("the value is not valid JSON")?;
     let Some((step, rest)) = steps.split_first() else { return Ok(spliced(text, value, new.unwrap_or("null"))) };
 
     let found = match (step, value.kind) {
-        (Step::Field(name), Kind::Object) => {
+        (PathStep::Field(name), Kind::Object) => {
             let fields = Vec::from_iter(json::fields(text, value));
             // As for a reader, the exact name is preferred, and the last of several fields counts.
             let exact = fields.iter().rposition(|(field, _)| field == name);
@@ -30,7 +30,7 @@ pub(crate) fn json(text: &str, steps: &[Step], new: Option<&str>) -> Result<Stri
                 found => found.map(|at| fields[at].1),
             }
         }
-        (Step::Element(index), Kind::Array) => element(text, value, *index),
+        (PathStep::Element(index), Kind::Array) => element(text, value, *index),
         _ => None,
     };
     if let Some(slot) = found {
@@ -39,10 +39,10 @@ pub(crate) fn json(text: &str, steps: &[Step], new: Option<&str>) -> Result<Stri
 
     match (step, value.kind) {
         _ if new.is_none() => Ok(text.to_owned()),
-        (Step::Field(_), Kind::Null) => Ok(spliced(text, value, &json("{}", steps, new)?)),
-        (Step::Field(name), Kind::Object) => Ok(with_field(text, value, name, &json("null", rest, new)?)),
-        (Step::Field(_), _) => Err(Input::parse(text)?.is_not("an object")),
-        (Step::Element(index), _) => Err(format!("the value has no element {index}")),
+        (PathStep::Field(_), Kind::Null) => Ok(spliced(text, value, &json("{}", steps, new)?)),
+        (PathStep::Field(name), Kind::Object) => Ok(with_field(text, value, name, &json("null", rest, new)?)),
+        (PathStep::Field(_), _) => Err(Input::parse(text)?.is_not("an object")),
+        (PathStep::Element(index), _) => Err(format!("the value has no element {index}")),
     }
 }
 

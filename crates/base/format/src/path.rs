@@ -8,11 +8,11 @@ use std::fmt;
 /// A location in a JSON value. The empty path is the value itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct JsonPath {
-    pub steps: Vec<Step>,
+    pub steps: Vec<PathStep>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Step {
+pub enum PathStep {
     Field(String),
     Element(usize),
 }
@@ -20,12 +20,12 @@ pub enum Step {
 impl JsonPath {
     /// The path to a field of the value itself.
     pub fn field(name: &str) -> Self {
-        Self { steps: vec![Step::Field(name.to_owned())] }
+        Self { steps: vec![PathStep::Field(name.to_owned())] }
     }
 
     /// The same path within a field of that name.
     pub fn below(&self, name: &str) -> Self {
-        let mut steps = vec![Step::Field(name.to_owned())];
+        let mut steps = vec![PathStep::Field(name.to_owned())];
         steps.extend(self.steps.iter().cloned());
         Self { steps }
     }
@@ -48,23 +48,23 @@ impl JsonPath {
     }
 }
 
-fn step(rest: &str) -> Option<(Step, &str)> {
+fn step(rest: &str) -> Option<(PathStep, &str)> {
     if let Some(rest) = rest.strip_prefix('[') {
         if rest.starts_with(['\'', '"']) {
             let (name, rest) = quoted(rest)?;
-            return Some((Step::Field(name), rest.strip_prefix(']')?));
+            return Some((PathStep::Field(name), rest.strip_prefix(']')?));
         }
         let (index, rest) = rest.split_once(']')?;
-        return Some((Step::Element(index.trim().parse().ok()?), rest));
+        return Some((PathStep::Element(index.trim().parse().ok()?), rest));
     }
     let rest = rest.strip_prefix('.')?;
     if rest.starts_with('"') {
         let (name, rest) = quoted(rest)?;
-        return Some((Step::Field(name), rest));
+        return Some((PathStep::Field(name), rest));
     }
     let end = rest.find(['.', '[']).unwrap_or(rest.len());
     let (name, rest) = rest.split_at(end);
-    (!name.is_empty()).then(|| (Step::Field(name.to_owned()), rest))
+    (!name.is_empty()).then(|| (PathStep::Field(name.to_owned()), rest))
 }
 
 /// A quoted name, in which a backslash escapes the next character.
@@ -87,11 +87,11 @@ impl fmt::Display for JsonPath {
         f.write_str("$")?;
         for step in &self.steps {
             match step {
-                Step::Element(index) => write!(f, "[{index}]")?,
-                Step::Field(name) if name.contains(['.', '[', '"', '\\']) || name.is_empty() => {
+                PathStep::Element(index) => write!(f, "[{index}]")?,
+                PathStep::Field(name) if name.contains(['.', '[', '"', '\\']) || name.is_empty() => {
                     write!(f, ".\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""))?;
                 }
-                Step::Field(name) => write!(f, ".{name}")?,
+                PathStep::Field(name) => write!(f, ".{name}")?,
             }
         }
         Ok(())

@@ -19,7 +19,7 @@ use wire::{Wire, put_zigzag, zigzag};
 use crate::error::SchemaError;
 use crate::extract::{Extractor, Target};
 use crate::input::Input;
-use crate::path::Step;
+use crate::path::PathStep;
 use crate::schema::{PROTOBUF_DEPTH_MAX, protobuf_file, standalone_protobuf};
 use crate::shape::Shape;
 
@@ -70,7 +70,7 @@ impl Protobuf {
         write::message(&self.schema, self.message, input, 0, out)
     }
 
-    pub(crate) fn patch(&self, value: &[u8], steps: &[Step], new: &str) -> Result<Vec<u8>, String> {
+    pub(crate) fn patch(&self, value: &[u8], steps: &[PathStep], new: &str) -> Result<Vec<u8>, String> {
         let mut wire = Wire::new(value);
         let message = if self.has_indexes { self.read_indexes(&mut wire)? } else { self.message };
 

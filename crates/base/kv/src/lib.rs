@@ -44,4 +44,4 @@ pub use error::KvError;
 pub use keyspace::Space;
 pub use oversized::WHOLE_VALUE_BYTES_MAX;
 pub use store::{Op, Options, Store};
-pub use tables::{TABLE_KEY_BYTES_MAX, Table, Tables, TablesBatch, TablesError, TablesOptions};
+pub use tables::{KvTable, TABLE_KEY_BYTES_MAX, Tables, TablesBatch, TablesError, TablesOptions};

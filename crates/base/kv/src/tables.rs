@@ -158,7 +158,7 @@ impl Tables {
     }
 
     /// Returns the named table, creating it if necessary. In a snapshot, a table that did not exist is empty.
-    pub fn table(&self, name: &str) -> Result<Table, TablesError> {
+    pub fn table(&self, name: &str) -> Result<KvTable, TablesError> {
         let mut numbers = self.shared.numbers.lock();
         if let Some(number) = numbers.get(name) {
             return Ok(self.numbered(*number));
@@ -248,8 +248,8 @@ impl Tables {
         journal_bytes + self.version().runs.iter().map(|run| run.disk_bytes()).sum::<u64>()
     }
 
-    fn numbered(&self, number: u16) -> Table {
-        Table { tables: self.clone(), number }
+    fn numbered(&self, number: u16) -> KvTable {
+        KvTable { tables: self.clone(), number }
     }
 
     fn writable(&self) -> Result<&Arc<OpenDirectory>, TablesError> {
@@ -304,12 +304,12 @@ impl std::fmt::Debug for Tables {
 
 /// One table. Cheap to clone.
 #[derive(Clone)]
-pub struct Table {
+pub struct KvTable {
     tables: Tables,
     number: u16,
 }
 
-impl Table {
+impl KvTable {
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, TablesError> {
         self.tables.version().get(&self.stored_key(key)).map_err(|error| self.tables.shared.read_failed(error))
     }
@@ -348,7 +348,7 @@ impl Table {
     }
 }
 
-impl std::fmt::Debug for Table {
+impl std::fmt::Debug for KvTable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Table").field("number", &self.number).finish_non_exhaustive()
     }
@@ -362,11 +362,11 @@ pub struct TablesBatch {
 }
 
 impl TablesBatch {
-    pub fn put(&mut self, table: &Table, key: &[u8], value: impl Into<Vec<u8>>) -> Result<(), TablesError> {
+    pub fn put(&mut self, table: &KvTable, key: &[u8], value: impl Into<Vec<u8>>) -> Result<(), TablesError> {
         self.add(table, key, Some(&value.into()))
     }
 
-    pub fn remove(&mut self, table: &Table, key: &[u8]) -> Result<(), TablesError> {
+    pub fn remove(&mut self, table: &KvTable, key: &[u8]) -> Result<(), TablesError> {
         self.add(table, key, None)
     }
 
@@ -383,7 +383,7 @@ impl TablesBatch {
         self.bytes
     }
 
-    fn add(&mut self, table: &Table, key: &[u8], value: Option<&[u8]>) -> Result<(), TablesError> {
+    fn add(&mut self, table: &KvTable, key: &[u8], value: Option<&[u8]>) -> Result<(), TablesError> {
         assert_ne!(table.number, NO_TABLE, "a table that exists only in a snapshot is changed");
         if key.len() > TABLE_KEY_BYTES_MAX {
             return Err(TablesError::Key { bytes: key.len() });

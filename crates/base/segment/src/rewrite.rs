@@ -359,7 +359,7 @@ struct RewriteEstimate {
 }
 
 impl RewriteEstimate {
-    fn add<E>(&mut self, left: &BatchRemainder, until_removed: bool) -> Result<Step, RewriteError<E>> {
+    fn add<E>(&mut self, left: &BatchRemainder, until_removed: bool) -> Result<BatchOutcome, RewriteError<E>> {
         let (bytes, removed) = match left {
             BatchRemainder::All(header, _) => {
                 let is_mergeable = self.merges && header.is_mergeable();
@@ -372,7 +372,7 @@ impl RewriteEstimate {
         };
         self.bytes += bytes as u64;
         self.has_removed |= removed;
-        Ok(if until_removed && removed { Step::End } else { Step::Wrote(0) })
+        Ok(if until_removed && removed { BatchOutcome::End } else { BatchOutcome::Wrote(0) })
     }
 
     fn is_worth(&self, before: u64, thorough: bool) -> bool {
@@ -381,7 +381,7 @@ impl RewriteEstimate {
 }
 
 /// How the scan of a segment continues.
-enum Step {
+enum BatchOutcome {
     /// This many bytes were written.
     Wrote(u64),
     End,
@@ -392,7 +392,7 @@ fn each_batch<S: RewriteFilter>(
     view: &View<'_>,
     keeps_last: bool,
     record_filter: &mut S,
-    mut each: impl FnMut(BatchRemainder) -> Result<Step, RewriteError<S::Error>>,
+    mut each: impl FnMut(BatchRemainder) -> Result<BatchOutcome, RewriteError<S::Error>>,
 ) -> Result<(), RewriteError<S::Error>> {
     let mut scan = view.scan(0, view.ends.base_offset);
     while let Some(placed) = scan.next()? {
@@ -401,7 +401,7 @@ fn each_batch<S: RewriteFilter>(
         let is_last = keeps_last && placed.end() == view.ends.data_bytes;
         let left = remainder(header, bytes, is_last, record_filter).map_err(RewriteError::RewriteFilter)?;
         let step = each(left)?;
-        let Step::Wrote(written) = step else { return Ok(()) };
+        let BatchOutcome::Wrote(written) = step else { return Ok(()) };
         record_filter.worked(header.batch_bytes as u64 + written).map_err(RewriteError::RewriteFilter)?;
     }
     Ok(())

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use daybook_connector_api::sink::{Contents, SinkBatch, StoredRow, TargetError};
-use daybook_kv::{Table, Tables, TablesBatch, TablesError, TablesOptions};
+use daybook_kv::{KvTable, Tables, TablesBatch, TablesError, TablesOptions};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::fault::Fault;
@@ -26,7 +26,7 @@ pub(crate) struct TargetRows {
     /// By the digest of the id. These are newer than the stored ones.
     recent: HashMap<[u8; DIGEST_BYTES], Bytes>,
     recent_bytes: usize,
-    stored: Option<(Tables, Table)>,
+    stored: Option<(Tables, KvTable)>,
     directory: PathBuf,
 }
 
@@ -125,7 +125,7 @@ impl TargetRows {
         Ok(())
     }
 
-    fn open(&self) -> Result<(Tables, Table), Fault> {
+    fn open(&self) -> Result<(Tables, KvTable), Fault> {
         let removed = if self.directory.exists() { std::fs::remove_dir_all(&self.directory) } else { Ok(()) };
         let created = removed.and_then(|()| std::fs::create_dir_all(&self.directory));
         created

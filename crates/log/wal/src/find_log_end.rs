@@ -44,7 +44,7 @@ impl<'a> FoundSegment<'a> {
 
 /// What a walk finds next: a record at the byte `at` of a segment, a clean end, or a torn tail.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum WalkItem {
     Record { segment: usize, at: u64, header: RecordHeader },
     End,
     Torn(TornTail),
@@ -120,10 +120,10 @@ impl<'a> Walk<'a> {
         &self.reader
     }
 
-    pub(crate) fn step(&mut self) -> Result<Step, OpenError> {
+    pub(crate) fn step(&mut self) -> Result<WalkItem, OpenError> {
         loop {
             if let Some(header) = self.next_record()? {
-                let step = Step::Record { segment: self.current, at: self.at, header };
+                let step = WalkItem::Record { segment: self.current, at: self.at, header };
                 self.last = self.log_end_after(&header)?;
                 self.at += header.record_bytes();
                 self.next_seq = self.next_seq.next();
@@ -187,7 +187,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Determines whether the records end cleanly, with a torn tail, or because of damage.
-    fn classify_end(&mut self) -> Result<Step, OpenError> {
+    fn classify_end(&mut self) -> Result<WalkItem, OpenError> {
         let here = &self.segments[self.current];
         let at = self.at;
         let lsn = self.missing_lsn();
@@ -222,11 +222,11 @@ impl<'a> Walk<'a> {
 
         let is_last = self.current + 1 == self.segments.len();
         if begun.is_none() && found.end.is_none() && is_last {
-            return Ok(Step::End);
+            return Ok(WalkItem::End);
         }
         let begun_end = begun.map_or(self.at, |header| self.at + header.record_bytes());
         let end = found.end.unwrap_or(self.at).max(begun_end).min(self.reader.length());
-        Ok(Step::Torn(TornTail { segment: self.current, at: self.at, end }))
+        Ok(WalkItem::Torn(TornTail { segment: self.current, at: self.at, end }))
     }
 }
 

@@ -10,7 +10,7 @@ use daybook_world::Disk;
 
 use crate::directory::{Listing, find_segments};
 use crate::error::OpenError;
-use crate::find_log_end::{Step, Walk};
+use crate::find_log_end::{Walk, WalkItem};
 use crate::format::RecordType;
 use crate::hard_state;
 use crate::read_entries::Record;
@@ -72,9 +72,9 @@ impl Scan {
     fn advance(&mut self) -> Result<Option<Scanned>, OpenError> {
         let Some(walk) = &mut self.walk else { return Ok(None) };
         let (segment, at, header) = match walk.step()? {
-            Step::Record { segment, at, header } => (segment, at, header),
-            Step::End => return Ok(None),
-            Step::Torn(torn) => {
+            WalkItem::Record { segment, at, header } => (segment, at, header),
+            WalkItem::End => return Ok(None),
+            WalkItem::Torn(torn) => {
                 let dropped: u64 =
                     walk.segments()[torn.segment + 1..].iter().map(|later| u64::from(later.header.capacity)).sum();
                 let file = walk.segments()[torn.segment].path.clone();

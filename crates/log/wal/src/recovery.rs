@@ -18,7 +18,7 @@ use daybook_world::{Disk, DiskError};
 
 use crate::directory::inspect;
 use crate::error::OpenError;
-use crate::find_log_end::{FoundSegment, Step, TornTail, Walk};
+use crate::find_log_end::{FoundSegment, TornTail, Walk, WalkItem};
 use crate::format::{LogId, RecordType, SEGMENT_HEADER_BYTES, Seq};
 use crate::index::{Index, SegmentFile};
 use crate::segment_reader::Source;
@@ -188,7 +188,7 @@ fn gather(walk: &mut Walk<'static>, files: &[Arc<SegmentFile>]) -> Result<WalkSu
     };
     loop {
         match walk.step()? {
-            Step::Record { segment, at, header } => {
+            WalkItem::Record { segment, at, header } => {
                 enter_to(&mut gathered.index, segment);
                 gathered.strides.pass(header.seq, segment, at, walk.synced());
                 let end = at + header.record_bytes();
@@ -203,14 +203,14 @@ fn gather(walk: &mut Walk<'static>, files: &[Arc<SegmentFile>]) -> Result<WalkSu
                 gathered.bytes += header.record_bytes();
                 gathered.at = end;
             }
-            Step::Torn(torn) => {
+            WalkItem::Torn(torn) => {
                 if enter_to(&mut gathered.index, torn.segment) {
                     gathered.at = SEGMENT_HEADER_BYTES;
                 }
                 gathered.torn = Some(torn);
                 return Ok(gathered);
             }
-            Step::End => {
+            WalkItem::End => {
                 if enter_to(&mut gathered.index, files.len() - 1) {
                     gathered.at = SEGMENT_HEADER_BYTES;
                 }
@@ -265,7 +265,7 @@ pub fn recover_bytes(bytes: &[u8]) -> Result<Recovered, OpenError> {
     let Some(mut walk) = Walk::new(vec![segment]) else { return Ok(report) };
     loop {
         match walk.step()? {
-            Step::Record { header, .. } => {
+            WalkItem::Record { header, .. } => {
                 report.entries += u64::from(header.what == RecordType::Entry);
                 report.bytes += header.record_bytes();
                 let end = walk.last().map(|(_, lsn)| lsn);
@@ -279,11 +279,11 @@ pub fn recover_bytes(bytes: &[u8]) -> Result<Recovered, OpenError> {
                     report.purged = header.log_id;
                 }
             }
-            Step::Torn(torn) => {
+            WalkItem::Torn(torn) => {
                 report.cut = Some(Cut { file: path.to_owned(), byte: torn.at, bytes: torn.end - torn.at });
                 break;
             }
-            Step::End => break,
+            WalkItem::End => break,
         }
     }
     report.last = walk.last();

@@ -5,7 +5,7 @@
 //! last reports of the members.
 
 use daybook_handle::{Job, JobKind, JobState, ShardHandle};
-use daybook_membership::{Progress, job_progress};
+use daybook_membership::{JobProgress, job_progress};
 use daybook_types::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -48,7 +48,7 @@ pub(crate) fn job_rows(main: &ShardHandle) -> Vec<JobRow> {
     map.jobs.by_id.iter().map(|(id, job)| row(*id, job, progress.get(id))).collect()
 }
 
-fn row(id: u64, job: &Job, progress: Option<&Progress>) -> JobRow {
+fn row(id: u64, job: &Job, progress: Option<&JobProgress>) -> JobRow {
     let (description, node) = match &job.kind {
         JobKind::Removal(node) => (format!("remove node {node}"), Some(node.0)),
         JobKind::Move(planned) => {

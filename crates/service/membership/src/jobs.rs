@@ -23,7 +23,7 @@ const GRACE_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// How far a running job has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct JobProgress {
     pub remaining_bytes: u64,
     /// Only for a move.
     pub total_bytes: Option<u64>,
@@ -32,7 +32,7 @@ pub struct Progress {
 }
 
 /// The progress of each running job by its id, as the members last reported it. Any member can call this.
-pub fn job_progress(main: &ShardHandle, map: &ShardMap) -> BTreeMap<u64, Progress> {
+pub fn job_progress(main: &ShardHandle, map: &ShardMap) -> BTreeMap<u64, JobProgress> {
     let reports = main.member_reports();
     let size = |shard: ShardId| shard_bytes(shard, &map.shards[&shard], &reports).unwrap_or(0);
     let stored = |shard: ShardId, node: &NodeId| {
@@ -44,7 +44,7 @@ pub fn job_progress(main: &ShardHandle, map: &ShardMap) -> BTreeMap<u64, Progres
     for (id, running) in map.jobs.running_moves() {
         let bytes = size(running.shard);
         let copies = || running.targets.iter().map(|node| stored(running.shard, node));
-        let progress = Progress {
+        let progress = JobProgress {
             remaining_bytes: copies().map(|copied| bytes.saturating_sub(copied)).sum(),
             total_bytes: Some(bytes * running.targets.len() as u64),
             stored_bytes: copies().sum(),
@@ -61,7 +61,7 @@ pub fn job_progress(main: &ShardHandle, map: &ShardMap) -> BTreeMap<u64, Progres
 
         let held = map.active().filter(|(_, info)| replicas(info).any(|replica| replica.node == node));
         let remaining_bytes = held.map(|(shard, _)| remaining(shard)).sum();
-        all.insert(id, Progress { remaining_bytes, total_bytes: None, stored_bytes: 0 });
+        all.insert(id, JobProgress { remaining_bytes, total_bytes: None, stored_bytes: 0 });
     }
     all
 }

@@ -39,7 +39,7 @@ pub use change::{Change, ChangeError, RETRY_PAUSE, Refusal};
 pub use change_members::{Leader, MembershipService};
 pub use compare_states::{DigestService, OtherDigest, differing_majority};
 pub use daybook_handle::voters_of;
-pub use jobs::{Progress, job_progress};
+pub use jobs::{JobProgress, job_progress};
 pub use lag::LagHistory;
 pub use member_file::{MemberFile, MemberFileError, Remembered, boot_id};
 pub use promotion::{PROMOTIONS_MAX, Prefix, PromotionId, PromotionPlan, ReplicaEnd, TimelineChange};

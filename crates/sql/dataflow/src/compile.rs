@@ -32,7 +32,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, Projection, TableScan, Unnest}
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::unnest::{ListUnnest, UnnestExec};
-use daybook_kv::Table;
+use daybook_kv::KvTable;
 use daybook_query::{Finality, PlanFinality};
 use hashbrown::HashMap;
 
@@ -58,7 +58,7 @@ pub(crate) struct CompiledOperators {
     pub nodes: Vec<Node>,
     pub root: usize,
     pub layout: StateLayout,
-    pub tables: Vec<Table>,
+    pub tables: Vec<KvTable>,
 }
 
 pub(crate) struct Node {
@@ -124,7 +124,7 @@ struct Compiler<'a> {
     /// The table number and the description of each operator that has state.
     stateful: Vec<(u32, Digest)>,
     /// The tables that the operators have opened.
-    tables: RefCell<Vec<Table>>,
+    tables: RefCell<Vec<KvTable>>,
     nodes: Vec<Node>,
     /// The node of each source.
     scanned: HashMap<SourceId, usize>,

@@ -41,7 +41,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{LogicalPlan, TableScan};
-use daybook_kv::{Table, TablesBatch};
+use daybook_kv::{KvTable, TablesBatch};
 use hashbrown::HashMap;
 
 use crate::codec::RowCodec;
@@ -70,8 +70,8 @@ pub struct Dataflow {
     nodes: Vec<RunningNode>,
     root: usize,
     unique_keys: Vec<Vec<usize>>,
-    about: Option<Table>,
-    operator_tables: Vec<Table>,
+    about: Option<KvTable>,
+    operator_tables: Vec<KvTable>,
     layout: StateLayout,
     /// The fingerprint that it would have with the written order of joins.
     meaning: Digest,
@@ -230,7 +230,7 @@ impl Dataflow {
     }
 
     /// The tables that have its stored state. After they are emptied, a new dataflow starts without state.
-    pub fn tables(&self) -> impl Iterator<Item = &Table> {
+    pub fn tables(&self) -> impl Iterator<Item = &KvTable> {
         self.operator_tables.iter().chain(&self.about)
     }
 

@@ -13,7 +13,7 @@
 //!   have both its old and its new row.
 //! - Deferred rows can be older than the new watermarks, so their operator and all later ones use the previous watermarks.
 
-use daybook_kv::{Table, TablesBatch};
+use daybook_kv::{KvTable, TablesBatch};
 
 use crate::codec::{RowCodec, batch_of};
 use crate::compile::{Node, NodeOperator};
@@ -82,7 +82,7 @@ impl OutputLimit {
 
 impl DeferredInput {
     /// Returns `None` if the stored pieces do not fit `nodes`. Plans that share their state can differ in other operators.
-    pub fn load(table: &Table, nodes: &[Node]) -> Result<Option<Self>, daybook_kv::TablesError> {
+    pub fn load(table: &KvTable, nodes: &[Node]) -> Result<Option<Self>, daybook_kv::TablesError> {
         let mut pieces = Vec::new();
         for entry in table.scan(KEY_PREFIX) {
             let Some(piece) = decode(&entry?.1, nodes) else { return Ok(None) };
@@ -110,7 +110,7 @@ impl DeferredInput {
 
     pub fn commit_into(
         &mut self,
-        table: &Table,
+        table: &KvTable,
         nodes: &[&Node],
         batch: &mut TablesBatch,
     ) -> Result<(), DataflowError> {

@@ -8,7 +8,7 @@
 use std::iter::Peekable;
 
 use bytes::Bytes;
-use daybook_kv::{Table, TablesError};
+use daybook_kv::{KvTable, TablesError};
 
 /// The beginning of a scan costs as much as a few lookups.
 const LOOKUPS_BEFORE_SCAN: usize = 8;
@@ -28,8 +28,8 @@ pub struct KeyReader {
 }
 
 impl KeyReader {
-    /// Like [`Table::get`]. All calls must pass the same table.
-    pub fn get(&mut self, table: &Table, key: &[u8]) -> Result<Option<Bytes>, TablesError> {
+    /// Like [`KvTable::get`]. All calls must pass the same table.
+    pub fn get(&mut self, table: &KvTable, key: &[u8]) -> Result<Option<Bytes>, TablesError> {
         let Some((last, prefix)) = key.split_last() else { return table.get(key) };
         let follows = self.previous.split_last().is_some_and(|(byte, rest)| byte < last && rest == prefix);
         key.clone_into(&mut self.previous);

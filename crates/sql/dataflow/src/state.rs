@@ -20,7 +20,7 @@ mod sorted;
 mod timers;
 
 use datafusion::arrow::error::ArrowError;
-use daybook_kv::{Table, TablesBatch, TablesError};
+use daybook_kv::{KvTable, TablesBatch, TablesError};
 use hashbrown::DefaultHashBuilder;
 use indexmap::IndexMap;
 use indexmap::map::raw_entry_v1::{RawEntryApiV1 as _, RawEntryMut};
@@ -45,9 +45,9 @@ pub(crate) trait Entry: Default {
     /// must then stay in memory, or the lookup would find its old value in the table.
     const IS_READ_DURING_COMMIT: bool = false;
 
-    fn load(table: &Table, key: &[u8]) -> Result<Self, StateError>;
+    fn load(table: &KvTable, key: &[u8]) -> Result<Self, StateError>;
     /// Writes the changes since the last save to `batch`.
-    fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError>;
+    fn save(&mut self, table: &KvTable, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError>;
     /// Whether the entry equals the default and need not be stored.
     fn is_empty(&self) -> bool;
     fn rows(&self) -> usize;
@@ -148,7 +148,7 @@ impl Size {
 /// Entries by key.
 pub(crate) struct Cache<E> {
     slots: IndexMap<Box<[u8]>, Slot<E>, DefaultHashBuilder>,
-    table: Option<Table>,
+    table: Option<KvTable>,
     /// Whether every entry of the table is also in memory.
     complete: bool,
     /// The indexes of the dirty slots, so that a commit needs no lookups.
@@ -170,7 +170,7 @@ struct Slot<E> {
 
 impl<E: Entry> Cache<E> {
     /// `fresh`: the table is known to be empty.
-    pub fn new(table: Option<Table>, fresh: bool) -> Self {
+    pub fn new(table: Option<KvTable>, fresh: bool) -> Self {
         let complete = fresh || table.is_none();
         Self {
             slots: IndexMap::default(),
@@ -289,7 +289,7 @@ impl<E: Entry> Cache<E> {
     fn slot_with(
         &mut self,
         key: &[u8],
-        load: impl FnOnce(&Table) -> Result<E, StateError>,
+        load: impl FnOnce(&KvTable) -> Result<E, StateError>,
     ) -> Result<(usize, &mut Slot<E>), StateError> {
         let found = self.slots.raw_entry_mut_v1().from_key(key);
         let index = found.index();

@@ -5,7 +5,7 @@
 //! [`ColumnChanges::between`] lists the changes, and the stored table only replaces its description. For any other,
 //! such as a new primary key or a change from `int` to `text`, it returns `None`, and all rows are written again.
 
-use daybook_format::{JsonPath, Step};
+use daybook_format::{JsonPath, PathStep};
 use daybook_types::ColumnId;
 
 use crate::definition::{Column, ColumnOrigin, TableDefinition};
@@ -102,7 +102,7 @@ fn has_own_field(column: &Column, table: &TableDefinition) -> bool {
 /// The name of the field with which `path` begins. It is in lower case, because a column also reads a field whose name
 /// differs only in case.
 fn first_field(path: &JsonPath) -> Option<String> {
-    if let [Step::Field(name), ..] = &path.steps[..] { Some(name.to_lowercase()) } else { None }
+    if let [PathStep::Field(name), ..] = &path.steps[..] { Some(name.to_lowercase()) } else { None }
 }
 
 impl TableDefinition {

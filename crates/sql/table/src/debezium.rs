@@ -10,7 +10,7 @@
 //! by its digits.
 
 use daybook_format::json::{self, Kind, Slot, WantedPaths};
-use daybook_format::{JsonPath, Placeholder, Step};
+use daybook_format::{JsonPath, PathStep, Placeholder};
 
 use crate::columns::{Cell, Mismatch};
 use crate::definition::{ColumnOrigin, TableDefinition};
@@ -93,7 +93,7 @@ impl Debezium {
         wanted.add(&JsonPath::field("schema"), 2 * columns + SCHEMA);
         wanted.add_kind(&JsonPath::field("payload"), 2 * columns + PAYLOAD);
         let field = |paths: &&[JsonPath]| match &paths.first()?.steps[..] {
-            [Step::Field(name)] => Some(name.clone()),
+            [PathStep::Field(name)] => Some(name.clone()),
             _ => None,
         };
         let fields = paths.iter().map(field).collect();

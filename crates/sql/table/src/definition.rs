@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Metadata, Schema, SchemaRef};
 pub use daybook_format::Format;
-use daybook_format::{JsonPath, Step};
+use daybook_format::{JsonPath, PathStep};
 use daybook_text::Scope;
 use daybook_types::{ColumnId, Lsn, SendSync};
 pub use daybook_value::PG_TYPE_KEY;
@@ -239,9 +239,9 @@ impl TableDefinition {
         let is_within = |path: &JsonPath| {
             let mut steps = steps.iter().map(|step| step.to_lowercase()).peekable();
             let has_prefix = path.steps.iter().all(|own| match own {
-                Step::Field(name) => steps.next().is_none_or(|step| step == name.to_lowercase()),
+                PathStep::Field(name) => steps.next().is_none_or(|step| step == name.to_lowercase()),
                 // A name applies to all elements.
-                Step::Element(index) => {
+                PathStep::Element(index) => {
                     steps.next_if(|step| step.parse::<usize>().is_ok()).is_none_or(|step| step == index.to_string())
                 }
             });
@@ -353,5 +353,5 @@ impl Column {
 
 /// The name of the field, if `path` has no other step.
 pub(crate) fn top_field(path: &JsonPath) -> Option<&str> {
-    if let [Step::Field(field)] = &path.steps[..] { Some(field) } else { None }
+    if let [PathStep::Field(field)] = &path.steps[..] { Some(field) } else { None }
 }

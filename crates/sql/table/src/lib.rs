@@ -64,7 +64,7 @@ mod watermark;
 
 pub use chunks::{ChunkBuilder, ChunkReader, ChunkRows, ScannedRanges, TopicChunks};
 pub use column_changes::ColumnChanges;
-pub use daybook_format::{JsonPath, Step, schema_type_of_option};
+pub use daybook_format::{JsonPath, PathStep, schema_type_of_option};
 pub use decode::{Change, Decoded, Decoder, Rejected};
 pub use definition::{
     Check, Column, ColumnIdentity, ColumnOrigin, Envelope, Format, Generation, OwnTopic, PG_TYPE_KEY, RecordPart,

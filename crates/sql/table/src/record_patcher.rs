@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use daybook_format::json::{Kind, Slot, WantedPaths, eq_ignore_case};
-use daybook_format::{Codec, Format, JsonPath, Mismatch, Payload, RegistryFormat, Step, split_prefix};
+use daybook_format::{Codec, Format, JsonPath, Mismatch, PathStep, Payload, RegistryFormat, split_prefix};
 use daybook_handle::ShardClient;
 use daybook_record::Record;
 use daybook_text::{SqlError, sqlstate};
@@ -164,7 +164,7 @@ fn forgotten_fields(table: &TableDefinition) -> Vec<JsonPath> {
     let is_unread = |field: &&String| {
         let mut paths = table.columns.iter().flat_map(Column::value_paths);
         paths.all(
-            |path| matches!(path.steps.first(), Some(Step::Field(name)) if !eq_ignore_case(name, field.as_bytes())),
+            |path| matches!(path.steps.first(), Some(PathStep::Field(name)) if !eq_ignore_case(name, field.as_bytes())),
         )
     };
     let dropped = if table.has_own_json() { &table.dropped_fields[..] } else { &[] };

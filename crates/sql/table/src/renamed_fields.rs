@@ -6,7 +6,7 @@
 //! use.
 
 use daybook_format::json::eq_ignore_case;
-use daybook_format::{Codec, Format, JsonPath, Shape, Step};
+use daybook_format::{Codec, Format, JsonPath, PathStep, Shape};
 use daybook_handle::ShardClient;
 use daybook_text::{SqlError, sqlstate};
 
@@ -64,15 +64,16 @@ fn row_of(codec: &Codec, is_change_event: bool) -> Shape {
 }
 
 /// The same path with the names of `resolved`, whose fields have the same order. `None` if `written` lacks a field.
-fn resolved_steps(steps: &[Step], written: &Shape, resolved: &Shape) -> Option<Vec<Step>> {
-    let ([Step::Field(name), rest @ ..], Shape::Record(written), Shape::Record(resolved)) = (steps, written, resolved)
+fn resolved_steps(steps: &[PathStep], written: &Shape, resolved: &Shape) -> Option<Vec<PathStep>> {
+    let ([PathStep::Field(name), rest @ ..], Shape::Record(written), Shape::Record(resolved)) =
+        (steps, written, resolved)
     else {
         return Some(steps.to_vec());
     };
 
     let ((old, written), (new, resolved)) =
         written.iter().zip(resolved).find(|((field, _), _)| eq_ignore_case(field, name.as_bytes()))?;
-    let first = Step::Field(if old == new { name.clone() } else { new.clone() });
+    let first = PathStep::Field(if old == new { name.clone() } else { new.clone() });
     Some([vec![first], resolved_steps(rest, written, resolved)?].concat())
 }
 

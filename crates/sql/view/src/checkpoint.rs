@@ -11,7 +11,7 @@ use std::path::Path;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use daybook_handle::MissedOffsets;
-use daybook_kv::{Table, Tables, TablesError, TablesOptions};
+use daybook_kv::{KvTable, Tables, TablesError, TablesOptions};
 use daybook_types::codec::{Layout, Reader, ToEnd, Writer};
 use daybook_types::{Lsn, TimestampMs, TopicId};
 
@@ -96,7 +96,7 @@ pub fn is_table_before(dir: &Path, lsn: Lsn) -> bool {
     has_checkpoint(dir) && stored_lsn().is_some_and(|stored| stored < lsn)
 }
 
-pub(crate) fn check_definition(meta: &Table, definition_hash: u128) -> Result<(), RunError> {
+pub(crate) fn check_definition(meta: &KvTable, definition_hash: u128) -> Result<(), RunError> {
     match meta.get(DEFINITION).map_err(lost)? {
         Some(stored) if stored[..] != definition_hash.to_be_bytes() => Err(RunError::Rebuild(
             "the columns of an input have changed, so the stored state cannot be used".to_owned(),
@@ -106,7 +106,7 @@ pub(crate) fn check_definition(meta: &Table, definition_hash: u128) -> Result<()
 }
 
 /// Returns `None` if nothing is stored yet.
-pub(crate) fn read_meta(meta: &Table, options: &ViewOptions) -> Result<Option<LoadedCheckpoint>, RunError> {
+pub(crate) fn read_meta(meta: &KvTable, options: &ViewOptions) -> Result<Option<LoadedCheckpoint>, RunError> {
     let get = |key: &[u8]| meta.get(key).map_err(lost);
     let (Some(position), Some(progress)) = (get(POSITION)?, get(PROGRESS)?) else { return Ok(None) };
     let malformed = || RunError::Rebuild("the stored state is malformed".to_owned());
@@ -119,7 +119,7 @@ pub(crate) fn read_meta(meta: &Table, options: &ViewOptions) -> Result<Option<Lo
     Ok(Some(LoadedCheckpoint { position, progress, topics, rejected: rejected.ok_or_else(malformed)? }))
 }
 
-pub(crate) fn read_missed(meta: &Table) -> Result<MissedOffsets, RunError> {
+pub(crate) fn read_missed(meta: &KvTable) -> Result<MissedOffsets, RunError> {
     match meta.get(MISSED).map_err(lost)? {
         None => Ok(MissedOffsets::default()),
         Some(mut bytes) if bytes.len() == 16 => Ok(MissedOffsets { count: bytes.get_u64(), checksum: bytes.get_u64() }),

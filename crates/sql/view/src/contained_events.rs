@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_types::codec::{DecodeError, Reader};
 use daybook_types::{StreamVersion, TimestampMs, TopicId};
 use xxhash_rust::xxh3::xxh3_128;
@@ -46,7 +46,7 @@ pub(crate) struct Contained {
 }
 
 pub(crate) struct ContainedEvents {
-    table: Table,
+    table: KvTable,
     has_entries: bool,
     /// The entries that differ from the store.
     changed: BTreeMap<Vec<u8>, Contained>,

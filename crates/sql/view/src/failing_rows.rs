@@ -13,7 +13,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use daybook_dataflow::{AffectedCounts, AffectedRows, Failure, SourceId};
-use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_types::codec::{Codec, DecodeError, Reader, Trailing};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
@@ -53,7 +53,7 @@ pub struct FailingRecord {
 }
 
 pub(crate) struct FailingRows {
-    table: Table,
+    table: KvTable,
     /// The rows that differ from the table. The weight 0 means removed.
     changed: BTreeMap<u128, FailingRow>,
     count: i64,
@@ -80,7 +80,7 @@ impl FailingRows {
         Self { table: self.table.snapshot(), changed: self.changed.clone(), affected: self.affected.clone(), ..*self }
     }
 
-    pub fn table(tables: &Tables) -> Result<Table, RunError> {
+    pub fn table(tables: &Tables) -> Result<KvTable, RunError> {
         tables.table(TABLE).map_err(state_failed)
     }
 

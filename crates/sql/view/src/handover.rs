@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use daybook_kv::{Table, Tables};
+use daybook_kv::{KvTable, Tables};
 use daybook_types::{Lsn, TimestampMs, TopicId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -73,7 +73,7 @@ pub(crate) struct HandedChanges {
     pub summary: Summary,
     /// Distinguishes its pieces from those of a relation.
     opening: u64,
-    table: Table,
+    table: KvTable,
     _tables: Tables,
 }
 
@@ -133,7 +133,7 @@ impl Handover {
 }
 
 impl HandedChanges {
-    fn new(summary: Summary, tables: Tables, table: Table) -> Self {
+    fn new(summary: Summary, tables: Tables, table: KvTable) -> Self {
         Self { summary, opening: Uuid::new_v4().as_u64_pair().1, table, _tables: tables }
     }
 

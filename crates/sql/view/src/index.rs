@@ -22,7 +22,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use daybook_dataflow::KeyReader;
-use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_sql_catalog::{CatalogItem, IndexDefinition};
 
 pub(crate) use self::entry::entry_without_dropped;
@@ -55,8 +55,8 @@ pub fn index_error(relation: &CatalogItem, index: &IndexDefinition) -> Option<St
 type EntryChange = (Vec<u8>, Option<Bytes>);
 
 pub(crate) struct Indexes {
-    list: Table,
-    entries: Table,
+    list: KvTable,
+    entries: KvTable,
     /// By the start of the keys of their entries, which is the number of the index.
     by_prefix: BTreeMap<Vec<u8>, Index>,
     /// The entries that changed since the last checkpoint. `None` removes one.

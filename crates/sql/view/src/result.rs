@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use daybook_dataflow::KeyReader;
-use daybook_kv::{Table, TablesBatch, TablesError};
+use daybook_kv::{KvTable, TablesBatch, TablesError};
 use daybook_table::{RowFormat, put_varint, take_varint};
 use hashbrown::DefaultHashBuilder;
 use indexmap::IndexMap;
@@ -40,7 +40,7 @@ pub(crate) struct ResultRows {
     entries: IndexMap<Box<[u8]>, Entry, DefaultHashBuilder>,
     /// Whether all rows are in memory, so that the table need not be read.
     is_complete: bool,
-    table: Table,
+    table: KvTable,
     /// See [`RowCodec::dropping_format`]. No row in memory has a dropped value.
     dropping_format: Option<Arc<RowFormat>>,
     /// The number of rows, including duplicates.
@@ -63,7 +63,7 @@ impl ResultRows {
     /// Opens the committed result of `count` rows in `table`. Loads it into memory if it is small, and needs at most
     /// half of `bytes_max`.
     pub fn open(
-        table: Table,
+        table: KvTable,
         codec: &RowCodec,
         count: i64,
         stored_bytes: u64,

@@ -36,7 +36,7 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{DataType, Schema};
 use daybook_connector_statements::sink::events::{CAUSE_POSITION_COLUMN, ORDINAL_COLUMN};
 use daybook_dataflow::ZBatch;
-use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_types::codec::Codec;
 use daybook_types::{Lsn, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -76,7 +76,7 @@ pub struct BatchCursor {
 }
 
 pub(crate) struct Outbox {
-    table: Table,
+    table: KvTable,
     /// The columns in the order by which rows are sorted. `codec` has them in this order.
     order: Vec<usize>,
     codec: RowCodec,
@@ -127,7 +127,7 @@ type SortedEntries<'a> = Box<dyn Iterator<Item = Result<(Bytes, Entry), RunError
 
 impl Outbox {
     /// With `sorts_by_cause`, the rows are those of a sink that appends events, and their causes decide the order first.
-    pub fn open(tables: &Tables, meta: &Table, schema: &Schema, sorts_by_cause: bool) -> Result<Self, RunError> {
+    pub fn open(tables: &Tables, meta: &KvTable, schema: &Schema, sorts_by_cause: bool) -> Result<Self, RunError> {
         // Readers expect events and windows in the order of their times.
         let mut order = Vec::from_iter(0..schema.fields().len());
         order.sort_by_key(|column| !matches!(schema.field(*column).data_type(), DataType::Timestamp(..)));
@@ -276,7 +276,7 @@ impl Outbox {
     }
 
     /// The caller must commit `batch` and call [`Self::committed`], or drop this value.
-    pub fn commit_into(&mut self, meta: &Table, batch: &mut TablesBatch) -> Result<(), RunError> {
+    pub fn commit_into(&mut self, meta: &KvTable, batch: &mut TablesBatch) -> Result<(), RunError> {
         let mut delivered = self.table.range(&self.first_key, &key_of(self.summary.delivered, &[]));
         for found in delivered.by_ref().take(REMOVALS_MAX) {
             self.first_key = found.map_err(state_failed)?.0;

@@ -20,7 +20,7 @@ mod versions;
 use std::sync::{Arc, Weak};
 
 use daybook_handle::ShardClient;
-use daybook_kv::{Table, Tables};
+use daybook_kv::{KvTable, Tables};
 use daybook_table::{CommittedRows, LastRecords, RecordCounts, Rejected, TableDefinition};
 use daybook_types::codec::{Codec, Reader};
 use daybook_types::{ColumnId, Lsn, TopicId};
@@ -92,7 +92,7 @@ impl StoredTable {
         statement: &str,
         shard: &ShardClient,
         tables: &Tables,
-        meta: &Table,
+        meta: &KvTable,
         position: &Position,
     ) -> Result<Self, RunError> {
         let topic = shard.catalog().topic(&table.topic).ok_or(RunError::Rewrite)?.id;
@@ -162,7 +162,7 @@ impl TableIdentity {
         }
     }
 
-    pub fn read(meta: &Table) -> Result<Option<Self>, RunError> {
+    pub fn read(meta: &KvTable) -> Result<Option<Self>, RunError> {
         let stored = meta.get(IDENTITY).map_err(lost)?;
         let decoded = stored.map(|bytes| daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<Self>));
         decoded.transpose().map_err(|error| RunError::Rebuild(format!("the stored state is malformed: {error}")))

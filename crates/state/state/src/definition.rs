@@ -25,7 +25,7 @@ pub use definitions::{DEFINITIONS_MAX, Definitions};
 pub use lease::StoredLease;
 pub use sequences::{Sequences, SequencesOfDefinition};
 pub use sink_progress::{SinkProgress, StoredParkedRow, StoredSink};
-pub use source_progress::{Progress, SourceProgress};
+pub use source_progress::{SourceProgress, StoredSource};
 pub use stored::{
     Definition, Dependency, PUBLIC_SCHEMA, SQL_ONLY_TOPIC_KEY, connection_name, policy_name, property_key,
 };

@@ -13,7 +13,7 @@ use daybook_client::addresses::Protocol;
 use daybook_client::output::Column::{Number, Text};
 use daybook_client::output::{print_json, print_line};
 use daybook_client::session::Session;
-use daybook_table::{Column, ColumnOrigin, Envelope, Format, JsonPath, Step, TableDefinition};
+use daybook_table::{Column, ColumnOrigin, Envelope, Format, JsonPath, PathStep, TableDefinition};
 use serde::Serialize;
 
 use super::definitions::{self, DeleteRelationArguments};
@@ -137,7 +137,7 @@ fn omitted(column: &Column) -> String {
 
 /// The name of the field, if the path leads to a field of the outermost object.
 fn top_level_field(path: &JsonPath) -> Option<&str> {
-    if let [Step::Field(name)] = &path.steps[..] { Some(name) } else { None }
+    if let [PathStep::Field(name)] = &path.steps[..] { Some(name) } else { None }
 }
 
 /// The type that both engines use for a value in JSON. They differ only in their names for timestamps.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use daybook_kv::{BlockCache, Table, Tables, TablesBatch, TablesError, TablesOptions};
+use daybook_kv::{BlockCache, KvTable, Tables, TablesBatch, TablesError, TablesOptions};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -45,14 +45,14 @@ pub(super) struct StateStore {
     pub checkpoint: Option<Checkpoint>,
     pub states: States,
     tables: Tables,
-    meta: Table,
+    meta: KvTable,
     synced_at: Instant,
 }
 
 /// The states by key, or a snapshot of them.
 #[derive(Clone, Debug)]
 pub(super) struct States {
-    table: Table,
+    table: KvTable,
     /// The name of the fold and its directory, for messages.
     name: String,
     dir: PathBuf,

@@ -10,12 +10,18 @@ use super::write::AvroWriter;
 use crate::extract::{Extractor, Target};
 use crate::input::{Input, find, in_field, unknown_field};
 use crate::patch::{self, NOT_EXACT};
-use crate::path::Step;
+use crate::path::PathStep;
 
 /// `bytes` begins with a value of the type `id`. Returns them with `new` at the path within that value.
-pub(super) fn value(schema: &Schema, id: TypeId, bytes: &[u8], steps: &[Step], new: &str) -> Result<Vec<u8>, String> {
+pub(super) fn value(
+    schema: &Schema,
+    id: TypeId,
+    bytes: &[u8],
+    steps: &[PathStep],
+    new: &str,
+) -> Result<Vec<u8>, String> {
     match (schema.get(id), steps) {
-        (Type::Record(record), [Step::Field(name), rest @ ..]) => {
+        (Type::Record(record), [PathStep::Field(name), rest @ ..]) => {
             let at = find(&record.fields, |field| &field.name, name, 0).ok_or_else(|| unknown_field(name))?;
             let mut start = 0;
             for earlier in &record.fields[..at] {

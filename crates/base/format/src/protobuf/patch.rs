@@ -9,14 +9,14 @@ use super::{read, write};
 use crate::extract::{Extractor, Target};
 use crate::input::{Input, find, in_field, unknown_field};
 use crate::patch::{self, NOT_EXACT};
-use crate::path::Step;
+use crate::path::PathStep;
 
 /// Returns the message `bytes` with `new` at the path.
 pub(super) fn message(
     schema: &Schema,
     id: MessageId,
     bytes: &[u8],
-    steps: &[Step],
+    steps: &[PathStep],
     new: &str,
 ) -> Result<Vec<u8>, String> {
     let (name, rest) = match steps {
@@ -24,8 +24,8 @@ pub(super) fn message(
             let mut out = Vec::new();
             return write::message(schema, id, Input::parse(new)?, 0, &mut out).map(|()| out);
         }
-        [Step::Field(name), rest @ ..] => (name, rest),
-        [Step::Element(index), ..] => return Err(format!("the value has no element {index}")),
+        [PathStep::Field(name), rest @ ..] => (name, rest),
+        [PathStep::Element(index), ..] => return Err(format!("the value has no element {index}")),
     };
 
     let fields = &schema.messages[id].fields;
@@ -69,7 +69,7 @@ fn replacement(
     id: MessageId,
     field: &Field,
     old: &[u8],
-    steps: &[Step],
+    steps: &[PathStep],
     new: &str,
 ) -> Result<Vec<u8>, String> {
     let encoded = |json: &str| write::field(schema, field, Input::parse(json)?);

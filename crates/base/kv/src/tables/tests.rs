@@ -10,7 +10,7 @@ fn open(dir: &Path) -> Tables {
     Tables::open(dir, TablesOptions::default()).expect("opens")
 }
 
-fn all(table: &Table, prefix: &[u8]) -> Vec<(Bytes, Bytes)> {
+fn all(table: &KvTable, prefix: &[u8]) -> Vec<(Bytes, Bytes)> {
     table.scan(prefix).collect::<Result<_, _>>().expect("reads")
 }
 

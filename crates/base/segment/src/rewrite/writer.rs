@@ -12,7 +12,7 @@ use bytes::Bytes;
 use daybook_record::{BatchError, BatchHeader, BatchMerger, HEADER_BYTES, filler};
 use daybook_world::{DiskError, DiskFile};
 
-use super::{BatchRemainder, RewriteError, RewriteFilter, Step, each_batch};
+use super::{BatchOutcome, BatchRemainder, RewriteError, RewriteFilter, each_batch};
 use crate::file_names::{FileKind, SegmentName};
 use crate::read::View;
 use crate::{PartitionFiles, SegmentEnds};
@@ -71,7 +71,7 @@ impl<'a> GenerationWriter<'a> {
                 BatchRemainder::All(header, bytes) => (header, bytes),
                 BatchRemainder::Nothing(records) => {
                     removed += records;
-                    return Ok(Step::Wrote(0));
+                    return Ok(BatchOutcome::Wrote(0));
                 }
                 BatchRemainder::Filler(old) => {
                     removed += u64::from(old.record_count.unsigned_abs());
@@ -89,10 +89,10 @@ impl<'a> GenerationWriter<'a> {
             };
             if let Some(merger) = &mut self.merger {
                 let complete = merger.push(bytes);
-                return self.push_merged(view, complete).map(Step::Wrote);
+                return self.push_merged(view, complete).map(BatchOutcome::Wrote);
             }
             self.push(&header, &bytes)?;
-            Ok(Step::Wrote(bytes.len() as u64))
+            Ok(BatchOutcome::Wrote(bytes.len() as u64))
         })?;
         Ok(removed)
     }

@@ -19,7 +19,7 @@ use daybook_connector_statements::source::{
 use daybook_event_store::EventStore;
 use daybook_handle::{ServiceHandle, ShardClient, ShardHandle};
 use daybook_queues::persistent_subscription::Subscriptions;
-use daybook_state::definition::Progress;
+use daybook_state::definition::StoredSource;
 use daybook_types::{TopicId, TopicName};
 use metrics::counter;
 use tokio::sync::watch;
@@ -112,7 +112,7 @@ impl SourceContext {
     }
 
     /// The stored progress, after all steps that an earlier connection has proposed.
-    pub async fn progress(&self) -> Result<Progress, CaptureError> {
+    pub async fn progress(&self) -> Result<StoredSource, CaptureError> {
         // Step 0 is always refused, but only after those steps.
         let _ = self
             .shard()

@@ -47,8 +47,8 @@ pub(super) struct KeyIndex {
     indexed: HashSet<FileId>,
     directory: PathBuf,
     store: Tables,
-    keys: daybook_kv::Table,
-    marks: daybook_kv::Table,
+    keys: daybook_kv::KvTable,
+    marks: daybook_kv::KvTable,
     /// Dropped last. It keeps the next connection from removing the directory while this one is still stopping.
     _lock: File,
 }

@@ -27,14 +27,14 @@ fn first_header() -> SegmentHeader {
 }
 
 /// All records of these segments and how it ended.
-fn walk(made: Vec<TestSegment>) -> (usize, Result<Step, OpenError>) {
+fn walk(made: Vec<TestSegment>) -> (usize, Result<WalkItem, OpenError>) {
     let bytes: Vec<_> = made.into_iter().map(TestSegment::full).collect();
     let inspect = |(number, bytes)| inspect(Path::new(["first", "second"][number]), Source::Bytes(bytes)).unwrap();
     let mut walk = Walk::new(bytes.iter().map(Vec::as_slice).enumerate().map(inspect).collect()).unwrap();
     let mut count = 0;
     loop {
         match walk.step() {
-            Ok(Step::Record { .. }) => count += 1,
+            Ok(WalkItem::Record { .. }) => count += 1,
             end => return (count, end),
         }
     }
@@ -55,7 +55,7 @@ impl TestSegment {
         self.bytes
     }
 
-    fn walk(self) -> (usize, Result<Step, OpenError>) {
+    fn walk(self) -> (usize, Result<WalkItem, OpenError>) {
         walk(vec![self])
     }
 
@@ -83,7 +83,7 @@ fn entry(seq: u64, prev: u32, lsn: u64) -> RecordHeader {
     }
 }
 
-fn reason(end: Result<Step, OpenError>) -> DamageReason {
+fn reason(end: Result<WalkItem, OpenError>) -> DamageReason {
     match end {
         Err(OpenError::Damage(damage)) => damage.reason,
         other => panic!("{other:?}"),
@@ -96,7 +96,7 @@ fn whole_records_in_order_count() {
     let (made, _) = made.record(entry(2, crc, 1));
     let (count, end) = made.walk();
     assert_eq!(count, 2);
-    assert!(matches!(end, Ok(Step::End)));
+    assert!(matches!(end, Ok(WalkItem::End)));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn a_record_that_does_not_name_the_one_before_does_not_count() {
     let (made, _) = made.record(entry(2, crc ^ 1, 1));
     let (count, end) = made.walk();
     assert_eq!(count, 1);
-    assert!(matches!(end, Ok(Step::Torn(TornTail { segment: 0, at: 120, end: 176 }))), "{end:?}");
+    assert!(matches!(end, Ok(WalkItem::Torn(TornTail { segment: 0, at: 120, end: 176 }))), "{end:?}");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn a_record_with_another_number_does_not_count() {
     let (made, _) = made.record(entry(3, crc, 1));
     let (count, end) = made.walk();
     assert_eq!(count, 1);
-    assert!(matches!(end, Ok(Step::Torn(_))));
+    assert!(matches!(end, Ok(WalkItem::Torn(_))));
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn a_record_cannot_confirm_its_own_durability() {
     let (made, _) = made.record(RecordHeader { synced: Seq(2), ..entry(2, crc, 1) });
     let (count, end) = made.walk();
     assert_eq!(count, 1);
-    assert!(matches!(end, Ok(Step::End)), "{end:?}");
+    assert!(matches!(end, Ok(WalkItem::End)), "{end:?}");
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn numbers_at_their_limits_do_not_overflow() {
 }
 
 /// Entry 1 in the first segment; the second begins with number 3, so entry 2 is missing.
-fn with_a_gap(synced_at_the_beginning: u64, synced_in_a_record: u64) -> Result<Step, OpenError> {
+fn with_a_gap(synced_at_the_beginning: u64, synced_in_a_record: u64) -> Result<WalkItem, OpenError> {
     let (first, crc) = TestSegment::segment().record(entry(1, 0, 0));
     let begin = SegmentHeader {
         first_seq: Seq(3),
@@ -189,7 +189,7 @@ fn with_a_gap(synced_at_the_beginning: u64, synced_in_a_record: u64) -> Result<S
 #[test]
 fn later_segments_are_torn_unless_they_prove_durability() {
     let end = with_a_gap(1, 1);
-    assert!(matches!(end, Ok(Step::Torn(TornTail { segment: 0, at: 120, end: 120 }))), "{end:?}");
+    assert!(matches!(end, Ok(WalkItem::Torn(TornTail { segment: 0, at: 120, end: 120 }))), "{end:?}");
     let proof = |proof_byte| DamageReason::RecordLost { proof_file: "second".into(), proof_byte };
     assert_eq!(reason(with_a_gap(2, 2)), proof(0));
     assert_eq!(reason(with_a_gap(1, 2)), proof(120));
@@ -208,7 +208,7 @@ fn a_segment_that_does_not_continue_the_one_before_is_damage() {
     let (second, _) = TestSegment::with(&right(crc)).record(entry(2, crc, 1));
     let (count, end) = walk(vec![first, second]);
     assert_eq!(count, 2);
-    assert!(matches!(end, Ok(Step::End)));
+    assert!(matches!(end, Ok(WalkItem::End)));
 
     for wrong in [
         SegmentHeader { prev: crc ^ 1, ..right(crc) },

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_catalog::{Catalog, Topic};
 use daybook_command::{Command, Erase, Outcome, ProposeError, Stage};
-use daybook_format::{JsonPath, Step};
+use daybook_format::{JsonPath, PathStep};
 use daybook_handle::{ErasureLocation, QueryError, ShardClient, ShardHandle};
 use daybook_record::erasure_rule::{Erasure, ErasureRule, FIELD_STEPS_MAX, Selector};
 use daybook_record::event::METADATA_PREFIX;
@@ -302,8 +302,8 @@ fn steps_of(field: &str) -> Result<Vec<String>, String> {
     }
 
     let text = |step| match step {
-        Step::Field(name) => name,
-        Step::Element(index) => index.to_string(),
+        PathStep::Field(name) => name,
+        PathStep::Element(index) => index.to_string(),
     };
     Ok(steps.into_iter().map(text).collect())
 }

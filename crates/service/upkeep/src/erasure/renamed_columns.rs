@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use daybook_format::{JsonPath, Step};
+use daybook_format::{JsonPath, PathStep};
 use daybook_record::erasure_rule::Selector;
 use daybook_types::{ColumnId, SchemaHistory, TableVersion};
 use serde_json::value::RawValue;
@@ -33,7 +33,7 @@ impl Request {
         for given in std::mem::take(&mut self.fields) {
             let steps = JsonPath::parse(&given.trim_start().replace("[*]", "")).unwrap_or_default().steps;
             let is_named =
-                |name: &str| matches!(steps.first(), Some(Step::Field(first)) if first.eq_ignore_ascii_case(name));
+                |name: &str| matches!(steps.first(), Some(PathStep::Field(first)) if first.eq_ignore_ascii_case(name));
             let named = Vec::from_iter(columns.iter().filter(|(name, _)| is_named(name)));
             if named.iter().all(|(name, field)| name == field) {
                 self.fields.push(given);

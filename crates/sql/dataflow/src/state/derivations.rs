@@ -6,7 +6,7 @@
 //! none is accepted, it must be accepted there (`waiting`). A single count would be wrong, because the rows of a cycle
 //! keep producing each other.
 
-use daybook_kv::{Table, TablesBatch};
+use daybook_kv::{KvTable, TablesBatch};
 
 use super::{Entry, StateError, key_layout};
 use crate::varint;
@@ -61,7 +61,7 @@ impl Copies {
 }
 
 impl Entry for Derivations {
-    fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
+    fn load(table: &KvTable, key: &[u8]) -> Result<Self, StateError> {
         let storage_key = key_layout::of_key(key);
         let Some(value) = table.get(&storage_key)? else { return Ok(Self::default()) };
         let (_, _, mut value) = key_layout::split(&storage_key, &value).ok_or(StateError::Malformed)?;
@@ -74,7 +74,7 @@ impl Entry for Derivations {
         Ok(Self { accepted, produced })
     }
 
-    fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
+    fn save(&mut self, table: &KvTable, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
         if self.is_empty() {
             return Ok(batch.remove(table, &key_layout::of_key(key))?);
         }

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use daybook_kv::{Table, TablesBatch};
+use daybook_kv::{KvTable, TablesBatch};
 
 use super::{Entry, StateError, check_memory, key_layout};
 use crate::varint;
@@ -176,7 +176,7 @@ impl Group {
 }
 
 impl Entry for Group {
-    fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
+    fn load(table: &KvTable, key: &[u8]) -> Result<Self, StateError> {
         let prefix = key_layout::of_key(key);
         let mut group = Self::default();
         let mut rows: Vec<(Box<[u8]>, RowCounts)> = Vec::new();
@@ -199,7 +199,7 @@ impl Entry for Group {
         Ok(group)
     }
 
-    fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
+    fn save(&mut self, table: &KvTable, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
         let prefix = key_layout::of_key(key);
         let mut save = |row: &[u8], tally: &mut RowCounts| -> Result<(), StateError> {
             tally.dirty = false;

@@ -8,7 +8,7 @@
 //! them the row again.
 
 use bytes::Bytes;
-use daybook_kv::{Table, TablesBatch};
+use daybook_kv::{KvTable, TablesBatch};
 
 use super::{Cache, Entry, StateError, key_layout};
 use crate::{KeyReader, varint};
@@ -149,12 +149,12 @@ impl RowVersion {
 impl Entry for LastRow {
     const IS_READ_DURING_COMMIT: bool = true;
 
-    fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
+    fn load(table: &KvTable, key: &[u8]) -> Result<Self, StateError> {
         let storage_key = key_layout::of_key(key);
         Self::decode(&storage_key, table.get(&storage_key)?)
     }
 
-    fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
+    fn save(&mut self, table: &KvTable, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
         if self.is_empty() {
             return Ok(batch.remove(table, &key_layout::of_key(key))?);
         }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use datafusion::arrow::array::RecordBatch;
 use daybook_dataflow::DataflowError;
-use daybook_kv::{Table, Tables, TablesBatch, TablesError};
+use daybook_kv::{KvTable, Tables, TablesBatch, TablesError};
 use daybook_types::codec::{Codec, Reader};
 use sha2::{Digest, Sha256};
 
@@ -32,7 +32,7 @@ type PrimaryKeyHash = [u8; 16];
 
 /// The stray rows of each primary key.
 pub(super) struct StrayRows {
-    table: Option<Table>,
+    table: Option<KvTable>,
     changed: BTreeMap<PrimaryKeyHash, Strays>,
 }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use daybook_dataflow::DataflowError;
-use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_types::Lsn;
 use daybook_types::codec::{Codec, Reader};
 
@@ -27,7 +27,7 @@ pub struct FormerKey {
 
 /// One list of keys for each checkpoint that has added any, by the LSN of that checkpoint.
 pub(super) struct FormerKeys {
-    table: Table,
+    table: KvTable,
     lsns: BTreeSet<Lsn>,
     /// The lists that differ from the table. An empty one is removed.
     changed: BTreeMap<Lsn, Vec<FormerKey>>,

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use daybook_dataflow::{DataflowError, Keys};
-use daybook_kv::{Table, TablesBatch, TablesError};
+use daybook_kv::{KvTable, TablesBatch, TablesError};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// A longer key is stored as a value, under its first bytes and its hash.
@@ -18,7 +18,7 @@ const KEY_BYTES_MAX: usize = 1024;
 const ENTRY_BYTES: usize = 48;
 
 pub(super) struct KeyList {
-    table: Option<Table>,
+    table: Option<KvTable>,
     /// For each key that has changed since the last commit, whether it is in the set.
     changed: HashMap<Bytes, bool>,
     dirty_bytes: usize,
@@ -28,7 +28,7 @@ pub(super) struct KeyList {
 
 impl KeyList {
     /// Without a table, the set stays empty.
-    pub fn open(table: Option<Table>) -> Self {
+    pub fn open(table: Option<KvTable>) -> Self {
         let has_had_keys = table.as_ref().is_some_and(|table| table.scan(&[]).next().is_some());
         Self { table, changed: HashMap::new(), dirty_bytes: 0, has_had_keys }
     }

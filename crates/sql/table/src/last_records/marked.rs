@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use daybook_kv::{Table, TablesBatch, TablesError};
+use daybook_kv::{KvTable, TablesBatch, TablesError};
 use daybook_types::{Offset, PartitionIndex};
 
 /// The approximate memory of a changed entry, in addition to its value.
@@ -16,7 +16,7 @@ const ENTRY_BYTES: usize = 128;
 pub(super) type RecordPosition = (PartitionIndex, Offset);
 
 pub(super) struct MarkedRecords {
-    table: Option<Table>,
+    table: Option<KvTable>,
     /// The entries that differ from the table. `None` is a removal.
     changed: BTreeMap<RecordPosition, Option<Bytes>>,
     changed_bytes: usize,
@@ -29,7 +29,7 @@ pub(super) struct MarkedRecords {
 
 impl MarkedRecords {
     /// `table` has `count` entries.
-    pub fn open(table: Option<Table>, count: u64) -> Result<Self, TablesError> {
+    pub fn open(table: Option<KvTable>, count: u64) -> Result<Self, TablesError> {
         let search_from = (PartitionIndex(0), Offset(0));
         let mut marked = Self { table, changed: BTreeMap::new(), changed_bytes: 0, count, first: None, search_from };
         marked.find_first().map(|()| marked)
@@ -37,7 +37,7 @@ impl MarkedRecords {
 
     /// Whether `position` has an entry. Returns false if the store cannot be read.
     pub fn contains(&self, position: RecordPosition) -> bool {
-        let is_stored = |table: &Table| table.get(&key_of(position)).is_ok_and(|entry| entry.is_some());
+        let is_stored = |table: &KvTable| table.get(&key_of(position)).is_ok_and(|entry| entry.is_some());
         self.changed.get(&position).map_or_else(|| self.table.as_ref().is_some_and(is_stored), Option::is_some)
     }
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use daybook_dataflow::DataflowError;
-use daybook_kv::{Table, Tables, TablesBatch, TablesError};
+use daybook_kv::{KvTable, Tables, TablesBatch, TablesError};
 use daybook_types::codec::{Codec, Reader};
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
@@ -38,7 +38,7 @@ pub(super) struct Omitted {
     /// Whether some deletions were stored under the hashes of their keys.
     pub has_hashed_deletions: bool,
     without_key: BTreeMap<PartitionIndex, WithoutKey>,
-    table: Option<Table>,
+    table: Option<KvTable>,
 }
 
 /// The rejected records of one partition that changed no key.

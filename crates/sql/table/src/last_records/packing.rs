@@ -12,7 +12,7 @@
 use bytes::Bytes;
 use datafusion::arrow::array::ArrayRef;
 use daybook_dataflow::{DataflowError, KeyReader};
-use daybook_kv::{Table, Tables, TablesBatch, TablesError};
+use daybook_kv::{KvTable, Tables, TablesBatch, TablesError};
 use daybook_text::SqlError;
 use daybook_types::codec::{Codec, Reader};
 use daybook_types::{ColumnId, PartitionId, TopicId};
@@ -46,7 +46,7 @@ pub(super) struct Packing {
     pub counts: RowCounts,
     /// The statements that have the dropped columns, and then the present one. `None` if they are committed.
     new_statements: Option<Vec<String>>,
-    table: Option<Table>,
+    table: Option<KvTable>,
     parts: ValueParts,
 }
 
@@ -228,7 +228,7 @@ impl ColumnGroup {
     }
 }
 
-fn read<T: Codec + Default>(table: Option<&Table>, key: &[u8]) -> Result<T, RelationError> {
+fn read<T: Codec + Default>(table: Option<&KvTable>, key: &[u8]) -> Result<T, RelationError> {
     let stored = table.map(|table| table.get(key)).transpose().map_err(DataflowError::State)?.flatten();
     let decoded = stored.map(|bytes| daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<T>));
     Ok(decoded.transpose()?.unwrap_or_default())

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use daybook_dataflow::{AffectedCounts, AffectedRows, DataflowError};
-use daybook_kv::{Table, TablesBatch, TablesError};
+use daybook_kv::{KvTable, TablesBatch, TablesError};
 use daybook_types::codec::{Codec, Reader};
 use daybook_types::{ColumnId, Offset};
 
@@ -33,7 +33,7 @@ const DUPLICATE_BIT: i64 = 1 << 61;
 pub(super) struct RejectedRecords {
     entries: MarkedRecords,
     summary: Summary,
-    table: Option<Table>,
+    table: Option<KvTable>,
     tags: ColumnTags,
     primary_key: Vec<usize>,
     is_stored: bool,
@@ -68,7 +68,7 @@ struct Entry {
 
 impl RejectedRecords {
     /// `table` has `count` entries.
-    pub fn open(definition: &TableDefinition, table: Option<Table>, count: u64) -> Result<Self, DataflowError> {
+    pub fn open(definition: &TableDefinition, table: Option<KvTable>, count: u64) -> Result<Self, DataflowError> {
         let stored = table.as_ref().map(|table| table.get(SUMMARY)).transpose().map_err(DataflowError::State)?;
         Ok(Self {
             entries: MarkedRecords::open(table.clone(), count).map_err(DataflowError::State)?,

@@ -18,7 +18,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use daybook_dataflow::{DataflowError, varint};
-use daybook_kv::{Table, TablesBatch, TablesError};
+use daybook_kv::{KvTable, TablesBatch, TablesError};
 use daybook_types::ColumnId;
 use daybook_value::Cells;
 use hashbrown::HashMap;
@@ -42,7 +42,7 @@ pub(super) type ColumnCells = [(ColumnId, Cells)];
 /// The templates of one table.
 #[derive(Default)]
 pub(super) struct Templates {
-    table: Option<Table>,
+    table: Option<KvTable>,
     /// The first has the number 1.
     all: Vec<Bytes>,
     numbers: HashMap<Bytes, usize>,
@@ -68,7 +68,7 @@ pub(super) struct PackedValue {
 }
 
 impl Templates {
-    pub fn open(table: Option<Table>) -> Result<Self, TablesError> {
+    pub fn open(table: Option<KvTable>) -> Result<Self, TablesError> {
         let mut templates = Self::default();
         for entry in table.iter().flat_map(|table| table.scan(&[])) {
             templates.add(Bytes::copy_from_slice(&entry?.1));

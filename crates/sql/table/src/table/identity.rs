@@ -22,7 +22,7 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::error::ArrowError;
 use daybook_dataflow::with_one_zero;
 use daybook_format::json::{self, Kind, Slot, WantedPaths};
-use daybook_format::{Format, JsonPath, Payload, RegistryFormat, Step, split_prefix, value};
+use daybook_format::{Format, JsonPath, PathStep, Payload, RegistryFormat, split_prefix, value};
 use daybook_handle::ShardClient;
 use daybook_record::Record;
 use daybook_text::SqlError;
@@ -432,7 +432,7 @@ fn path_in_key(column: &Column) -> Option<JsonPath> {
 
     let path = column.value_paths().first()?;
     Some(match path.steps.last() {
-        Some(Step::Field(name)) => JsonPath::field(name),
+        Some(PathStep::Field(name)) => JsonPath::field(name),
         _ => path.clone(),
     })
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use datafusion::arrow::array::UInt32Array;
 use datafusion::arrow::compute::take_record_batch;
 use daybook_dataflow::ZBatch;
-use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_types::Lsn;
 use daybook_types::codec::Reader;
 
@@ -37,7 +37,7 @@ pub(super) struct ErasedKeys {
 }
 
 impl ErasedKeys {
-    pub fn open(meta: &Table, codec: &RowCodec) -> Result<Self, RunError> {
+    pub fn open(meta: &KvTable, codec: &RowCodec) -> Result<Self, RunError> {
         let decode =
             |bytes: Bytes| daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get::<BTreeMap<Bytes, Lsn>>);
         let keys = meta.get(ERASED_KEYS).map_err(lost)?.map(decode).transpose().map_err(|_| malformed())?;
@@ -64,7 +64,7 @@ impl ErasedKeys {
         Ok(Some(Change { batch: ZBatch { rows, weights }, ..*change }))
     }
 
-    pub fn commit_into(&self, meta: &Table, batch: &mut TablesBatch) -> Result<(), RunError> {
+    pub fn commit_into(&self, meta: &KvTable, batch: &mut TablesBatch) -> Result<(), RunError> {
         if !self.keys.is_empty() {
             let encoded = daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(&self.keys));
             batch.put(meta, ERASED_KEYS, encoded).map_err(state_failed)?;

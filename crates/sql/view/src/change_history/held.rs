@@ -19,7 +19,7 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use bytes::Buf;
-use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
 
@@ -79,8 +79,8 @@ pub(crate) struct HeldChanges {
 
 /// The table of the held changes. Its columns are nullable, because a table can have gained NOT NULL since a change.
 pub(crate) struct HeldStore {
-    table: Table,
-    list: Table,
+    table: KvTable,
+    list: KvTable,
     codec: RowCodec,
     /// The pieces that a reader is using, by their number.
     in_use: Mutex<BTreeMap<u64, Weak<Change>>>,

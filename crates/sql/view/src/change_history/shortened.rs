@@ -5,7 +5,7 @@
 //! loss are stored with the checkpoint, so that a query of earlier row versions can tell its user.
 
 use bytes::Buf;
-use daybook_kv::{Table, TablesBatch};
+use daybook_kv::{KvTable, TablesBatch};
 use daybook_types::TimestampMs;
 
 use super::held::malformed;
@@ -31,7 +31,7 @@ pub enum ShortenedBy {
 }
 
 impl Shortened {
-    pub(super) fn read(meta: &Table) -> Result<Option<Self>, RunError> {
+    pub(super) fn read(meta: &KvTable) -> Result<Option<Self>, RunError> {
         let Some(mut bytes) = meta.get(SHORTENED).map_err(lost)? else { return Ok(None) };
         let time = TimestampMs(bytes.try_get_i64().map_err(|_| malformed())?);
         let cause = match bytes.try_get_u8() {
@@ -44,7 +44,7 @@ impl Shortened {
         Ok(Some(Self { time, cause }))
     }
 
-    pub(crate) fn commit_into(value: Option<Self>, meta: &Table, batch: &mut TablesBatch) -> Result<(), RunError> {
+    pub(crate) fn commit_into(value: Option<Self>, meta: &KvTable, batch: &mut TablesBatch) -> Result<(), RunError> {
         let Some(Self { time, cause }) = value else { return batch.remove(meta, SHORTENED).map_err(state_failed) };
         batch.put(meta, SHORTENED, [&time.0.to_be_bytes()[..], &[cause as u8]].concat()).map_err(state_failed)
     }

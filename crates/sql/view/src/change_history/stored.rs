@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use daybook_dataflow::ZBatch;
-use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_table::{put_varint, take_varint};
 use daybook_types::{Lsn, TimestampMs};
 
@@ -26,7 +26,7 @@ pub(super) const HEAD_BYTES: usize = 25;
 
 /// Reads the changes of a window that are not in memory.
 pub(super) struct WindowStore {
-    table: Table,
+    table: KvTable,
     codec: Arc<RowCodec>,
     pub erased: ErasedKeys,
 }

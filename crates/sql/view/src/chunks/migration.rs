@@ -3,7 +3,7 @@
 //! Writing them again would take as long as a scan of the table. If the migration only appends columns or widens types,
 //! the cache is told how to read the old files with the new columns instead. `table/migration.rs` calls this.
 
-use daybook_kv::{Table, TablesBatch};
+use daybook_kv::{KvTable, TablesBatch};
 use daybook_table::column_cache::{CachedRelation, ColumnSource};
 use daybook_table::{ColumnChanges, TableDefinition};
 
@@ -17,7 +17,7 @@ pub(crate) fn migrate_chunks(
     context: &RunContext,
     [old, new]: [&TableDefinition; 2],
     changes: &ColumnChanges,
-    meta: &Table,
+    meta: &KvTable,
     batch: &mut TablesBatch,
 ) -> Result<(), RunError> {
     let old_count = old.columns.len();

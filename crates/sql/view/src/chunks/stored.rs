@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use daybook_kv::{Table, TablesBatch};
+use daybook_kv::{KvTable, TablesBatch};
 use daybook_table::Relation;
 use daybook_table::column_cache::ColumnCache;
 use daybook_types::Lsn;
@@ -42,7 +42,7 @@ impl RelationChunks {
     pub fn open(
         cache: &ColumnCache,
         inputs: &[Arc<Relation>],
-        meta: &Table,
+        meta: &KvTable,
         codec: &Arc<RowCodec>,
         progress: CheckpointSummary,
         erased: Option<Lsn>,
@@ -63,7 +63,7 @@ impl RelationChunks {
     /// Adds the ranges to a checkpoint. A range whose log is omitted is stored without its chunks.
     pub fn commit_into(
         &self,
-        meta: &Table,
+        meta: &KvTable,
         progress: CheckpointSummary,
         is_last: bool,
         batch: &mut TablesBatch,

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_dataflow::ZBatch;
-use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
 
@@ -60,7 +60,7 @@ pub(super) struct Computation {
 struct Writer<'a> {
     computation: &'a Computation,
     tables: Tables,
-    table: Table,
+    table: KvTable,
     /// Has the columns of the new input.
     codec: RowCodec,
     /// The columns that both inputs have.

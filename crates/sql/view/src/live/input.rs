@@ -22,7 +22,7 @@ use std::sync::Arc;
 use daybook_catalog::Catalog;
 use daybook_dataflow::{Input, KeyedChange, Origin, SourceId};
 use daybook_handle::{Cut, MissedOffsets, NearestCut, PartitionCut, PastPosition};
-use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_record::DecodedRecords;
 use daybook_table::{Decoder, HiddenEvents, Rejected, Relation};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
@@ -104,7 +104,7 @@ pub(super) struct KeyedPartition {
 impl<'a> LiveInput<'a> {
     pub fn open(
         context: &'a RunContext,
-        (tables, meta): (&Tables, &Table),
+        (tables, meta): (&Tables, &KvTable),
         position: Position,
         phase: Phase,
     ) -> Result<Self, RunError> {
@@ -450,7 +450,7 @@ impl<'a> LiveInput<'a> {
     }
 
     /// The caller must commit `batch` and call [`Self::committed`], or drop this value.
-    pub fn commit_into(&mut self, meta: &Table, batch: &mut TablesBatch) -> Result<(), RunError> {
+    pub fn commit_into(&mut self, meta: &KvTable, batch: &mut TablesBatch) -> Result<(), RunError> {
         self.upstreams.commit_into(batch)?;
         self.contained.iter_mut().try_for_each(|contained| contained.commit_into(batch))?;
         batch.put(meta, HISTORIES, self.upstreams.encode_histories()).map_err(state_failed)?;
@@ -551,7 +551,7 @@ fn refuse_removals(context: &RunContext, input: &Relation) -> Result<(), RunErro
 }
 
 impl InputRelation {
-    fn open(context: &RunContext, relation: &Arc<Relation>, meta: &Table) -> Result<Self, RunError> {
+    fn open(context: &RunContext, relation: &Arc<Relation>, meta: &KvTable) -> Result<Self, RunError> {
         let mut input = Self {
             relation: Arc::clone(relation),
             decoder: context.decoder(relation)?,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use daybook_dataflow::{AffectedRows, Dataflow, Failure, ZBatch};
-use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_types::Lsn;
 use parking_lot::{MappedRwLockReadGuard, MappedRwLockWriteGuard, RwLockReadGuard, RwLockWriteGuard};
 
@@ -57,7 +57,7 @@ impl<'a> LiveOutput<'a> {
     /// Publishes the rows of a checkpoint at `lsn`.
     pub fn open(
         context: &'a RunContext,
-        (tables, meta): (&Tables, &Table),
+        (tables, meta): (&Tables, &KvTable),
         dataflow: &Dataflow,
         (lsn, progress): (Lsn, CheckpointSummary),
         table: Option<StoredTable>,
@@ -386,7 +386,7 @@ impl<'a> LiveOutput<'a> {
     /// The caller must commit `batch` and call [`Self::committed`], or drop this value.
     pub fn commit_into(
         &self,
-        meta: &Table,
+        meta: &KvTable,
         progress: CheckpointSummary,
         batch: &mut TablesBatch,
     ) -> Result<(), RunError> {

@@ -10,7 +10,7 @@
 
 use daybook_dataflow::ZBatch;
 use daybook_handle::Cut;
-use daybook_kv::{Table, TablesBatch};
+use daybook_kv::{KvTable, TablesBatch};
 
 use super::Live;
 use super::state::LiveState;
@@ -68,7 +68,7 @@ impl Live<'_> {
         self.checkpoint_if_due().map(|()| true)
     }
 
-    fn remove_all(&self, table: &Table) -> Result<(), RunError> {
+    fn remove_all(&self, table: &KvTable) -> Result<(), RunError> {
         let mut entries = table.scan(&[]).peekable();
         while entries.peek().is_some() {
             let mut batch = TablesBatch::default();

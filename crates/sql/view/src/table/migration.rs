@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use daybook_handle::ShardClient;
-use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_table::{Column, ColumnChanges, ColumnOrigin, LastRecords, TableDefinition};
 use daybook_types::{ColumnId, Lsn};
 use parking_lot::Mutex;
@@ -29,7 +29,7 @@ impl RunContext {
     /// Makes the checkpoint of a table, which is at `lsn`, fit its definition. Does nothing for a view.
     ///
     /// Fails with `Rewrite` if its rows must be written again.
-    pub fn migrate_table(&self, tables: &Tables, meta: &Table, lsn: Lsn) -> Result<(), RunError> {
+    pub fn migrate_table(&self, tables: &Tables, meta: &KvTable, lsn: Lsn) -> Result<(), RunError> {
         let Some(new) = self.compiled.table() else { return Ok(()) };
         let statement = &self.definition.select;
         let stored = TableIdentity::read(meta)?.filter(|identity| !identity.decodes_like(statement, new));

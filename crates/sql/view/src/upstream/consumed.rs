@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes};
-use daybook_kv::{Table, TablesBatch};
+use daybook_kv::{KvTable, TablesBatch};
 
 use crate::difference::{RowHash, hash_of};
 use crate::run_error::{RunError, broken_invariant, state_failed};
@@ -17,14 +17,14 @@ use crate::run_error::{RunError, broken_invariant, state_failed};
 const ENTRY_OVERHEAD_BYTES: usize = 80;
 
 pub(crate) struct ConsumedRows {
-    table: Table,
+    table: KvTable,
     /// The rows whose count has changed since the last checkpoint, and by how much.
     changed: BTreeMap<RowHash, (Bytes, i64)>,
     pub dirty_bytes: usize,
 }
 
 impl ConsumedRows {
-    pub fn new(table: Table) -> Self {
+    pub fn new(table: KvTable) -> Self {
         Self { table, changed: BTreeMap::new(), dirty_bytes: 0 }
     }
 

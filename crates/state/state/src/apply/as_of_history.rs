@@ -40,7 +40,7 @@ pub struct History {
     /// The full blocks by their first LSN: level and encoded steps. Older blocks have the same or a higher level.
     blocks: BTreeMap<Lsn, (u8, Bytes)>,
     /// The steps after the last full block.
-    open: Vec<Step>,
+    open: Vec<HistoryStep>,
     open_items: usize,
     /// The blocks that were changed or removed since the last checkpoint.
     changed: BTreeSet<Lsn>,
@@ -80,7 +80,7 @@ pub const ALL_EVENT_TOPICS: TopicId = TopicId::from_bytes([0; 16]);
 
 /// The effect of the entries from `first` to `last`, inclusive.
 #[derive(Clone, Debug, Codec)]
-struct Step {
+struct HistoryStep {
     first: Lsn,
     last: Lsn,
     clock: TimestampMs,
@@ -162,7 +162,7 @@ impl History {
         }
 
         self.open_items += 1 + changes.len();
-        self.open.push(Step { first: lsn, last: lsn, clock, changes });
+        self.open.push(HistoryStep { first: lsn, last: lsn, clock, changes });
         self.changed.insert(self.open[0].first);
 
         if self.open_items >= BLOCK_ITEMS {
@@ -214,7 +214,7 @@ impl History {
         while steps.len() > fixed + 1 && items(&steps[fixed..]) > BLOCK_ITEMS {
             let mut rest = steps.split_off(fixed).into_iter();
             while let Some(step) = rest.next() {
-                steps.push(rest.next().into_iter().fold(step, Step::followed_by));
+                steps.push(rest.next().into_iter().fold(step, HistoryStep::followed_by));
             }
         }
 
@@ -252,7 +252,7 @@ impl Removals {
     }
 }
 
-impl Step {
+impl HistoryStep {
     /// Joins this step with the one after it.
     fn followed_by(self, mut next: Self) -> Self {
         // The sort is stable, so the later cut of a partition remains.
@@ -263,22 +263,22 @@ impl Step {
     }
 }
 
-fn items(steps: &[Step]) -> usize {
+fn items(steps: &[HistoryStep]) -> usize {
     steps.iter().map(|step| 1 + step.changes.len()).sum()
 }
 
-fn steps_of(block: &Bytes) -> Vec<Step> {
+fn steps_of(block: &Bytes) -> Vec<HistoryStep> {
     decode(block.clone()).expect("a block was encoded here, or checked when it was restored").1
 }
 
-fn encode(level: u8, steps: &[Step]) -> Bytes {
+fn encode(level: u8, steps: &[HistoryStep]) -> Bytes {
     daybook_types::codec::encode(FORMAT_VERSION, |out| {
         out.u8(level);
         out.list(steps.iter());
     })
 }
 
-fn decode(bytes: Bytes) -> Result<(u8, Vec<Step>), DecodeError> {
+fn decode(bytes: Bytes) -> Result<(u8, Vec<HistoryStep>), DecodeError> {
     daybook_types::codec::decode(bytes, FORMAT_VERSION, Reader::get)
 }
 

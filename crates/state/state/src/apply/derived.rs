@@ -36,7 +36,7 @@ use crate::apply::watermarks::Watermarks;
 use crate::consumer_group::{
     ConfigsOfGroup, GroupConfigs, GroupOffsets, Groups, Memberships, ShareGroups, SharePartitions, Subscriptions,
 };
-use crate::definition::{Definitions, Progress, Sequences, SinkProgress, SourceProgress};
+use crate::definition::{Definitions, Sequences, SinkProgress, SourceProgress, StoredSource};
 use crate::event_stream::StreamIndex;
 use crate::partition::{DecisionQueue, PartitionLog};
 use crate::subject::Subjects;
@@ -253,7 +253,7 @@ impl DerivedState {
     }
 
     /// The progress of a source; step 0 if it has none yet.
-    pub fn source_progress(&self, source: &str) -> Progress {
+    pub fn source_progress(&self, source: &str) -> StoredSource {
         self.sources.read().get(source).cloned().unwrap_or_default()
     }
 

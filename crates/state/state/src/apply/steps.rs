@@ -41,7 +41,7 @@ pub struct Steps {
     /// The LSN up to which steps were noted.
     to: Lsn,
     /// The entries after `from` that changed partitions or the clock.
-    steps: VecDeque<Step>,
+    steps: VecDeque<RecentStep>,
     /// The partitions they changed, in the same order.
     changed: VecDeque<PartitionId>,
     partitions: BTreeMap<PartitionId, History>,
@@ -49,7 +49,7 @@ pub struct Steps {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Step {
+struct RecentStep {
     lsn: Lsn,
     time: TimestampMs,
     /// Number of items in `changed` that belong to this step.
@@ -129,7 +129,7 @@ impl Steps {
             while !self.steps.is_empty() && (self.steps.len() >= self.steps_max || self.changed.len() > CHANGES_MAX) {
                 self.forget_oldest();
             }
-            self.steps.push_back(Step { lsn, time, changes });
+            self.steps.push_back(RecentStep { lsn, time, changes });
         }
     }
 

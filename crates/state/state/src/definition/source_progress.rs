@@ -25,7 +25,7 @@ const STEPS_PER_ENTRY: u64 = 1 << 20;
 
 /// The progress of a source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct StoredSource {
     /// 0: before the first.
     pub step: u64,
     pub body: Bytes,
@@ -36,12 +36,12 @@ pub struct Progress {
 /// The progress of every source that has taken a step, by name.
 #[derive(Clone, Debug, Default)]
 pub struct SourceProgress {
-    by_name: BTreeMap<String, Progress>,
+    by_name: BTreeMap<String, StoredSource>,
     changed: BTreeSet<String>,
 }
 
 impl SourceProgress {
-    pub fn get(&self, source: &str) -> Option<&Progress> {
+    pub fn get(&self, source: &str) -> Option<&StoredSource> {
         self.by_name.get(source)
     }
 
@@ -97,7 +97,7 @@ impl SourceProgress {
     /// Forgets when a topic was complete, unless it is captured. Call it when the topic is deleted.
     pub fn forget_released(&mut self, topic: &str) {
         let has_released =
-            |progress: &Progress| progress.complete.as_ref().is_some_and(|topics| topics.is_released(topic));
+            |progress: &StoredSource| progress.complete.as_ref().is_some_and(|topics| topics.is_released(topic));
         let found = self.all().find(|(_, progress)| has_released(progress)).map(|(source, _)| source.to_owned());
         let Some(source) = found else { return };
 
@@ -113,7 +113,7 @@ impl SourceProgress {
         self.take_step(source, step);
     }
 
-    fn take_step(&mut self, source: &str, step: u64) -> &mut Progress {
+    fn take_step(&mut self, source: &str, step: u64) -> &mut StoredSource {
         let progress = self.by_name.entry(source.to_owned()).or_default();
         assert_eq!(step, progress.step + 1, "the steps of a source are applied in order, each once");
 
@@ -124,14 +124,14 @@ impl SourceProgress {
 
     /// Forgets the progress of a dropped source, and releases its topics. It stays known which of them are complete.
     pub fn forget(&mut self, source: &str, exists: impl Fn(&str) -> bool) {
-        let Some(Progress { mut complete, .. }) = self.by_name.remove(source) else { return };
+        let Some(StoredSource { mut complete, .. }) = self.by_name.remove(source) else { return };
         self.changed.insert(source.to_owned());
 
         if let Some(topics) = complete.as_mut().map(Arc::make_mut) {
             topics.release_all();
             topics.forget_missing(exists);
         }
-        let remaining = Progress { complete, ..Progress::default() };
+        let remaining = StoredSource { complete, ..StoredSource::default() };
         if !remaining.is_empty() {
             self.by_name.insert(source.to_owned(), remaining);
         }
@@ -153,23 +153,23 @@ impl SourceProgress {
     }
 
     /// Restores a value from a checkpoint.
-    pub fn restore(&mut self, source: String, progress: Progress) {
+    pub fn restore(&mut self, source: String, progress: StoredSource) {
         self.by_name.insert(source, progress);
     }
 
     /// Each source with its progress, sorted by name.
-    pub fn all(&self) -> impl Iterator<Item = (&str, &Progress)> {
+    pub fn all(&self) -> impl Iterator<Item = (&str, &StoredSource)> {
         self.by_name.iter().map(|(name, progress)| (name.as_str(), progress))
     }
 
     /// What changed since the last call; `None`: forgotten.
-    pub fn take_changes(&mut self) -> Vec<(String, Option<Progress>)> {
+    pub fn take_changes(&mut self) -> Vec<(String, Option<StoredSource>)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
         changed.map(|name| (name.clone(), self.by_name.get(&name).cloned())).collect()
     }
 }
 
-impl Progress {
+impl StoredSource {
     fn is_empty(&self) -> bool {
         self.step == 0 && self.complete.as_ref().is_none_or(|topics| topics.is_empty())
     }

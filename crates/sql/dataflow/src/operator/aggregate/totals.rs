@@ -5,7 +5,7 @@
 //! totals, and a sum that was too large for its type becomes valid again when the large value is deleted.
 
 use datafusion::arrow::datatypes::i256;
-use daybook_kv::{Table, TablesBatch};
+use daybook_kv::{KvTable, TablesBatch};
 use daybook_value::NumericSum;
 
 use crate::exact_sum::ExactSum;
@@ -65,14 +65,14 @@ impl Sum {
 }
 
 impl Entry for Totals {
-    fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
+    fn load(table: &KvTable, key: &[u8]) -> Result<Self, StateError> {
         let storage_key = key_layout::of_key(key);
         let Some(value) = table.get(&storage_key)? else { return Ok(Self::default()) };
         let (_, _, mut value) = key_layout::split(&storage_key, &value).ok_or(StateError::Malformed)?;
         read(&mut value).ok_or(StateError::Malformed)
     }
 
-    fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
+    fn save(&mut self, table: &KvTable, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
         let storage_key = key_layout::of_key(key);
         if self.is_empty() {
             batch.remove(table, &storage_key)?;

@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use daybook_kv::{Table, TablesBatch};
+use daybook_kv::{KvTable, TablesBatch};
 
 use super::{PageId, SortedRow};
 use crate::state::{Entry, StateError, key_layout};
@@ -161,14 +161,14 @@ impl Page {
 }
 
 impl Entry for Page {
-    fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
+    fn load(table: &KvTable, key: &[u8]) -> Result<Self, StateError> {
         let storage_key = key_layout::of_key(key);
         let Some(value) = table.get(&storage_key)? else { return Ok(Self::default()) };
         let (_, _, mut value) = key_layout::split(&storage_key, &value).ok_or(StateError::Malformed)?;
         Self::decode(&mut value).ok_or(StateError::Malformed)
     }
 
-    fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
+    fn save(&mut self, table: &KvTable, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
         let storage_key = key_layout::of_key(key);
         if self.is_empty() {
             return Ok(batch.remove(table, &storage_key)?);

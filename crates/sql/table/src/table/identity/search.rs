@@ -15,7 +15,7 @@ use bytes::Bytes;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::error::ArrowError;
 use daybook_format::json::{self, Kind};
-use daybook_format::{Format, Step, split_prefix, value};
+use daybook_format::{Format, PathStep, split_prefix, value};
 use daybook_handle::ShardClient;
 use daybook_record::Record;
 use daybook_text::SqlError;
@@ -155,7 +155,7 @@ fn as_object(table: &TableDefinition, key: &[u8]) -> Option<Bytes> {
 
     let mut object = quoted(text);
     for step in path_in_key(&table.columns[only])?.steps.iter().rev() {
-        let Step::Field(name) = step else { return None };
+        let PathStep::Field(name) = step else { return None };
         object = format!("{{{}:{object}}}", quoted(name));
     }
     // This wrapper of Kafka Connect also makes an object of a key that has no fields.

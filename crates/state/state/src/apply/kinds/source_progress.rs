@@ -12,7 +12,7 @@ use daybook_types::codec::DecodeError;
 
 use crate::apply::kind::MapKind;
 use crate::apply::state::ShardState;
-use crate::definition::Progress;
+use crate::definition::StoredSource;
 
 pub(super) struct SourceProgressKind;
 
@@ -22,13 +22,13 @@ impl MapKind for SourceProgressKind {
     type Key = String;
 
     fn restore_value(state: &mut ShardState, name: Self::Key, value: Bytes) -> Result<(), DecodeError> {
-        state.derived.sources.write().restore(name, Progress::decode(value)?);
+        state.derived.sources.write().restore(name, StoredSource::decode(value)?);
         Ok(())
     }
 
     fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
         let changes = state.derived.sources.write().take_changes().into_iter();
-        changes.map(|(name, progress)| (name, progress.as_ref().map(Progress::encode))).collect()
+        changes.map(|(name, progress)| (name, progress.as_ref().map(StoredSource::encode))).collect()
     }
 
     fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {

@@ -2,7 +2,7 @@ use bytes::Bytes;
 use daybook_command::AdvanceRefusal;
 use daybook_types::Lsn;
 
-use crate::definition::{Progress, SourceProgress};
+use crate::definition::{SourceProgress, StoredSource};
 
 #[test]
 fn steps_are_taken_in_order_and_once() {
@@ -24,7 +24,7 @@ fn a_checkpoint_includes_changes_and_removals() {
     sources.advance("a", 1, &Bytes::from_static(b"x"));
     let changes = sources.take_changes();
     let [(name, Some(progress))] = &changes[..] else { panic!("{changes:?}") };
-    assert_eq!(Progress::decode(progress.encode()), Ok(progress.clone()));
+    assert_eq!(StoredSource::decode(progress.encode()), Ok(progress.clone()));
     let mut restored = SourceProgress::default();
     restored.restore(name.clone(), progress.clone());
     assert_eq!(restored.check("a", 2), Ok(()));
@@ -55,7 +55,7 @@ fn a_topic_is_complete_between_its_copies() {
         report(&mut sources, "s", complete, copying, lsn);
     }
 
-    let progress = Progress::decode(sources.get("s").unwrap().encode()).unwrap();
+    let progress = StoredSource::decode(sources.get("s").unwrap().encode()).unwrap();
     assert_eq!(Some(&progress), sources.get("s"));
     let found = ["a", "b", "c"].map(|topic| complete_at(&sources, topic));
     assert_eq!(found, [vec![2, 3, 6, 7], vec![3, 4, 5, 6, 7], vec![]]);
