@@ -1,4 +1,5 @@
-//! Runs the functions of `LANGUAGE javascript`, so that a result depends only on the arguments (decision 315).
+//! Runs the functions of `LANGUAGE javascript`, so that a result depends only on the arguments.
+//! The design is in `docs/design/functions.md`.
 //!
 //! Members and replays must compute the same rows, and a retraction must equal its insertion. So the code has no clock, no
 //! randomness and no I/O, and one call cannot leave anything for the next. Arguments and results are texts in PostgreSQL's
