@@ -76,8 +76,9 @@ pub(crate) struct Comparer {
     passed: Option<CapturedTopics>,
     /// Whether `passed` is not yet part of a step that ends a transaction.
     has_new_topics: bool,
-    /// The progress of the steps that are held in the open transaction. It must be kept, because the progress of a
-    /// later step can contain only what has changed since.
+    /// The *progress* (the state from which the capture would restart) of the steps that are held in the open
+    /// transaction. It must be kept, because a later progress that begins with a line break has only what has changed
+    /// since.
     held_progress: Vec<u8>,
     /// While published differences are not stored yet: their replies, each with its topic.
     unanswered: Option<Vec<(ComparisonReply, String, TableDifference)>>,
@@ -121,6 +122,9 @@ impl Comparer {
 
     /// Removes the records of copies and the held changes from a step, and adds the differences of the comparisons that
     /// it finishes. The caller must write the step next.
+    ///
+    /// An *open* step is a part of a transaction that a later step commits, and `writer.has_parts()` says that such
+    /// parts were written. A step `is_awaited` if commits in the database wait for it, so it must not be held.
     pub async fn filter(&mut self, writer: &mut StepWriter, step: &mut CaptureStep) -> Result<(), CaptureError> {
         self.omit_changes_of_abandoned(step);
         let finished = self.update(writer, std::mem::take(&mut step.comparisons));

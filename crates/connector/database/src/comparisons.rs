@@ -53,7 +53,8 @@ impl<K: Ord + Clone, V: TableState> TrackedTables<K, V> {
         self.compared().any(|(_, phase)| phase.holds_changes())
     }
 
-    /// Ends the reports for which no caller waits, and returns their tables.
+    /// Ends the *reports* for which no caller waits, and returns their tables. A report is a comparison for `VERIFY
+    /// SOURCE`, which only counts the differences.
     pub fn end_abandoned_reports(&mut self) -> Vec<K> {
         let reports = self.compared().filter(|(_, phase)| phase.reason() == Some(ComparisonReason::Report));
         let abandoned = reports.filter(|(_, phase)| phase.replies().iter().all(ComparisonReply::is_abandoned));
@@ -79,7 +80,8 @@ impl<K: Ord + Clone, V: TableState> TrackedTables<K, V> {
         copied.filter(|(_, phase)| are_held_copied || !phase.holds_changes()).map(|(table, _)| table.clone()).collect()
     }
 
-    /// Ends a comparison. The next step must list the result, and have the position that `template` names.
+    /// Ends a comparison. `template` builds the records of the difference, with one position in the database's log. The
+    /// next step must list the result, and have that position.
     pub fn finish_comparison(&mut self, table: &K, name: TableName, template: RowTemplate) -> Option<ComparedTable> {
         let reason = self.reason(table)?;
         let replies = self.phase(table)?.replies().to_vec();
@@ -107,7 +109,8 @@ impl ComparisonInputs {
         Self { shard: Some(context.shard().clone()), requests: context.comparisons.clone(), waiting: Vec::new() }
     }
 
-    /// Whether the copy of a new table must be a comparison.
+    /// Whether the topic already has records. The copy of a new table must then be a comparison, so that it replaces
+    /// them.
     pub fn has_records(&self, topic: &str) -> bool {
         let has_any = |shard: &ShardHandle| Some(has_records(shard, shard.catalog().topic(topic)?));
         self.shard.as_ref().and_then(has_any).unwrap_or(false)

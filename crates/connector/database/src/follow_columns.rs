@@ -5,8 +5,13 @@
 //! follower also renames tables, and creates those that a sink needs.
 //!
 //! The columns always come from the current catalog of the database, so a source that is behind cannot return a table
-//! to an earlier definition. The definition can therefore be ahead of the rows. It then has a *lag*, during which sinks
-//! do not send the table. The lag ends when the table has everything that the database had committed at that time.
+//! to an earlier definition. The definition can therefore be ahead of the rows. It then has a *lag*: a range of LSNs,
+//! stored in the definition, at which sinks do not send the table. The lag ends when the table has everything that the
+//! database had committed at that time.
+//!
+//! The *capture* is the part of the source that reads the database, which is called *upstream*. Its *progress* is the
+//! state from which it would restart. That includes the *lineage*, which maps the names in the source's options to the
+//! present names of tables and columns.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,7 +40,8 @@ const TABLES_PER_ENTRY_MAX: usize = 100;
 const ATTEMPTS_MAX: usize = 10;
 
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// No step shows that a stopped table has continued, or that an access rule no longer prevents a rename.
+/// How often the follower looks for tables to create or rename. It must poll, because no step shows that a stopped
+/// table has continued, or that an access rule no longer prevents a rename.
 const NEW_TABLES_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct ColumnFollower<'a> {
@@ -47,15 +53,16 @@ pub(crate) struct ColumnFollower<'a> {
     catalog: CatalogReader,
     /// The progress of the capture when its columns last changed.
     progress: Bytes,
-    /// Tables created up to this LSN were compared with upstream since then.
+    /// The SQL tables that were created up to this LSN have been checked against upstream since that change of columns.
     compared: Lsn,
     /// The new topics of tables, as after a change of the option `topic`. A table moves to one only when it has all rows.
     awaited: Vec<String>,
     /// The topics that those tables have until then.
     former: BTreeSet<String>,
-    /// The topics whose changes wait for a comparison, while other topics continue.
+    /// The topics whose changes wait until their table is copied again, while other topics continue.
     held: BTreeSet<String>,
-    /// Waits for the end of lags. It is replaced whenever a table can have got a new reason for one.
+    /// Waits until the source has caught up, which ends the lags. It is replaced whenever a table can have got a new
+    /// reason for a lag, because an earlier wait does not cover that.
     catch_up: JoinSet<CaughtUp>,
     new_tables_check: Interval,
     /// The tables for sinks that it has tried to create since the definitions last changed.
@@ -241,6 +248,8 @@ impl<'a> ColumnFollower<'a> {
             match topic {
                 // The writer meets the same error, and stops the table.
                 Err(error) if error.concerns_table => is_complete = false,
+                // `is_ahead`: the capture has not read all migrations of the table, so it cannot number its columns
+                // yet.
                 Ok(_) if found.is_ahead => is_complete = false,
                 topic => followed.push((definition, table, found, topic?.id)),
             }
@@ -271,7 +280,8 @@ impl<'a> ColumnFollower<'a> {
         Ok(is_altered)
     }
 
-    /// Returns `false` if a statement has changed one of the tables meanwhile. That change starts the next comparison.
+    /// Returns `false` if a statement has changed one of the tables meanwhile. That change starts the next check of the
+    /// tables.
     async fn alter(&self, alterations: &[Alteration]) -> Result<bool, CaptureError> {
         let mut is_complete = true;
         for together in alterations.chunks(TABLES_PER_ENTRY_MAX) {

@@ -16,7 +16,7 @@ use daybook_handle::ShardHandle;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_types::Lsn;
 
-/// One reading of the upstream catalog, for lookups.
+/// One reading of the catalog of the source's database (*upstream*), for lookups.
 pub(crate) struct UpstreamTables<'a> {
     source: &'a DatabaseSource,
     definitions: &'a SqlCatalog,
@@ -27,7 +27,9 @@ pub(crate) struct UpstreamTables<'a> {
 }
 
 impl<'a> UpstreamTables<'a> {
-    /// `source` has the lineage of the capture, which can be older than `tables`.
+    /// `source` has the *lineage* of the running source, which records the renames that it has seen, and can be older
+    /// than `tables`. `renamed_topics` are the topics of tables that were ever renamed or have reused the name of such
+    /// a table. `replacing` has each table that has replaced another, by the topic that it has left.
     pub fn new(source: &'a DatabaseSource, definitions: &'a SqlCatalog, tables: &'a [UpstreamTable]) -> Self {
         Self {
             source,
@@ -43,13 +45,15 @@ impl<'a> UpstreamTables<'a> {
     pub fn find(&self, definition: &CatalogItem, table: &CapturedTable) -> Option<UpstreamTable> {
         let found = self.with_topic(definition, table).or_else(|| self.with_other_topic(definition, table))?;
 
-        // If a rename is reversed before the capture sees it, nothing would restore the name.
+        // The SQL table takes the new name only when the lineage has it too. Otherwise, if the rename were reversed
+        // before the source has seen it, nothing would restore the old name.
         let is_name_known = self.source.topic_of(&found.name) == found.topic;
         let name = if is_name_known { &found.name } else { &table.upstream };
         Some(UpstreamTable { name: name.clone(), ..found.clone() })
     }
 
-    /// A dropped source with the same name can have used the topic for another table.
+    /// Finds the upstream table by the topic of the SQL table. That needs evidence that the topic is from this source,
+    /// because a dropped source with the same name can have used it for another table.
     fn with_topic(&self, definition: &CatalogItem, table: &CapturedTable) -> Option<&'a UpstreamTable> {
         let is_of_this_source =
             self.definitions.get(&self.source.name).is_some_and(|own| own.created <= definition.created)
@@ -58,6 +62,8 @@ impl<'a> UpstreamTables<'a> {
         self.by_topic.get(table.topic.as_str()).copied().filter(|_| is_of_this_source)
     }
 
+    /// Finds the upstream table by its name, if the topic of the SQL table does not identify one. A SQL table that
+    /// `is_missing` has lost its upstream table, and must not adopt a renamed one.
     fn with_other_topic(&self, definition: &CatalogItem, table: &CapturedTable) -> Option<&'a UpstreamTable> {
         let Some(name) = self.replacing.get(&table.topic) else {
             let found = self.by_name.get(&table.upstream).copied();

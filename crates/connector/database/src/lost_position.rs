@@ -4,6 +4,9 @@
 //! was behind. The checks of PostgreSQL and MySQL describe what they found as a [`LostPosition`]. Usually the source
 //! continues with a warning, and *compares* its tables: it copies them again, and corrects the rows that differ.
 //!
+//! An *outbox* is a table whose rows become events. Applications delete these rows soon, so no comparison can recover
+//! them.
+//!
 //! Invariant: a source continues by itself only if a comparison repairs everything that it has missed, and if the server
 //! is known to hold the same database. Otherwise an operator must name the position in the option `abandon_position`.
 

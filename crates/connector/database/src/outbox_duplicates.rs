@@ -14,9 +14,11 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::OutboxEvent;
 
-/// A stream with fewer events is read again for each step, so that a copy into many streams needs little memory.
+/// The ids of a stream with fewer events are not kept, but read again for each group of events. So a copy into many
+/// streams needs little memory.
 const PAGE_EVENTS: usize = 256;
-/// Changes arrive between the steps of a copy. After this long without such a step, it has probably ended.
+/// The ids are forgotten after this long without a check. Ordinary changes alternate with the parts of a copy, so only
+/// such a pause shows that the copy has probably ended.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 
 /// The hashes of all event ids of some streams, including the events that are proposed and not yet applied.

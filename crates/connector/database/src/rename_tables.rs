@@ -3,6 +3,9 @@
 //!
 //! No user of Daybook has authorized such a rename, and it cannot be refused. So if the name is taken, or if other access
 //! rules apply to it, the table keeps its name until that has changed. It receives its rows in either case.
+//!
+//! The source notes a pending rename in the definition: `outdated_name` is then the present SQL name, and `upstream` is
+//! the new name in the database. A schema is stored as a definition whose name ends with a period.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -131,7 +134,8 @@ impl<'a> Rename<'a> {
         (table.outdated_name.as_ref() == Some(&item.name)).then(|| Self { item, table, to: table.upstream_sql_name() })
     }
 
-    /// Grants and policies belong to the table, but access rules belong to names.
+    /// Refuses a rename if an ACL applies to only one of the two names. Grants and policies move with the table, but
+    /// ACLs belong to names, so the rename would change who may use the table.
     fn rule_obstacle(&self, rules: &[&Acl]) -> Option<String> {
         let includes = |wide: &Acl, narrow: &Acl| {
             wide.permission == narrow.permission
@@ -172,7 +176,9 @@ impl<'a> Rename<'a> {
         Some(format!("the schema \"{schema}\" already has an index \"{taken}\""))
     }
 
-    /// A query that reads `a.t` and `b.t` can depend on both names. Only `ALTER TABLE` can plan it to find that out.
+    /// Refuses a rename if a query reads this table together with one of the same name in another schema, such as `a.t`
+    /// and `b.t`. The rename can change what `t` means in it, and only `ALTER TABLE` can plan the query to find that
+    /// out.
     fn ambiguity(&self, definitions: &SqlCatalog, together: &[Rename<'_>]) -> Option<String> {
         let own = definitions.split_name(&self.item.name).1;
         let is_namesake = |used: &String| {

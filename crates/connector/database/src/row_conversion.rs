@@ -21,7 +21,8 @@ pub(crate) type Fields<'a> = BTreeMap<String, &'a RawValue>;
 pub(crate) struct RowConversion {
     history: Arc<SchemaHistory>,
     pub target: TableVersion,
-    /// The JSON of the missing values, by the names in `target`.
+    /// The JSON of the *missing values*, which rows from before `ADD COLUMN` have in that column, by the names in
+    /// `target`.
     pub missing_values: BTreeMap<String, String>,
 }
 

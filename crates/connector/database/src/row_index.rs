@@ -38,9 +38,16 @@ pub type IndexKey = Vec<(String, Option<Collation>)>;
 /// The values of a row that are not NULL, by the names of their columns. Each is a [`Value::Text`](crate::Value::Text).
 pub type Cells = BTreeMap<String, Vec<u8>>;
 
-/// An index that finds the current rows of a captured table by the values of some columns. Each version of a row is a
-/// node, which holds the number of equal rows and has the row as its data. For each key, another node holds the position
-/// of that version. If it holds 0, the earlier rows with its values are all gone.
+/// An index that finds the current rows of a captured table by the values of some columns.
+///
+/// It is stored in an append-only hash table, whose *nodes* each have a hash, a `number` and data. There are three
+/// kinds:
+///
+/// - A version of a row has the hash of the row's primary key, or of all values if there is none. Its number counts the
+///   equal rows, and is 0 after a deletion. Its data is the row.
+/// - An entry for a foreign key has the hash of that key's values. Its number is the position of a version, which
+///   counts only while it is the newest one of its row.
+/// - Such an entry with the number 0 says that all earlier rows with these values are gone, so a search stops there.
 pub struct RowIndex {
     keys: Vec<IndexKey>,
     shapes: BTreeMap<String, Shape>,
@@ -59,7 +66,8 @@ pub struct RowIndex {
 pub struct RowSearch {
     hash: u128,
     next: u64,
-    /// The nodes of the current pass are after `start`, up to and including `end`.
+    /// The positions of the nodes of the current pass, which are after `start`, up to and including `end`. A pass goes
+    /// from the newest node to the oldest. The next pass visits the nodes that were added meanwhile.
     pass: Range<u64>,
     has_seen_rows: bool,
 }
@@ -106,7 +114,8 @@ impl RowIndex {
         let shard = ShardClient::from(context.shard().clone());
         let history = shard.catalog().topic(topic).map(|topic| shard.schema_history(topic.id));
         let mut history = history.unwrap_or_default();
-        // No record may have these columns yet.
+        // The table can have columns that no record has yet, so they are registered in a local copy of the schema
+        // history.
         let version = Arc::make_mut(&mut history).register(&table.upstream, false);
         self.conversion = RowConversion::new(history, version);
 

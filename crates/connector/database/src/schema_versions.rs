@@ -22,7 +22,7 @@ use crate::{CaptureStep, Record, StepWriter};
 pub(crate) struct SchemaVersions {
     /// By topic, the columns of its last record.
     last: HashMap<Arc<str>, Registered>,
-    /// Whether the SQL tables may have to change for the current step.
+    /// Whether the SQL tables may have to change for the current *step*, which is one atomic write of the source.
     has_changed: bool,
 }
 
@@ -33,7 +33,8 @@ struct Registered {
 }
 
 impl SchemaVersions {
-    /// Returns whether a topic has got another version or a missing value.
+    /// Gives a version to the records of the step, and to the records that its comparisons will build from their
+    /// templates. Returns whether a topic has got another version, or a value that older rows have in an added column.
     pub async fn assign(&mut self, writer: &mut StepWriter, step: &mut CaptureStep) -> Result<bool, CaptureError> {
         // A topic can be deleted while its table is not captured.
         if step.topics.is_some() {
@@ -64,7 +65,8 @@ impl SchemaVersions {
         Ok(std::mem::take(&mut self.has_changed))
     }
 
-    /// Returns `None` if the writer omits the records of the topic.
+    /// Returns `None` if the writer omits the records of the topic. `is_current` says that the columns were just read
+    /// from the database's catalog, whereas those of a record can be older.
     async fn register(
         &mut self,
         writer: &mut StepWriter,

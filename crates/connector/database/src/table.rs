@@ -2,6 +2,9 @@
 //!
 //! The options of a source can omit or mask columns. A [`TableEncoding`] has the result for one definition of a table:
 //! its topic, which columns are published, their types, and the key. The sources for PostgreSQL and MySQL build one for
+//!
+//! The *treatment* of a column is to publish, mask or omit it. It follows from the options and from the source's
+//! *lineage*, which records to which columns each option applies after renames.
 //! each description of a table, and use it to write the key and the row of every record.
 
 use std::sync::Arc;
@@ -80,6 +83,7 @@ pub struct Column {
     /// The name in the keys of records and a colon, as JSON.
     key_label: Vec<u8>,
     pub shape: Shape,
+    /// Whether the records have this column, with its real or its masked value. A column of the key is always taken.
     pub is_taken: bool,
     pub is_masked: bool,
 }

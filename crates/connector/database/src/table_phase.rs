@@ -28,7 +28,9 @@
 //!
 //! Invariant: a table whose topic can be wrong follows again only after a whole copy that began after that was known.
 //!
-//! Invariant: the reason of a comparison never becomes weaker, so changes that are held stay held until it ends.
+//! Invariant: the reason of a comparison never becomes weaker. The reasons are ordered: `Report` only counts the
+//! differences, and `Request` is a user's repair. All higher ones mean that the topic is out of date, so the table's
+//! changes are *held* back until the difference is published. Changes that are held therefore stay held until the end.
 
 use daybook_connector_api::source::ComparisonReply;
 use daybook_connector_statements::source::ComparisonReason;

@@ -25,7 +25,8 @@ pub fn own_sinks(context: &SourceContext) -> OwnSinks {
     OwnSinks { cluster: context.shard().timelines().first, names }
 }
 
-/// Binds the options of sinks to the tables that have appeared since, so that they keep their meaning after a rename.
+/// *Binds* the options of sinks to the tables that have appeared since: it stores in each sink's definition which
+/// topics and columns the names in its options mean, so that they keep their meaning after a rename.
 pub(crate) async fn bind_options(
     context: &SourceContext,
     source: &DatabaseSource,
@@ -139,7 +140,8 @@ fn tables_of<'d>(source: &DatabaseSource, definitions: &'d SqlCatalog) -> impl I
     definitions.all().filter_map(|item| item.captured()).filter(|table| table.source == source.first_name())
 }
 
-/// The stored names of other kinds of definitions have a period or parentheses.
+/// Whether a SQL table can have this name. The system's names are reserved, and so are periods and parentheses, which
+/// mark the stored names of other kinds of definitions.
 pub(crate) fn is_ordinary(TableName { schema, table }: &TableName) -> bool {
     let is_reserved = |part: &str| part.contains(['.', '(']) || part.starts_with("pg_");
     let is_system_schema = schema.starts_with("daybook_") || SYSTEM_SCHEMAS.contains(&schema.as_str());

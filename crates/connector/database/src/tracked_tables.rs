@@ -50,11 +50,11 @@ pub struct TrackedTables<K, V> {
     all: BTreeMap<K, V>,
     /// The tables that can have changed since [`Self::check`]. `None` means all.
     unchecked: Option<BTreeSet<K>>,
-    /// Includes the tables that have a copy, unless all are unchecked.
+    /// Includes the tables that are being copied, unless all are unchecked.
     busy: BTreeSet<K>,
-    /// Includes the tables that are being compared.
+    /// Includes the tables that are being *compared*: copied a second time, to correct their topics.
     compared: BTreeSet<K>,
-    /// As of the last check.
+    /// The tables that were stopped or had rows to read, as of the last check.
     incomplete: BTreeSet<K>,
     /// The tables that have become complete without an announcement.
     completed: usize,
@@ -65,7 +65,8 @@ pub struct TrackedTables<K, V> {
 struct Stored<K> {
     /// The tables that can have changed since the last step. `None` means all.
     unwritten: Option<BTreeSet<K>>,
-    /// How much can still be added before the stored progress has twice its size.
+    /// How many bytes can still be appended before the stored progress has twice its first size. It is then written
+    /// whole again.
     spare_bytes: usize,
     /// The tables to serialize, if not all.
     only: Option<BTreeSet<K>>,

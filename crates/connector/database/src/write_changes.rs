@@ -4,6 +4,10 @@
 //! its position. For each step, the loop registers new columns, alters the SQL tables, diverts the rows of tables that
 //! are being copied a second time, and proposes the rest.
 //!
+//!
+//! The order matters. A record needs its schema version before a SQL table or a second copy can read it, and a SQL
+//! table must have its new columns before the records arrive. If the changes of a table are held back for a second
+//! copy, its definition must say so before the step is written, so that sinks wait.
 //! A few steps can be in flight. A separate task confirms each one when it is applied, and only then may the database
 //! discard its changes.
 
@@ -64,7 +68,8 @@ impl StepWriter {
             let mark = step.mark;
             let position = std::mem::take(&mut step.position);
             if let Some(pending) = self.write(step).await? {
-                // Otherwise the capture would take the table as recovered when this step is confirmed.
+                // If the writer has just refused a topic, the capture must learn that first. Otherwise it would take
+                // the table as recovered when this step is confirmed.
                 self.report_refusals(&mut changes);
                 // If the task has ended, the next turn returns its error.
                 let _ = sender.send((mark, position, pending)).await;

@@ -324,7 +324,8 @@ impl StepWriter {
 
             let value = self.encode(topic.id, record).await?;
             check_size(record, value.as_deref())?;
-            // Compaction must keep a truncation, and the changes of a table without a key.
+            // The header `daybook-partial` tells compaction that a record does not replace the earlier ones. That is so
+            // if it omits unchanged values, or has no key, as with a truncation.
             let omitted = record.omitted.clone().or_else(|| record.key.is_none().then(|| Bytes::from_static(b"[]")));
             let partial = omitted.map(|omitted| (Bytes::from_static(PARTIAL_HEADER.as_bytes()), Some(omitted)));
             let version = value.as_ref().and_then(|_| schema_version_header(record.version));

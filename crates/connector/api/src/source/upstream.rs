@@ -4,6 +4,10 @@
 //! data, and cleans up when the source is dropped. [`SourceContext`] gives these calls the definition, the shard and
 //! the status. It also returns the *progress*: the state that the source has stored with its last write, and from which
 //! it continues. The functions at the end create the topics of captured tables.
+//!
+//! A *step* is one numbered write of a source. The *lineage*, a part of the progress, records to which tables and
+//! columns the options apply after renames. A *promotion* ends the copy of a Kafka or KurrentDB source, so that clients
+//! can write to its topics.
 
 use std::sync::Arc;
 
@@ -61,7 +65,7 @@ pub trait Upstream: Send + Sync {
         Ok(Vec::new())
     }
 
-    /// The present counters of these tables of a database.
+    /// The last values of the sequences of these tables of a database, for `ALTER SINK … FINISH`.
     async fn counters(
         &self,
         _source: &DatabaseSource,
@@ -113,7 +117,7 @@ impl SourceContext {
 
     /// The stored progress, after all steps that an earlier connection has proposed.
     pub async fn progress(&self) -> Result<StoredSource, CaptureError> {
-        // Step 0 is always refused, but only after those steps.
+        // The log always refuses step 0, but only after it has applied those steps. So this proposal waits for them.
         let _ = self
             .shard()
             .propose(AdvanceSource { source: self.source.name.clone(), ..AdvanceSource::default() })

@@ -3,6 +3,9 @@
 //!
 //! The statement can be on another member, so it repeats its request until the result exists. A verification that is no
 //! longer requested ends, and with it the load on the database.
+//!
+//! A *run* is one start of the source, and `run.comparisons` makes it read tables again and compare them with their
+//! topics. The *lease* of a verification is the time for which each request keeps it alive.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};

@@ -22,7 +22,8 @@ pub(crate) const REQUEST_TIME_MAX: Duration = Duration::from_millis(250);
 pub struct CatchUps {
     asked: watch::Sender<Option<Instant>>,
     completed: watch::Sender<Option<Round>>,
-    /// Whether records are omitted without the capture having stopped their table, and when that last ended.
+    /// Whether the writer omits the records of a table that it could not write, while the part of the source that reads
+    /// the database (the *capture*) has not stopped that table yet. Also the time at which this last changed.
     omission: watch::Sender<(bool, Option<Instant>)>,
 }
 

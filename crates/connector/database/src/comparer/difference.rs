@@ -1,8 +1,13 @@
 //! Finds the records that make the topic of a captured table equal to a new copy of that table.
 //!
+//!
+//! A *comparison* repairs the topic to which a source writes the changes of a database table. The *stored* rows are
+//! those that this topic gives, and the *copied* rows were just read from the database. The *identity* of a row is its
+//! key, or a hash of its values if the table has no key.
 //! Both sides are sorted by key, so one pass compares them. A row that only the copy has, or that differs, is written.
 //! A row that only the topic has is deleted. For example, if the topic has the keys 1 and 2, and the copy has 2 and 3,
-//! the result deletes 1 and adds 3. If the topic has lost records, the result is a truncation and all rows instead.
+//! the result deletes 1 and adds 3. The result is a truncation and all rows instead if single records cannot correct
+//! the topic: it has lost records, a row is in the wrong partition, or a deletion cannot be written.
 //!
 //! `comparer` calls this at the end of a comparison. For `VERIFY SOURCE` without a repair, it only counts the
 //! differences.
@@ -130,7 +135,8 @@ impl<R: Rules> Merge<'_, R> {
 }
 
 impl Merged {
-    /// Counts the difference between a stored and a copied row. Returns what to write for them.
+    /// Counts the difference between a stored and a copied row, and returns what to write for them. A `count` is the
+    /// number of equal rows, and is 0 if that side lacks the row.
     fn compare(
         &mut self,
         identity: &[u8],

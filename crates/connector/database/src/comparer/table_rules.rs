@@ -3,6 +3,9 @@
 //! `difference` merges the two sides, and knows nothing about the source. It asks these [`Rules`] whether a row is in
 //! the right partition, whether its deletion can be written without revealing a masked value, and whether deleted or
 //! outdated rows must stay. The answers follow from the options of the source, and from the state of the topic.
+//!
+//! A row is *outdated* if its record has the columns or names from before a migration. The option `skip` names the
+//! operations that the source ignores, so with `skip = 'delete'` the topic is meant to keep deleted rows.
 
 use std::sync::Arc;
 
@@ -20,9 +23,12 @@ use crate::row_conversion::{RowConversion, json_object};
 use crate::{Operation, RowTemplate};
 
 pub(super) struct TableRules<'a> {
+    /// Builds the change records of the table, with its present columns, key and masks.
     pub template: &'a RowTemplate,
-    /// `None` if it does not exist yet.
+    /// `None` if the topic does not exist yet.
     pub topic: Option<Arc<Topic>>,
+    /// Why the table is compared. The reasons are ordered, starting with `Report`, `Request` and `Columns`, and only
+    /// the highest one that applies is kept.
     pub reason: ComparisonReason,
     pub skip: SkippedOperations,
     pub encoder: RecordEncoder,
@@ -30,7 +36,8 @@ pub(super) struct TableRules<'a> {
 }
 
 impl TableRules<'_> {
-    /// Converts rows to the columns of the copy.
+    /// Returns the conversion of older rows to the columns of the copy. A *missing value* is what a row from before
+    /// `ADD COLUMN` has in that column. It must have the notation of decoded rows, or equal rows would seem to differ.
     pub fn conversion(&mut self, history: Arc<SchemaHistory>) -> RowConversion {
         let mut conversion = RowConversion::new(history, self.template.version);
         for (name, value) in &mut conversion.missing_values {
@@ -84,13 +91,16 @@ impl Rules for TableRules<'_> {
         }
     }
 
-    /// After a change of the options, older records can have a column that must now be withheld. That reason can hide
-    /// behind a higher one. A user who requests a copy wants the topic to have the present columns.
+    /// After a change of the options, older records can have a column that must now be withheld. Every reason above
+    /// `Columns` can include such a change, because only the highest reason is kept. A user who requests a copy also
+    /// wants the topic to have the present columns.
     fn rewrites_outdated_rows(&self) -> bool {
         !matches!(self.reason, ComparisonReason::Report | ComparisonReason::Columns)
     }
 
-    /// Without a key, a deleted row cannot be distinguished from the earlier form of a changed one.
+    /// Skipped truncations keep rows only for the reasons that do not remove rows themselves, unlike a dropped
+    /// partition. A table without a key keeps none, because a deleted row cannot be distinguished from the earlier form
+    /// of a changed one.
     fn keeps_deleted_rows(&self) -> bool {
         self.template.has_key()
             && (self.skip.delete || (self.skip.truncate && self.reason <= ComparisonReason::Columns))

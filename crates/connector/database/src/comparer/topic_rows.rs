@@ -31,7 +31,8 @@ pub(crate) trait TakesChanges {
 #[derive(Default)]
 pub(crate) struct TopicRows<R = Rows> {
     pub rows: R,
-    /// For each partition: the next offset, and the one below which deletions could expire when reading began.
+    /// For each partition: the next offset to read, and the offset below which compaction could remove tombstones when
+    /// reading began.
     positions: BTreeMap<PartitionId, (Offset, Offset)>,
 }
 
