@@ -481,7 +481,7 @@ impl Assembly {
         match outbox_message(content, id) {
             Ok(event) if self.is_between() => self.whole.push_event(event),
             Ok(event) => self.part.push_event(event),
-            // The row can never become a valid event, so it is stored as a plain record.
+            // The message can never become a valid event, so it is stored as a plain record.
             Err(error) => {
                 let source = &self.source.name;
                 let topic = self.source.description_topic();

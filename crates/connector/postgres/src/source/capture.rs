@@ -9,6 +9,10 @@
 //!
 //! A new source first stores its intent to create the slot, and only then creates it. So a slot that a crash leaves
 //! behind is known to belong to this source.
+//!
+//! The `assembly` turns the messages of the `feed` into steps, and has the state of all tables. The `copier` reads
+//! existing rows. `kept` reports which steps are stored. To *compare* a table is to copy it again, and to correct the
+//! rows that differ in its topic.
 
 mod idle_checks;
 mod wait_for_source;
@@ -375,7 +379,13 @@ impl Capture {
         }
     }
 
-    /// Finds new and dropped tables. Returns warnings for the user.
+    /// Checks the catalog for new, altered and dropped tables. Returns warnings for the user.
+    ///
+    /// 1. It follows renames and masks, because these decide which tables and columns are selected.
+    /// 2. It sets replica identities, which decide in which publication a table belongs, and updates the publications.
+    /// 3. It begins each table that is new, or whose publication entry, row filter or topic has changed.
+    /// 4. It compares the tables whose children, columns, partitions or masks have changed.
+    /// 5. It stops and continues tables, and then prepares all copies that the earlier steps have requested.
     fn look_at_tables(&mut self) -> Result<Vec<String>, CaptureError> {
         let assembly = &mut self.assembly;
         let mut tables = catalog::tables(&mut assembly.connection)?;

@@ -16,8 +16,9 @@ use crate::source::catalog::{Attribute, AttributeKind, CatalogColumn, CatalogTab
 const TEXT: u32 = 25;
 const VARCHAR: u32 = 1043;
 
-/// A table as the catalog last showed it. That can be ahead of the change stream, so each fact has a WAL position. It
-/// holds for all changes of the transactions that commit after that position, because `ALTER TABLE` waits for writers.
+/// A table as the catalog last showed it. That can be ahead of the change stream, so each fact has a WAL position, in a
+/// field whose name ends with `_before`. The fact holds for all changes of the transactions that commit after that
+/// position, because `ALTER TABLE` waits for writers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KnownTable {
     /// All that it ever had, in the order of their numbers.
@@ -64,7 +65,8 @@ pub(crate) struct KnownColumn {
     /// Its value in the rows from before it was added. The catalog forgets that when the table is rewritten.
     #[serde(rename = "m", default, skip_serializing_if = "Option::is_none")]
     pub missing_value: Option<String>,
-    /// Its `Treatment` as a number; `None` until the next check of all tables.
+    /// Whether it is published, masked or omitted, as the number of its `Treatment`. `None` until the next check of all
+    /// tables.
     #[serde(rename = "h", default, skip_serializing_if = "Option::is_none")]
     pub treatment: Option<u8>,
 }
@@ -116,7 +118,8 @@ impl KnownTable {
         // The stream omits the truncation of a partition, and the catalog does not distinguish it from a rewrite.
         let has_lost_rows =
             |(oid, file): (&u32, &u32)| next.files.get(oid).is_none_or(|now| now != file && !skips_truncate);
-        // If a key has another value, its old row must be deleted. With `skips_truncate`, a lower reason would keep it.
+        // If a key has another value, its old row must be deleted. With `skip = 'truncate'`, a comparison for the
+        // reason `Columns` keeps the rows that only the topic has, so this needs the stronger reason `Replaced`.
         let can_move_rows = next.key.keys().any(|number| changed.contains(number));
         let reason = if next.key != self.key || can_move_rows && (skips_truncate || table.is_partitioned) {
             Some(ComparisonReason::Replaced)

@@ -11,7 +11,8 @@
 //! 2. A dropped column never returns. So a column that exists now has existed ever since it was added.
 //! 3. A column has kept its name and type for as long as its row in the catalog is unchanged. Before that, it can have
 //!    had any name.
-//! 4. Only a rewrite changes the length of a column's type, and the table is compared after a rewrite anyway.
+//! 4. Only a rewrite changes the length of a column's type, and after a rewrite the source copies the table again
+//!    anyway.
 //!
 //! Invariant: a result exists only if all readings agree about the columns that still exist.
 
@@ -46,6 +47,9 @@ struct Candidate<'a> {
 /// Maps the description in a transaction that committed at `commit_lsn`. `known` must come from a catalog that includes
 /// this transaction. `previous` is the only reading of an earlier description, or empty. `is_published` says whether
 /// the column list of the publication has a number.
+///
+/// The `added_before` and `altered_before` of a known column are WAL positions. A transaction that commits after them
+/// has found the column existing, or as the catalog shows it now.
 pub(crate) fn read(
     known: &[KnownColumn],
     is_published: impl Fn(u32) -> bool,

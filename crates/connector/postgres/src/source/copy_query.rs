@@ -239,8 +239,8 @@ pub(crate) fn omitted_values(
     read.or_else(|error| if error.is_about_statement() { Ok(None) } else { Err(error) })
 }
 
-/// The number of the first piece whose last key isn't before `key`, among those that have one. The database compares: only it knows its
-/// collations.
+/// Finds the *piece* of a copy, a range of keys, that contains `key`: the index of the first of `last_keys` that is not
+/// before it. Except for a single integer, the database compares the keys, because only it knows its collations.
 pub(crate) fn piece_of(
     connection: &mut Connection,
     table: &CatalogTable,

@@ -4,6 +4,10 @@
 //! chunk of several tables in parallel, each on its own connection. It returns *steps*, which store the records
 //! together with the last copied key, so that a restart continues there. A table that is locked, or that must wait for
 //! a running transaction, is tried again later.
+//!
+//! [`Assembly`] has the state of all tables, and builds the steps. A *piece* is a range of keys that was read with one
+//! snapshot. In a *comparison*, a table is copied a second time to correct its topic, and its rows go to temporary
+//! files (`Destination::Copy`). An *outbox* is a table whose rows become events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -8,6 +8,10 @@
 //! part: it was confirmed only for WAL that this source had read. The rest, up to the stored position, is decoded again
 //! and must end with the transaction that the source captured last.
 //!
+//! The source's `progress` is the state from which it continues. A [`Loss`] says what is missing: `Changes` that the
+//! source has not read, `Transactions` that it has captured and the server has lost, both, or the whole `Database`. An
+//! *outbox* is a table whose rows become events. These may be deleted already, so only the slot can supply them.
+//!
 //! Invariant: no position is confirmed to a server before this check, because that would destroy its evidence.
 
 use base64::Engine;
@@ -248,7 +252,8 @@ fn other_database(progress: &PostgresProgress, server: &Server) -> LostPosition 
     LostPosition::new(Loss::Database, format!("the connection leads to another database than before: {difference}"))
 }
 
-/// If the server has left the timeline after the last captured transaction, this moves the position back to that point.
+/// Checks whether the server can continue after the stored position, and returns the loss if not. If the server has
+/// left the timeline after the last captured transaction, this moves the position back to that point.
 fn find_loss(
     source: &DatabaseSource,
     progress: &mut PostgresProgress,
@@ -305,6 +310,8 @@ fn find_loss(
     Ok(None)
 }
 
+/// Prepares `progress` to continue after a loss, and schedules a second copy of the tables. Fails if an operator must
+/// decide.
 fn recover(
     source: &DatabaseSource,
     progress: &mut PostgresProgress,
@@ -312,7 +319,7 @@ fn recover(
     queries: &mut Connection,
 ) -> Result<(), CaptureError> {
     progress.history.recovery = Some(lost.accept(source, &lsn_text(progress.lsn))?);
-    // The transaction ids in it have another meaning now.
+    // This is the snapshot of the last check for attached partitions. Its transaction ids have another meaning now.
     progress.partitions = None;
     if matches!(lost.loss, Loss::Transactions | Loss::TransactionsAndChanges) {
         progress.history.restores += 1;

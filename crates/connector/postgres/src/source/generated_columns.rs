@@ -137,7 +137,8 @@ pub(crate) fn check_options(source: &DatabaseSource, table: &CatalogTable) -> Re
 
 impl CatalogTable {
     /// Adds to `columns` the generated ones that the source captures, and gives each of the others its obstacle. Call it
-    /// once, after the publication was checked. `source` must have the present lineage.
+    /// once, after the publication was checked. `source` must have the present *lineage*, which makes masks follow
+    /// renamed columns.
     pub fn add_generated_columns(&mut self, source: &DatabaseSource) {
         if self.generated.is_empty() {
             return;

@@ -39,10 +39,11 @@ pub(crate) struct PostgresProgress {
     /// Partitions whose attachment is visible in this snapshot are already handled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<Snapshot>,
-    /// [`Lineage::write_with`] stores it.
+    /// To which tables and columns each option of the source applies after renames. [`Lineage::write_with`] stores it.
     #[serde(default, skip_serializing)]
     pub lineage: Lineage,
-    /// The oids of the tables that the user may not select as a whole. Some were dropped, which is why they are stored.
+    /// The oids of the tables that the user may not select as a whole. They are stored because the stream can have
+    /// changes of a table that was dropped since, whose grants can no longer be read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub limited: Vec<u32>,
     /// The oids of the tables that were dropped or have left their topics, with their names until then. The newest is first.
@@ -58,7 +59,8 @@ pub(crate) struct TableProgress {
     /// Its name in the lineage. `None` if the catalog does not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<TableName>,
-    /// Whether a replacement has given it another topic, so that the next check of the catalog must begin it again.
+    /// Whether it has got another topic, because it has replaced a table or was replaced. The next check of the catalog
+    /// must then begin it again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_other_topic: bool,
     /// The fingerprint of the last emitted name and columns; 0 if none was emitted.
@@ -88,7 +90,7 @@ pub(crate) struct TableProgress {
     /// The fingerprint of its children at the last check; 0 if it had none.
     #[serde(rename = "i", default, skip_serializing_if = "is_zero")]
     pub children: u32,
-    /// By column number; only those that differ from the default.
+    /// The dimensions of the arrays that were seen, by column number; only those that differ from the default.
     #[serde(rename = "x", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub extents: BTreeMap<u32, Extent>,
 }

@@ -6,6 +6,9 @@
 //! Daybook's own publications list every table explicitly, so that a new table is never added unnoticed. There are two:
 //! a table without a replica identity is published for inserts only, because PostgreSQL would otherwise refuse the
 //! application's updates and deletes.
+//!
+//! An *obstacle* is a reason for which one table cannot be captured now, and stops only that table. The *outbox* is a
+//! table whose new rows become events, so it too is published for inserts only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -341,6 +344,7 @@ fn entries(connection: &mut Connection, publications: &[String]) -> Result<Vec<E
     Ok(rows.into_iter().filter_map(entry).collect())
 }
 
+/// Changes the two publications that the source has created itself.
 struct Own<'a> {
     connection: &'a mut Connection,
     source: &'a DatabaseSource,

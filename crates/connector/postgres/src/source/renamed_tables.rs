@@ -5,6 +5,10 @@
 //!
 //! The change stream has the names of an earlier time, some of which the catalog has never shown. So a change belongs to
 //! the name that its oid has in the catalog.
+//!
+//! The *lineage* is the source's stored record of renames, and decides which topic each name has. A table *departs* if
+//! it is dropped or must leave its topic. For example, after `orders` is renamed to `orders_old` and `orders_new` to
+//! `orders`, both depart, and the new table takes over the topic of `orders`.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +52,8 @@ impl PostgresProgress {
         streamed: TableName,
     ) -> Option<TableName> {
         let departed = self.departed.iter().find(|(other, _)| *other == oid).map(|(_, name)| name);
-        // No copy supplies these changes later.
+        // These changes go to the streamed name, because no copy could supply them later: `snapshot = 'never'` forbids
+        // copies, and the rows of an outbox (a table of events) may already be deleted.
         let is_irreplaceable = source.snapshot == SnapshotMode::Never && departed == Some(&streamed);
         if is_irreplaceable || source.is_outbox(&streamed) {
             return Some(streamed);
@@ -57,7 +62,8 @@ impl PostgresProgress {
         match (catalog.get(&oid), departed) {
             (Some(table), _) => Some(table.facts.name.clone()),
             (None, Some(last)) if self.lineage.is_dropped(last) => Some(last.clone()),
-            // The topic of that name can belong to a table that is not compared.
+            // The table is gone. If a renamed table has this name or its topic now, the changes are discarded, because
+            // they would corrupt that topic, and no second copy would correct it.
             (None, _) => (!self.lineage.is_name_of_renamed(&streamed)).then_some(streamed),
         }
     }

@@ -47,9 +47,11 @@ pub(crate) enum Message {
 /// Decides which position is confirmed to the database. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct Confirmation {
+    /// How far the log of Daybook has stored the changes.
     pub kept: watch::Receiver<Mark>,
+    /// Delays the confirmation until a standby or the bucket has these changes too.
     pub hold: watch::Sender<SlotHold>,
-    /// `None` if the steps are not stored in a log.
+    /// The running source, whose log says what the standbys have. `None` if the changes are not stored in a log.
     pub context: Option<SourceContext>,
 }
 

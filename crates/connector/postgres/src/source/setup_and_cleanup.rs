@@ -3,6 +3,10 @@
 //! `CREATE SOURCE` and `ALTER SOURCE` check the server's settings, the user's rights and the selected tables. The SQL
 //! tables of the source need the columns and types of those tables. `DROP SOURCE` removes the replication slot and the
 //! publications, so that the database does not retain its WAL.
+//!
+//! A source `takes` a table if its options select it, and `names` it if they do so without a pattern. The *progress* is
+//! the state that a running source has stored. Its *lineage* records which tables the source skips, and to which tables
+//! and columns the options apply after renames.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

@@ -3,6 +3,10 @@
 //! A table stops if the catalog shows an *obstacle*, such as a missing grant, or if reading or writing it fails. Its
 //! changes are then omitted. When it continues, it is copied again, and its topic gets the difference.
 //!
+//!
+//! A table `has_begun` if its changes were captured until now. If no copy could replace the changes that it misses, as
+//! with `snapshot = 'never'`, the whole source stops instead. A *refusal* reports that the writer could not store the
+//! records of a topic.
 //! For a cause that the catalog shows, add an obstacle in `look_at_tables`. For any other, call
 //! [`Assembly::stop_table`].
 

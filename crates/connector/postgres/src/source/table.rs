@@ -35,7 +35,8 @@ pub(crate) fn of_catalog(
             .and_then(|known| known.column(column.number)?.missing_value.clone())
             .map(String::into_bytes),
     };
-    // The lineage can have newer names than `table`.
+    // A column also gets the treatment that the *lineage* has for its number. The lineage follows masks through
+    // renames, and can have newer names than `table`.
     let by_number = table.columns.iter().map(|column| source.lineage.treatment_by_number(table.oid, column.number));
     let columns = table.columns.iter().map(column).collect();
     TableEncoding::treated(source, &DIALECT, table.oid, table.name.clone(), columns, &Vec::from_iter(by_number))

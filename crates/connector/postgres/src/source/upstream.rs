@@ -20,7 +20,8 @@ use crate::source::{Capture, catalog, drop_upstream, examine, failover_check, se
 /// `CREATE SOURCE … FROM POSTGRES`
 #[derive(Debug, Default)]
 pub(crate) struct PostgresUpstream {
-    /// The restores that a running capture has found. The stored progress lacks the last one until the first step.
+    /// How often a running source has found that the database was restored. Column numbers are comparable only within
+    /// one such count. The stored progress lacks the last restore until the source has written something.
     restores: u32,
 }
 

@@ -147,6 +147,9 @@ impl Types {
 
     /// What follows `COMPARED AS` for a column that is stored as text. `None` if it compares as text. `source` is the first
     /// name of the source.
+    ///
+    /// A query then compares the text as PostgreSQL compares the original type, such as an enum by the order of its
+    /// labels.
     pub fn comparison(&self, source: &str, column: &CatalogColumn) -> Option<String> {
         let quoted = |text: &String| format!("'{}'", text.replace('\'', "''"));
         let found = self.innermost(column)?;

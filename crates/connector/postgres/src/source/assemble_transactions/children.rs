@@ -4,6 +4,9 @@
 //! child. For the captured parent to give the same answers, the source writes such a change to the parent's topic too.
 //! A parent and its descendants are a *family*, and a *route* maps the columns of one member to those of the parent. If
 //! the members change, the parent is copied again and compared with its topic.
+//!
+//! [`Assembly`] turns the messages of the change stream into records. To *describe* a table is to process a `Relation`
+//! message, which lists its columns. A parent gets such descriptions from the routes of its members.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -99,7 +102,7 @@ impl Assembly {
             return Ok(false);
         }
 
-        // It would count as a new partition of the parent.
+        // The next change would otherwise count the table that was described last as a new partition of the parent.
         self.last_described = None;
         let routes = self.routes(oid)?;
         self.compare_parents_without_route(oid, &routes);
@@ -130,7 +133,8 @@ impl Assembly {
         Ok(is_parent)
     }
 
-    /// A record can only remove all rows of a parent. So a parent that keeps some is removed from `truncated`.
+    /// Handles `TRUNCATE` of some members of families. A truncation record removes all rows of a topic, so a parent
+    /// that keeps the rows of other members is removed from `truncated`, and is compared instead.
     fn truncate_members(&mut self, truncated: &mut Vec<u32>, lsn: u64) -> Result<(), CaptureError> {
         let parents = truncated.iter().filter_map(|oid| self.children.parents.get(oid)).flatten();
         let mut parents = Vec::from_iter(parents.copied().filter(|_| !self.source.skip.truncate));
@@ -153,6 +157,8 @@ impl Assembly {
         Ok(())
     }
 
+    /// Compares the parents for which a change of `member` cannot be converted, unless a running copy of the parent
+    /// will include that change anyway.
     fn compare_parents_without_route(&mut self, member: u32, routes: &[Route]) {
         let Some(xid) = self.open.as_ref().map(|open| open.xid) else { return };
         let parents = self.children.parents.get(&member).into_iter().flatten().copied();
@@ -210,7 +216,8 @@ impl Children {
         self.streamed.get(&oid).filter(|_| !self.is_parent(oid))
     }
 
-    /// Its parents are described again with its next change, because their grants can have changed too.
+    /// Stores the new description of a table. Its parents are described again with its next change, because their
+    /// grants can have changed too.
     fn note(&mut self, oid: u32, relation: Relation) {
         self.streamed.insert(oid, relation);
         self.routes.remove(&oid);

@@ -5,6 +5,10 @@
 //! - Values can show that a SQL column must change, as with an array of more dimensions, or a new label of an enum.
 //! - The log must know which topics have all their rows, so that queries and sinks do not rely on a partial copy.
 //! - A partition can log only the key of an old row, although the stream declares that row as whole.
+//!
+//! These are methods of [`Assembly`], which turns the change stream into *steps*, the atomic writes of the source. Its
+//! `tables` come from the catalog, and `progress.tables` is what it stores about each table for a restart. Setting
+//! `has_column_change` makes the writer update the SQL tables.
 
 use std::sync::Arc;
 
@@ -25,6 +29,7 @@ impl Assembly {
         !self.completeness().eq(reported.iter().map(|(name, is_complete)| (name, *is_complete)))
     }
 
+    /// Returns each topic, and whether it has all rows of its table, if the next step must announce a change of that.
     pub(super) fn take_topics(&mut self) -> Option<CapturedTopics> {
         if !self.progress.tables.check() || !self.has_unreported_tables() {
             return None;
@@ -41,7 +46,9 @@ impl Assembly {
             .filter_map(|(oid, table)| Some((&self.tables.get(oid)?.name, table.phase.is_complete())))
     }
 
-    /// PostgreSQL declares an old row as whole by the identity of the root, even if its partition has logged only the key.
+    /// Whether an old row that the stream declares as whole really has all columns. PostgreSQL declares that by the
+    /// replica identity of the root table, even if the partition has logged only the key. `key_only_until` has the WAL
+    /// position up to which that can have happened.
     pub(super) fn logs_old_rows(&self, oid: u32) -> bool {
         let until = self.key_only_until.get(&oid);
         let was_full = until.zip(self.open.as_ref()).is_none_or(|(until, open)| open.commit_lsn > *until);
@@ -50,7 +57,8 @@ impl Assembly {
             .is_none_or(|table| (was_full && table.has_only_full_partitions()) || table.key().is_empty())
     }
 
-    /// The description of a partition follows that of its root.
+    /// Notes a partition that logs only keys. The stream describes a partition directly after its root, so the root is
+    /// `last_described`.
     fn note_identity(&mut self, oid: u32, identity: Identity) {
         let root = self.last_described.and_then(|root| self.tables.get(&root)).filter(|root| root.is_partitioned);
         if let Some(root) = root.filter(|_| identity != Identity::Full && !self.tables.contains_key(&oid)) {
@@ -69,7 +77,8 @@ impl Assembly {
         });
     }
 
-    /// Notes the size of the values in a row that is emitted.
+    /// Notes the *extents* of a row that is emitted: the number of dimensions of each array, which the SQL column must
+    /// have.
     pub fn measure(&mut self, table: &TableEncoding, row: &[Value<'_>]) {
         let has_arrays = table.columns.iter().any(|column| matches!(column.shape, Shape::Array { .. }));
         if has_arrays

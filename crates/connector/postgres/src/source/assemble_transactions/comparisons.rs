@@ -4,8 +4,12 @@
 //! The source also starts one after a change that the stream omits, such as a dropped partition, and this file checks
 //! for those before later changes are emitted.
 //!
-//! Such a copy is read like a first one. A change that it does not include goes to the copy too, so the copy equals the
-//! table as soon as the stream has passed the snapshots of all its pieces.
+//! Such a copy is read like a first one, in *pieces*: ranges of keys that each have their own snapshot. A change that
+//! the copy does not include goes to the copy too, so the copy equals the table as soon as the stream has passed the
+//! snapshots of all its pieces.
+//!
+//! A *step* is one atomic write of the source. A *report* is a comparison that only counts the differences. A
+//! comparison *holds* the changes of its table back from the topic if the rows there are out of date.
 
 use std::collections::BTreeMap;
 
@@ -46,8 +50,8 @@ impl Assembly {
             || (tables.has_comparisons() && tables.compared().all(|(_, phase)| phase.can_finish_comparison()))
     }
 
-    /// Begins the requested comparisons, and completes the copies that have no piece yet. Call it after the catalog was
-    /// read.
+    /// Begins the requested comparisons, and prepares the copies that have no piece yet. Each gets its key, and in
+    /// `after` a transaction id below which its first snapshot must see everything. Call it after the catalog was read.
     pub fn prepare_copies(&mut self) -> Result<(), CaptureError> {
         self.unchecked.clear();
         self.is_awaited = self.connection.value(IS_AWAITED)?.is_some_and(|value| value == "t");
@@ -74,7 +78,8 @@ impl Assembly {
     pub fn finish_comparisons(&mut self) -> Result<Option<CaptureStep>, CaptureError> {
         let progress = &self.progress;
         if progress.tables.compared().any(|(_, phase)| !phase.has_rows_to_read() && !phase.can_finish_comparison()) {
-            // An idle database sends the end of its WAL only after a commit has flushed it.
+            // A copy is read, but the stream has not passed its snapshots. An idle database sends the end of its WAL
+            // only after a commit has flushed it, so this runs a transaction that takes an id.
             fence(&mut self.connection)?;
         }
 
@@ -108,7 +113,8 @@ impl Assembly {
         Ok(())
     }
 
-    /// Where a change of a row goes. `None` if a copy publishes it.
+    /// Decides whether a change of a row goes to the topic, or also to the second copy. `None` if a copy that will be
+    /// published already includes the change, or if the table is stopped.
     pub(super) fn destination(
         &mut self,
         table: &TableEncoding,

@@ -7,6 +7,10 @@
 //!
 //! The lineage has the names of the current catalog, but a change in the stream has those of its own time. So the
 //! columns of a change are matched by their positions.
+//!
+//! The *treatment* of a column is to publish, mask or omit it, and a value that is not published is *withheld*. A
+//! *description* is a `Relation` message of the stream, which lists the columns of a table. To *compare* a table is to
+//! copy it again, and to correct its topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +28,8 @@ use crate::source::table::definition_of;
 use crate::source::table_facts::{self, GrantedTable, GrantedTables};
 use crate::source::{CaptureError, slot};
 
-/// How many dropped tables [`PostgresProgress::limited`] keeps.
+/// How many dropped tables [`PostgresProgress::limited`] keeps. That lists the tables for which the user has had only
+/// column grants. The stream can still have changes of them, whose grants can no longer be checked.
 const DROPPED_LIMITED_MAX: usize = 256;
 
 #[derive(Debug)]
@@ -32,7 +37,8 @@ pub(crate) struct Withholding {
     tables: GrantedTables,
     /// The oids of the tables whose grants were checked, including those that were dropped since.
     checked: BTreeSet<u32>,
-    /// The end of the database's log when this capture found that a mask was removed.
+    /// The end of the database's log when this capture found that a mask was removed. The mask applies until the stream
+    /// has reached it, because the option may have been corrected for a rename that is still ahead.
     release_lsn: Option<u64>,
 }
 
@@ -139,7 +145,8 @@ impl Assembly {
         {
             self.observe_tables()?;
             self.is_catalog_stale = true;
-            // A table that has become a partition can make its parent wait.
+            // A table that has become a partition can make its parent wait for a decision of the user, so all are
+            // checked.
             for table in Vec::from_iter(self.described.values().flatten().cloned()) {
                 self.stop_if_withheld(&table)?;
             }
@@ -182,7 +189,8 @@ impl Assembly {
         table.missing_grant(&self.source).or_else(|| Some(self.source.withholding_obstacle(&table.facts)?.into()))
     }
 
-    /// For a table that was dropped. The source's own publications have only tables that it has checked.
+    /// Whether the user could select all columns of a table that was dropped since. The source's own publications have
+    /// only tables that it has checked.
     fn was_granted(&self, oid: u32) -> bool {
         (self.source.owns_publication || self.withholding.checked.contains(&oid))
             && !self.progress.limited.contains(&oid)

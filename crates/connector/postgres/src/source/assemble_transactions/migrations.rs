@@ -10,6 +10,11 @@
 //! to a copy of the table. The description is tried again when the stream has reached the time of the catalog.
 //!
 //! Invariant: no change is emitted under a doubtful description, unless its table cannot be compared.
+//!
+//! These are methods of [`Assembly`], which turns the stream into records. Its `progress` is what the source stores for
+//! a restart. That has the *known* columns of each table, with WAL positions such as `altered_before`: the known
+//! definition holds for all transactions that commit after that position. The *treatment* of a column is to publish,
+//! mask or omit it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -93,7 +98,8 @@ impl Assembly {
         Ok(())
     }
 
-    /// What is known of a table that begins. If it has begun before, its records keep their keys.
+    /// The known columns and key of a table whose capture begins. If it was captured before, its records keep their
+    /// keys.
     pub(super) fn known_at_beginning(&mut self, table: &CatalogTable) -> KnownTable {
         if self.comparison_inputs.has_records(&self.source.topic_of(&table.name)) {
             self.migrations.altered.insert(table.oid);
@@ -237,7 +243,8 @@ impl Assembly {
             commit_lsn,
             &streamed,
         );
-        // After a rewrite or a new publication, the rules need not hold for the changes that the new copy includes.
+        // A reading is remembered for the next description only if no copy is running. After a rewrite or a new
+        // publication, the rules of `column_numbers` need not hold for the changes that the new copy includes.
         let is_reliable = self.progress.tables.copy(&oid).is_none();
         let only = reading.as_ref().filter(|reading| reading.is_only && is_reliable);
         *previous = only.map(|reading| reading.numbers.clone()).unwrap_or_default();

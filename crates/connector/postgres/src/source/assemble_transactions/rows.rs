@@ -13,7 +13,8 @@ use crate::source::connection::Connection;
 use crate::source::copy_query::piece_of;
 use crate::source::copy_with_changes::Copying;
 
-/// The piece of its table that contains a row.
+/// The index of the piece that contains a row. `None` if the row is beyond the last piece, or lacks a value of the key.
+/// A piece ends at the key `upto`, and the last piece of a finished copy has no such end.
 pub(super) fn piece(
     connection: &mut Connection,
     of_catalog: &CatalogTable,

@@ -1,9 +1,10 @@
 //! Lets the PostgreSQL source skip its periodic checks of the catalog, which find new and altered tables, while the
 //! database is idle.
 //!
-//! A check reads the columns and the grants of all tables, which is expensive for both sides if there are hundreds. Only a
-//! transaction can change them, and the end of each transaction that has written changes `pg_current_snapshot()`. So if
-//! that snapshot is the same as before the last check, and the capture has no unfinished work, a check would find nothing.
+//! A check reads the columns and the grants of all tables, which is expensive for both sides if there are hundreds.
+//! Only a transaction can change them, and the end of each transaction that has written changes
+//! `pg_current_snapshot()`. So if that snapshot is the same as before the last check, and the source has no unfinished
+//! work, a check would find nothing.
 //!
 //! A check also reads a few things that need no transaction, such as settings. Therefore not all checks are skipped.
 
@@ -47,6 +48,9 @@ impl Capture {
         Ok(skips)
     }
 
+    /// Whether a check has something to do even in an idle database. That is so if a *step* (one atomic write of the
+    /// source) is not stored yet, if a table is being copied or compared, if a topic was refused, or if a stopped table
+    /// waits for its next attempt.
     fn has_unfinished_work(&self) -> bool {
         let assembly = &self.assembly;
         self.needs_catalog()

@@ -4,6 +4,9 @@
 //! Between two transactions, the source begins a *round* by asking where the WAL ends. The round is finished when
 //! everything before that is stored. The stream omits `ALTER TABLE`, so a round also checks whether the catalog has
 //! changed.
+//!
+//! A *step* is one atomic write of the source, and `kept` reports which steps are stored. `upkeep` is the check of the
+//! catalog, which applies new and altered tables.
 
 use std::time::Duration;
 
@@ -68,6 +71,9 @@ impl Capture {
     }
 
     /// Begins or finishes a round, between transactions. Returns `false` if neither was due.
+    ///
+    /// A rename of a table is provisional at first, because it can be half of a replacement by another table. A
+    /// finished round makes all renames final (`confirm_names`), because a client has waited for them.
     pub(super) fn answer_clients(&mut self) -> Result<bool, CaptureError> {
         let lsn = self.assembly.progress.lsn;
         if self.clients.rounds.is_reached(&lsn) {
