@@ -6,6 +6,10 @@
 //! restart.
 //!
 //! This file has the state and the loop. The submodules add the methods for each subject.
+//!
+//! To *announce* the tables is to store in the log which of them have all their rows. A *round* answers the waiting
+//! clients: it notes where the binlog ends, and finishes when everything before that is stored. The *outbox* is a table
+//! whose rows become events.
 
 mod altered_columns;
 mod cascades;
@@ -167,7 +171,8 @@ impl Capture {
         let names = keyed.map(|(name, _)| name).filter(|name| self.source.takes(name));
         self.output.first_topics = names.map(|name| self.source.topic_of(name)).collect();
 
-        // The announcement lets CREATE SOURCE return. Rows that are inserted after that must not be in the snapshot.
+        // The announcement lets CREATE SOURCE return. The snapshot of the outbox is opened before that, so that rows
+        // which are inserted afterwards come only from the binlog, in their order.
         self.begin_outbox().await?;
         self.announce_tables().await;
 

@@ -6,6 +6,11 @@
 //!
 //! A restored server gives the GTIDs of its lost transactions to new ones. So the last captured transaction is read
 //! again, and must have the same fingerprint. A fingerprint has only parts that a replica logs unchanged.
+//!
+//! A [`Loss`] says what is missing: `Changes` that the source has not read, `Transactions` that it has captured and the
+//! server has lost, both, or the whole `Database`. The *fork* is the last position that both have in common. An
+//! *outbox* is a table whose rows become events. These may be deleted already, so a source with an outbox reads the
+//! binlog from the fork if it can. Any other source continues at the server's present position.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{DatabaseSource, SnapshotMode};

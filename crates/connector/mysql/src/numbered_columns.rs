@@ -10,7 +10,11 @@
 //! 3. When the binlog has reached the catalog, [`NumberedColumns::confirm`] checks everything against it.
 //!
 //! If earlier records may no longer describe the rows, each step returns the reason. The source then *compares* the
-//! table: it copies it again, and corrects its topic.
+//! table: it copies it again, and corrects its topic. The reason is `Columns` if only values can differ, and the
+//! stronger `Replaced` if keys can.
+//!
+//! A *numbering* identifies one assignment of numbers. If the source has lost track of the columns, it begins a new
+//! one.
 //!
 //! Invariant: within one numbering only statements assign numbers, so reading the binlog again assigns the same ones.
 

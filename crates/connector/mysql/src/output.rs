@@ -108,15 +108,17 @@ impl Batch {
 }
 
 pub(crate) struct Output {
-    /// Whole transactions and copied rows. This and the next two fields go into the next step.
+    /// Whole transactions and copied rows, for the next step.
     pub ready: Batch,
+    /// For the next step: which topics have all their rows, if that has changed.
     pub topics: Option<CapturedTopics>,
+    /// Whether the writer must update the SQL tables before it writes the next step.
     pub has_column_change: bool,
     /// See [`CaptureStep::first_topics`].
     pub first_topics: Vec<String>,
     /// See [`CaptureStep::described`].
     pub described: Vec<(Arc<str>, Arc<UpstreamColumns>)>,
-    /// The comparisons that the next step finishes.
+    /// The comparisons that the next step finishes. A *comparison* copies a table a second time, to correct its topic.
     pub finished: Vec<ComparedTable>,
     /// For the names of topics. `None` until the catalog is read.
     pub source: Option<DatabaseSource>,

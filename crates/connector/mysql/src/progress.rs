@@ -27,7 +27,7 @@ pub(crate) struct MySqlProgress {
     pub reread_after: Option<GtidSet>,
     #[serde(serialize_with = "write_tables", deserialize_with = "read_tables")]
     pub tables: Tables,
-    /// [`Lineage::write_with`] stores it.
+    /// To which tables and columns each option of the source applies after renames. [`Lineage::write_with`] stores it.
     #[serde(default, skip_serializing)]
     pub lineage: Lineage,
 }
@@ -56,7 +56,8 @@ pub(crate) struct PendingCopy {
     /// The key of the last copied row, as SQL literals.
     pub after: Vec<String>,
     pub rows: u64,
-    /// Only a comparison outlasts its last chunk, and a restart begins it again.
+    /// Whether the last chunk was read. It is not stored: a first copy ends with that chunk, and a restart begins a
+    /// second copy again anyway.
     #[serde(skip)]
     pub is_read: bool,
 }
@@ -73,7 +74,7 @@ impl MySqlProgress {
         self.tables.apply(name, TableEvent::Outdated(reason));
     }
 
-    /// Copies the outbox from its beginning. Its earlier events stay valid.
+    /// Copies the *outbox*, the table whose rows become events, from its beginning. Its earlier events stay valid.
     pub fn copy_outbox(&mut self, name: &TableName) {
         self.tables.apply(name, TableEvent::NoRecords);
         self.tables.move_copy(name, |copy| copy.has_begun = true);

@@ -58,7 +58,8 @@ pub(crate) struct RowFormat {
 
 impl RowFormat {
     /// Creates the record format of a table. Each column has its name, whether it is part of the key, and its type.
-    /// `numbers` must have the names of the same time. For `least`, see [`TableEncoding::treated`].
+    /// `numbers` has the permanent number of each column, and must have the names of the same time. `least` is empty,
+    /// or says for each column whether it must be masked or omitted even if the options publish it.
     pub fn new(
         source: &DatabaseSource,
         name: TableName,

@@ -33,7 +33,8 @@ const LISTED_EVENTS_MAX: usize = 1000;
 #[derive(Debug)]
 pub(crate) struct Snapshot {
     pub table: Arc<CatalogTable>,
-    /// Where its rows are written. Except for an outbox, no transaction after this is visible.
+    /// The position in the binlog at which its rows are written. No transaction after it is visible, except in the
+    /// snapshot of an outbox (a table whose rows become events), which is written before more of the binlog is read.
     pub end: FilePosition,
     /// For MySQL, the transactions that the view is known to see.
     visible: Option<GtidSet>,
@@ -41,7 +42,8 @@ pub(crate) struct Snapshot {
     pub changed: HashSet<Bytes>,
     /// Rows can be out of date that `changed` does not list.
     pub is_unusable: bool,
-    /// The [`definition`] from before the view, if a rename could make the query read a withheld column.
+    /// The [`definition`] from before the view, if a rename could make the query read a column that is masked or
+    /// omitted.
     pub definition: Option<Vec<[String; 1]>>,
 }
 

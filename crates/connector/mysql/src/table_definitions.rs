@@ -133,7 +133,8 @@ impl Catalog {
         source.unmasked_name_notices(&self.outlines)
     }
 
-    /// The tables as the lineage needs them.
+    /// The tables as the *lineage* needs them, which records to which tables and columns each option applies after
+    /// renames.
     pub fn facts(&self, source: &DatabaseSource, progress: &MySqlProgress) -> Vec<TableFacts> {
         let facts = |TableOutline { name, columns, key }: &TableOutline| {
             let column = |name: &String| ColumnFacts {
@@ -227,7 +228,8 @@ impl CatalogTable {
         RowFormat::new(source, self.name.clone(), columns, numbers, &[])
     }
 
-    /// Describes the captured columns, for the SQL table. There are no `numbers` until the capture has found the table.
+    /// Describes the captured columns, for the SQL table. `numbers` has the permanent numbers that the running source
+    /// gives to columns. There are none until it has found the table.
     pub fn upstream(&self, source: &DatabaseSource, numbers: Option<&NumberedColumns>) -> UpstreamTable {
         let RowFormat { table, .. } = self.format(source, numbers);
         let taken = table.columns.into_iter().zip(&self.columns).filter(|(column, _)| column.is_taken);

@@ -7,6 +7,10 @@
 //! with its topic only if its values can have changed.
 //!
 //! Invariant: a copy begins only when the binlog has reached the catalog, so both have the same names for its columns.
+//!
+//! Each function of [`NumberedColumns`] returns a `ComparisonReason` if a comparison is needed. The reasons are
+//! ordered, and the highest counts. A *misfit* is a statement or a description in the binlog that contradicts the known
+//! columns. An *outbox* is a table whose rows become events, and is never compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -94,7 +98,8 @@ impl Capture {
             self.set_columns(&name, columns, reason);
         }
 
-        // No comparison holds the changes of these tables back, so the present columns are the best that is known.
+        // With `snapshot = 'never'`, no comparison holds the changes of the doubted tables back until the binlog
+        // reaches the catalog. So they take the catalog's columns at once, which are the best that is known.
         if self.source.snapshot == SnapshotMode::Never {
             doubted.iter().for_each(|name| self.confirm_table(name));
         }
@@ -133,6 +138,8 @@ impl Capture {
         self.set_columns(name, columns, reason);
     }
 
+    /// Stores the new columns of a table, and discards what was derived from the old ones: its descriptions in the
+    /// binlog (`mapped`), the snapshot of its copy, and its index for cascades. With a `reason`, the table is compared.
     fn set_columns(&mut self, name: &TableName, columns: NumberedColumns, reason: Option<ComparisonReason>) {
         if reason.is_none() && self.columns_of(name) == Some(&columns) {
             return;
@@ -164,7 +171,8 @@ impl Capture {
         if reason.is_some() && !is_held {
             info!(source = self.source.name, table = %name, may_copy, "the table was altered");
         }
-        // A running comparison starts again, because the index of its copy cannot be loaded from the topic.
+        // A running comparison starts again even without a new reason. Its index for cascades was just discarded, and
+        // had the rows of the second copy, which cannot be loaded from the topic.
         if let Some(reason) = reason.filter(|_| may_copy).or(self.progress.tables.reason(name)) {
             self.progress.compare(name, reason);
         }

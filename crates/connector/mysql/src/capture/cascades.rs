@@ -15,6 +15,11 @@
 //!
 //! Invariant: if the rows that a cascade passes through are not all known, every table that it can reach from there is
 //! compared. Parents are copied before their children, so that this does not repeat.
+//!
+//! There are three kinds of comparison. A `Report` only counts differences. A `Request` is a user's repair, during
+//! which changes still reach the topic. Every other reason *holds* the changes back, so only the new copy has current
+//! rows. A table `awaits_replacement` if it is stopped or its copy has not begun. The effect `MissesRows` makes the end
+//! of the transaction compare a table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -311,7 +316,8 @@ impl Capture {
         let plan = Arc::clone(&self.cascades.plan);
         let name = &plan.keys[firing.key].key.child;
         let Transaction { changes, gtid, .. } = open;
-        // A row that is not copied yet cannot be noted as changed.
+        // The open snapshot of a copy may lack this cascade. The index has only rows that are already copied, so the
+        // source cannot tell which rows of the snapshot are out of date, and discards it.
         if self.copier.snapshot_of(name).is_some_and(|snapshot| snapshot.may_lack(gtid, changes.is_xa)) {
             self.copier.discard_snapshot_of(name);
         }

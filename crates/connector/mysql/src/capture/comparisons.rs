@@ -3,7 +3,12 @@
 //! A comparison copies a table a second time, and corrects the rows that differ in its topic. A user can request one,
 //! and the source starts one if the binlog lacks changes of the table.
 //!
-//! Such a copy is read like a first one, and all later changes go to it too. So it equals the table from its last chunk on.
+//! Such a copy is read like a first one, and all later changes go to it too. So it equals the table from its last chunk
+//! on.
+//!
+//! A *report* is a comparison for `VERIFY SOURCE`, which only counts the differences. `announce_tables` passes the new
+//! state of the tables to the writer, which computes the difference. It builds those records from a *template*, which
+//! has everything except the row.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::TableName;

@@ -18,6 +18,10 @@
 //! so there only XA commits are in doubt.
 //!
 //! The main loop calls [`Capture::copy`] between the transactions of the binlog.
+//!
+//! A copy begins with a truncation record, which invalidates the earlier records. Until then, its table
+//! `awaits_replacement`. A *comparison* is a second copy, which goes to temporary files (`Destination::Copy`) and then
+//! corrects the topic. The *outbox* is a table whose rows become events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,7 +123,9 @@ impl Capture {
             table.is_some_and(|table| table.columns.has_key() && table.awaits_replacement())
         };
         if let Some(snapshot) = copier.snapshot.as_mut().filter(|snapshot| !snapshot.is_unusable) {
-            // The binlog has that migration before the end of the next snapshot. If it does not, the table stops.
+            // If a migration has made the snapshot useless, the chunk is begun again. The binlog has that migration
+            // before the end of the next snapshot, so the source then knows it. If that keeps failing, the rows are
+            // read anyway, and the error stops the table.
             let is_outdated =
                 copier.failed_attempts < OUTDATED_ATTEMPTS_MAX && snapshot.is_outdated(&mut connection).await?;
             let has_other_columns = !is_outdated && snapshot.has_other_columns(&mut connection).await?;
@@ -177,7 +183,8 @@ impl Capture {
             return Ok(());
         }
 
-        // Tables without a key are last, because they may have to wait for a lock.
+        // Tables without a key are last, because they may have to wait for a lock. If possible, a table also waits for
+        // the tables through which cascades reach it, because the source needs their rows to compute those.
         let first = |needs_key: bool, follows_cascades: bool| {
             let pending = self.progress.tables.busy().filter(|(_, progress)| progress.phase.has_rows_to_read());
             pending

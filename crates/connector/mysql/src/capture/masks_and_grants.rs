@@ -7,6 +7,10 @@
 //!
 //! Invariant: the lineage has the names of the position in the binlog. A chunk of a copy is read only when the binlog
 //! has reached its snapshot, so the same names apply to it.
+//!
+//! The *treatment* of a column is to publish, mask or omit it. A table *waits* if the lineage needs a decision of the
+//! user. The *backlog* is the binlog up to where it ended when this run began. A removed mask applies until that is
+//! read.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{NameChange, SnapshotMode, TableName, Treatment};
@@ -45,7 +49,8 @@ impl Capture {
             progress.lineage.apply(source, change, |name| selects(source, connection, name));
         }
 
-        // The catalog then shows which table is being migrated.
+        // A *scratch* table is the temporary table of a migration tool, which the source skips. After one is created,
+        // the catalog shows which table is being migrated.
         let is_scratch = |change: &NameChange| match change {
             NameChange::Create { table, .. } | NameChange::CreateLike { table, .. } => source.skips_scratch(table),
             _ => false,
@@ -96,7 +101,8 @@ impl Capture {
         Ok(columns.iter().map(treatment).collect())
     }
 
-    /// For a table whose changes cannot be published as the binlog describes them.
+    /// Handles a table whose changes cannot be published as the binlog describes them. The error stops it if it still
+    /// exists.
     pub(super) fn omit_withheld(&mut self, table: &TableEncoding) -> Result<(), CaptureError> {
         if self.catalog.tables.contains_key(&table.name) || is_outbox(&self.source, &table.name) {
             return Err(table.withheld_error());
@@ -114,7 +120,8 @@ impl Capture {
             .remedy(format!("GRANT SELECT (…) ON {name} TO {account} for these columns, or add the table to the option exclude_tables."))
     }
 
-    /// Returns whether the lineage has changed.
+    /// Copies the lineage of the stored progress to `source`, which applies it to records. Returns whether it has
+    /// changed.
     pub(super) fn take_lineage(&mut self) -> bool {
         let has_changed = self.progress.lineage != self.source.lineage;
         if has_changed {

@@ -4,6 +4,10 @@
 //! The catalog is ahead of the binlog. After `RENAME TABLE orders TO sales` it lacks `orders` and has `sales`, although the
 //! source may not have read that statement yet. So a table counts as new or as gone only when a statement says so, or when
 //! the binlog has no statement left that could explain the catalog.
+//!
+//! The *lineage* is the source's stored record of renames, and decides which topic each name has. A table is
+//! *departing* if it does not keep its topic. For example, `RENAME TABLE orders TO old, new TO orders` replaces
+//! `orders`: the table `new` takes over that topic, and is copied into it (`Effect::ReplacesRows`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +56,8 @@ impl Capture {
         for name in departing.iter().filter(|name| !given.contains(*name)) {
             progress.tables.remove(name);
         }
-        // A table whose provisional rename has become half of a replacement keeps its name, but needs another topic.
+        // A replacement can be two statements, so a rename is provisional at first. If this statement reuses the former
+        // name of such a table, that table keeps its present name, but needs another topic.
         given.extend(departing.iter().filter(|name| !moves.contains_key(*name)).cloned());
 
         let mut effects =
@@ -82,7 +87,8 @@ impl Capture {
         let known = &self.progress.tables;
         let mut differing = Vec::from_iter(known.keys().filter(|name| !catalog.tables.contains_key(*name)).cloned());
 
-        // Without a copy, a table that the user has just added would lose its changes until then.
+        // An unknown table normally waits until the binlog has explained it. With `snapshot = 'never'`, a table that
+        // the user has just added would lose its changes meanwhile, so it waits only if a known table is missing.
         let may_wait = self.source.snapshot == SnapshotMode::Initial || !differing.is_empty();
         if may_wait && self.progress.lineage.has_begun() {
             let is_explained =

@@ -3,6 +3,10 @@
 //! Each statement logs a description of its table, and then the rows before and after the change. This file remembers
 //! the descriptions, checks them against the columns that the source knows, and adds the records to the open
 //! transaction. A row that is inserted into the *outbox* table becomes an event of a stream instead.
+//!
+//! If rows cannot be converted, the transaction gets an `Effect` for their table, which makes the source copy that
+//! table again. While a table is being copied, its changes are also noted in the open snapshot, so that older copied
+//! rows do not overwrite them. `cascades.note` keeps the index current with which the source follows foreign keys.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{DatabaseSource, TableName, Treatment};
@@ -74,6 +78,8 @@ impl Capture {
         self.columns_of(&table.name).is_some_and(|known| known.are(&logged))
     }
 
+    /// The record format for the columns that the binlog describes. `least` says for each column whether the grants
+    /// require it to be omitted. The options of the source can withhold more.
     fn logged_format(&self, name: &TableName, columns: Vec<MappedColumn>, mut least: Vec<Treatment>) -> RowFormat {
         let numbers = self.columns_of(name);
         let listed = |column: &str| numbers?.named(column)?.column_type();
@@ -115,6 +121,8 @@ impl Capture {
         let Transaction { changes, gtid, provenance, .. } = open;
         let may_repeat = self.copier.outbox_end.is_some_and(|end| self.binlog.position <= end);
         let mut snapshot = self.copier.snapshot_of(name).filter(|snapshot| snapshot.may_lack(gtid, changes.is_xa));
+        // A first copy that has not begun will include this change, so it needs no record. A snapshot that may lack the
+        // change is discarded.
         if table.awaits_replacement() && self.progress.tables.reason(name).is_none() {
             snapshot.into_iter().for_each(|snapshot| snapshot.is_unusable = true);
             return Ok(());

@@ -4,6 +4,10 @@
 //! changes are then omitted. When it continues, it is copied again, and its topic gets the difference.
 //!
 //! For a cause that the catalog shows, add an obstacle in `read_catalog`. For any other, call [`Capture::stop_table`].
+//!
+//! If no copy could replace the changes that a table misses, as with `snapshot = 'never'`, the whole source stops
+//! instead. A *refusal* reports that the writer could not store the records of a topic. Setting `has_unannounced_stop`
+//! makes the main loop store the new state of the tables.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::TableName;

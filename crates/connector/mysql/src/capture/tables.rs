@@ -4,6 +4,10 @@
 //! copy. A table is *compared*, which copies it again and corrects its topic, if its options have changed or if the
 //! binlog lacks some of its changes. This file also *announces* in the log which topics have all their rows, and
 //! reports the state of each table.
+//!
+//! An [`Effect`] is what a transaction has done to a table without logging the rows, such as `ALTER TABLE`. A table
+//! `awaits_replacement` if it is stopped or its copy has not begun, so that copy will include the effect. The *outbox*
+//! is a table whose rows become events. It is copied again instead of being compared.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{
@@ -80,6 +84,9 @@ impl Capture {
         Ok(())
     }
 
+    /// Reads the catalog, and adds, removes, compares and stops tables to match it. It first waits until the server
+    /// shows all captured transactions, so the catalog is never behind the binlog. `effects` are those of the
+    /// transaction that has just ended.
     pub(super) async fn read_catalog(&mut self, effects: &[(TableName, Effect)]) -> Result<(), CaptureError> {
         let Self { connection, source, progress, .. } = self;
         wait_until_executed(connection, &progress.captured).await?;
@@ -177,7 +184,8 @@ impl Capture {
         });
 
         self.output.flush(&self.progress).await;
-        // The writer can keep this step from being stored until the held tables are copied.
+        // During a comparison, the writer can hold back all records until the compared tables are copied. Waiting for
+        // the log would then block that copy.
         if !self.progress.tables.hold_changes() {
             self.output.stored().await;
             self.forget_recovered();

@@ -5,6 +5,13 @@
 //! transaction is passed on in parts.
 //!
 //! Invariant: nothing of a transaction is visible to readers, or in the stored position, before its last event.
+//!
+//! An [`Effect`] is what a transaction has done to a table without logging the rows. It is applied at the commit, and
+//! can make the source copy that table again. `progress.captured` is the set of the captured transactions.
+//!
+//! The events of an XA transaction are *held* from its `XA PREPARE` until a later transaction commits it. They are only
+//! in memory, so after a restart the source *rereads* the binlog from the oldest prepared one, and skips the rest of
+//! what it has captured.
 
 use std::collections::{BTreeMap, BTreeSet};
 
