@@ -11,6 +11,11 @@
 //! The position in the target has the number of the next row, and the last mark that is complete.
 //!
 //! Invariant: the log has a batch before any of its rows is sent, and keeps it until all of them are committed.
+//!
+//! The *position* has the delivered mark in `lsn`, and the number of the next row in `offsets`. `writer.commit` stores
+//! it in the target, whereas `writer.save` stores the sink's *progress* in the log. A *parked* row is one that the
+//! target has refused, and that waits for a retry. A *switch* replaces the view, after a change of its query or an
+//! *erasure* (the removal of a person's data). No batch may begin while a switch is pending.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -28,7 +33,8 @@ use crate::parking::RowId;
 use crate::upserts::when_readable;
 use crate::writer::{Connection, TargetWriter};
 
-/// If the view needs longer to reach a mark, the input there is stored at once, because the log could forget it meanwhile.
+/// How long the sink waits for the view to reach a mark before it stores the offsets that its input has there. A member
+/// that computes the view again needs those offsets, and the log could forget them meanwhile.
 const MARK_WAIT: Duration = Duration::from_millis(200);
 /// How many rows of a batch that the target already has are passed at once.
 const SKIPPED_ROWS_MAX: usize = 16_384;
@@ -100,7 +106,8 @@ impl Batches {
 
     /// Gives up a batch that the view has computed again with other rows. The next batch has them, with new numbers.
     async fn abandon(&mut self, batch: MarkedBatch) -> Result<(), Fault> {
-        // Another member may still be able to continue exactly.
+        // This fails if this member cannot tell which rows are new. The batch then stays in the log, because another
+        // member may still be able to continue it exactly.
         self.next_batch().await?;
 
         self.writer.progress.batch = None;
@@ -162,7 +169,8 @@ impl Batches {
         self.cursor = BatchCursor::default();
         self.next_batch_at = Instant::now() + self.writer.connection.target.commit_interval();
 
-        // The erasure or the statement can have looked before the batch was announced.
+        // An erasure or a statement can have checked for a running batch just before this one was stored, and now
+        // replace the view. The batch is then withdrawn before any row is sent.
         if self.next_batch().await? == NextBatch::AfterSwitch {
             self.writer.progress.batch = None;
         }
@@ -206,7 +214,8 @@ impl Batches {
         self.writer.append(&rows, &origins, self.writer.progress.sent, true).await.map(|()| true)
     }
 
-    /// Confirms the erasures that have replaced the view. They wait for parked rows, which can have erased values.
+    /// Confirms to the log that the sink has handled the erasures that have replaced the view. That waits until no row
+    /// is parked, because a parked row is stored with its values, which can be erased ones.
     async fn handle_erasures(&mut self) -> Result<(), Fault> {
         let Some(due) = self.writer.take_follow_ups() else { return Ok(()) };
         if self.writer.parking.rows().any(|parked| matches!(parked.row, RowId::Computed(..))) {

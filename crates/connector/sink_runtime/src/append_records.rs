@@ -5,6 +5,10 @@
 //!
 //! A row that the target refuses, or for which the query fails, is *parked*: the log stores its offset, and a retry
 //! reads the record again. If records were removed before the sink read them, it parks an entry that reports the loss.
+//!
+//! A *cut* is the end offset of each partition at one LSN. The sink's *position* has the next offset of each partition,
+//! and the LSN of the last cut that it has fully sent. The target stores the position, and the log stores the sink's
+//! `progress`. An *erasure* removes chosen records from the topic, usually those of one person.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -50,7 +54,8 @@ pub(crate) async fn run(
     let writer = TargetWriter::resume_appends(connection, topic).await?;
     let mut sink = Appends { writer, shard, topic, query, next_partition: 0, reported_compactions: BTreeMap::new() };
 
-    // A sink that never reaches the end of the topic still reaches this earlier cut.
+    // The position gets an LSN only when the sink has sent everything before its cut. On a busy topic, it may never
+    // reach the newest cut, so it also keeps an earlier one as its goal.
     let mut goal = sink.shard.cut_of(&[topic]);
     loop {
         let cut = sink.shard.cut_of(&[topic]);
@@ -111,12 +116,15 @@ impl Appends {
                 continue;
             }
 
-            // A fault repeats the whole round, so a slow target must not get many batches in one.
+            // The *column cache* has rows of the table in Parquet files, which are faster to read than records. One
+            // read takes at most `rows_max` rows, because a fault repeats the whole round, and a slow target might
+            // never finish a large one.
             let cached = match self.query.as_mut().zip(cut.partition(partition)) {
                 Some((query, cut)) => query.cached_rows((partition, cut), next, rows_max)?,
                 None => None,
             };
-            // The column cache does not show which records compaction has removed.
+            // The cache does not show which records compaction has removed. So it is used only if no unreported loss
+            // can be ahead.
             let cached =
                 cached.filter(|_| self.shard.compaction(partition).to <= next.max(self.known_compaction(partition)));
             let (found, next, read_bytes) = match cached {

@@ -4,6 +4,11 @@
 //! computes the status and the lag, lists, retries and skips the *parked* rows that a target has refused, and waits for
 //! a position. The state of a sink is in the log, so these calls work on every member. Only `VERIFY SINK` needs the
 //! member that runs the sink.
+//!
+//! A member runs a sink while it holds its *lease*. A sink is *placed* if only some members may run it, for example
+//! because of its option `members`. The other members may then lack its input. A *changelog* is a topic to which a view
+//! writes its changes, and runs like a sink. A sink stores its *progress* (how far it has delivered) and its *report*
+//! (its state and errors) in the log.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -37,7 +42,8 @@ use crate::runner::{Environment, connect};
 use crate::upserts::VerifyRequest;
 use crate::{event_target, topic_target};
 
-/// A caller that has waited this long asks for a commit. A sink does not store its progress over other entries otherwise.
+/// A caller that has waited this long asks the sink for a commit. Without that, a sink does not store a new position
+/// for entries that do not change its input.
 const FLUSH_DELAY: Duration = Duration::from_millis(25);
 /// How long a statement waits for a target, and how much longer for each table.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -187,7 +193,8 @@ impl Sinks {
         views.iter().map(|view| view.status().lag_ms).fold(own_lag_ms, u64::max)
     }
 
-    /// Its time, or `Some(None)` if the target lacks nothing. `None` if that is unknown.
+    /// The time of the oldest change that the target lacks, or `Some(None)` if it lacks nothing. `None` if that is
+    /// unknown. `stored.needed` names the topic of a sink that appends records.
     fn first_missing_change(
         &self,
         sink: &SinkDefinition,
@@ -223,7 +230,8 @@ impl Sinks {
 }
 
 impl Environment {
-    /// Checks and prepares the target without a claim. `None` for a topic of this cluster.
+    /// Checks and prepares the target without *claiming* it, so a running writer is not fenced. `None` for a topic of
+    /// this cluster.
     async fn open_target(
         &self,
         sink: &SinkDefinition,
@@ -250,7 +258,8 @@ impl Environment {
         Ok(None)
     }
 
-    /// A writer of upserts deletes the keys that it does not have.
+    /// Fails if a sink or a changelog already writes to the topic, unless all of them append. A writer of upserts
+    /// deletes the keys that it does not have, and so would delete the rows of the other.
     fn refuse_second_writer(&self, sink: &SinkDefinition, mode: SinkMode) -> Result<(), SqlError> {
         let definitions = self.views.definitions();
         let mut others = definitions

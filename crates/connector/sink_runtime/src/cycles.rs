@@ -2,7 +2,8 @@
 //!
 //! Suppose that one sink reads the category `a` and appends to `b`, and another reads `b` and appends to `a`. Unless a query
 //! filters them, each event then causes another one, and the disk fills up. The same is true for sinks into topics.
-//! So each sink of a cycle needs the option `allow_cycle`. The changelog of a view can be a part of a cycle without it.
+//! So each sink of a cycle needs the option `allow_cycle`. A *changelog*, the topic to which a view writes its changes,
+//! is treated as a sink here, but can be a part of a cycle without that option.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,10 @@
-//! The target `EVENTS`: the streams of one category of this cluster.
+//! The target of a sink `INTO EVENTS`, which appends the rows of a query as events to the streams of one *category* of
+//! this cluster, such as `order-…`.
+//!
+//! Each row names its *cause*, the input record that has led to it. An *erasure* of that record's key must remove the
+//! event too. The sink sends its rows in batches, each of which ends at an LSN, its *mark*. A row that cannot be
+//! appended is *parked* for a retry. The *state* of a view is its stored result, which is built again when its query
+//! changes.
 //!
 //! One command appends the events and stores the position, so a crash or an election neither loses nor repeats a row. That is
 //! not enough if the view of the sink gets a new state. Suppose that a view emits `OrderExpired` one hour after `OrderPlaced`,
@@ -211,7 +217,8 @@ impl EventTarget {
         let mut read = self.view.derived_from(Derivation::Copy);
         read.add_all(&self.inputs);
 
-        // From this entry on, an erasure of a cause concerns the topic, so apply refuses the events if one follows `read_at`.
+        // The topic first records from which topics it is derived. From that entry on, an erasure of a cause also
+        // concerns this topic, so the log refuses these events if such an erasure follows `read_at`.
         let shard = self.log.shard.clone();
         let from = Causes::new(&self.sink, &read, &shard.erasures()).derived_from(self.has_one_cause);
         if !topic.derived_from.includes(&from) {
@@ -297,7 +304,8 @@ impl EventTarget {
 
 #[async_trait]
 impl Target for EventTarget {
-    /// The log already refuses lower epochs, and this member has applied all events of those.
+    /// Needs no fencing of its own. The log already refuses the writers of lower epochs, and this member has applied
+    /// all their events.
     async fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>, TargetError> {
         self.epoch = epoch;
         self.begin_state();

@@ -1,8 +1,13 @@
 //! The reasons for which a sink ends its connection to the target.
 //!
 //! A [`Fault`] can come from the target, from the input or from the log. This file converts the errors of all three.
-//! The runner then decides from the variant whether it connects again at once, retries after a pause, shows the sink as
-//! failed, or waits for an operator.
+//! The runner then reacts to the variant:
+//!
+//! - After `Incomplete`, it connects again without reporting an error.
+//! - After `LostWrites`, it waits for an operator.
+//! - After a `Gap`, an unavailable target or a newer writer, it shows the sink as retrying, and connects again soon.
+//! - After an invalid option, right or type, it shows the sink as failed, and retries slowly. If that concerns one of
+//!   several tables and repeats, it can *stop* that table, so that the next connection omits it.
 
 use arrow::error::ArrowError;
 use daybook_command::{ProposeError, SinkRefusal};
@@ -22,10 +27,12 @@ pub(crate) enum Fault {
     Target(TargetError),
     /// The view no longer has the changes that the target lacks.
     Gap(String),
-    /// A source has begun to copy a table of the input, the rights of the owner are not known yet, a definition has just
-    /// changed, or the stopped tables are due for another attempt.
+    /// The sink cannot continue yet, but nothing has failed. For example, a source has begun to copy a table of the
+    /// input, the rights of the owner are not known yet, a definition has just changed, or the stopped tables are due
+    /// for another attempt.
     Incomplete,
-    /// The target has writes that a restore has lost, and a load would remove them.
+    /// The target has writes that a restore of Daybook has lost. A *load*, which sends all rows and deletes the others,
+    /// would remove them.
     LostWrites(String),
 }
 

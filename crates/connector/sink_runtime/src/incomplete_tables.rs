@@ -2,6 +2,9 @@
 //!
 //! During a first copy, the table has only some rows. A sink that followed it would delete the others in its target. After a
 //! migration, a table can lag behind its definition and the other tables, and a sink would write a state that never existed.
+//!
+//! A *captured* table is one that a source copies from a database. The log records at which LSNs its topic has all rows
+//! (`are_complete`), and its definition records at which LSNs it lags (`lags_at`).
 
 use daybook_connector_api::sink::TargetError;
 use daybook_connector_statements::source::CapturedTable;
@@ -25,7 +28,8 @@ pub(crate) struct CapturedTopics {
 impl CapturedTopics {
     pub fn of(view: &KeyedView, has_other_inputs: bool) -> Self {
         let mut tables = view.view.definitions().captured_inputs(&view.view.name());
-        // A changelog shows every state of its input.
+        // A *changelog*, the topic to which a view writes its changes, shows every state of its input, so it never
+        // waits.
         if view.is_changelog() {
             tables.clear();
         }

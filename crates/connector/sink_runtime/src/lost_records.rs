@@ -5,7 +5,7 @@
 //! Suppose that a sink is paused at offset 5 for longer than `daybook.sink.hold.ms`, and compaction passes it up to
 //! offset 20. A missing offset can now have been a tombstone. Appends cannot repair a target, so the sink *parks* an
 //! entry for the loss, which is listed with its refused rows. It counts as lost until a user skips that entry. A
-//! scavenge that passes the sink is recorded like a compaction.
+//! *scavenge*, which removes the records of deleted events, is recorded like a compaction if it passes the sink.
 //!
 //! A new sink begins with the records that remain. What was removed before its creation is therefore not a loss.
 

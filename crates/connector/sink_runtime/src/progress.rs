@@ -10,6 +10,11 @@
 //! - A *load* sends all rows of a table again. It is needed when the [`Basis`] of the table changes.
 //! - A *generation* increases with each load, and after a restore, when LSNs and offsets can be used again.
 //! - A *parked* row is one that the target has refused, and that waits for a retry.
+//!
+//! A sink sends either *upserts*, which replace the row of a key, or *appends*. A *growing result* is a view whose new
+//! rows are appended, in batches that each end at an LSN, the *mark*. The *position* is what the target stores with
+//! each commit. Before the sink sends the rows of an LSN, it *announces* that LSN in `sent`. An *erasure* removes a
+//! person's data, and needs to know where sinks have written.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +50,7 @@ pub(crate) struct SinkLog {
     pub shard: ShardClient,
     pub name: String,
     pub created: Lsn,
-    /// Takes the place of the log if the sink is the changelog of a view.
+    /// Takes the place of the log if the sink is a *changelog*, the topic to which a view writes its changes.
     pub of_view: Option<Arc<ViewChangelog>>,
     /// After the first error of this run, the recent errors with the repeats that the log may not have yet.
     errors: Arc<Mutex<Option<RecentErrors>>>,
@@ -239,7 +244,12 @@ impl DeliveryProgress {
         self.committed.as_ref().or(self.partial.as_ref())
     }
 
-    /// Where appends continue. Begins a generation if offsets that the target has seen will be used again.
+    /// Returns the position at which appends continue. `found` is the position in the target, and `restored_ends` are
+    /// the ends of the input partitions after a restore of Daybook.
+    ///
+    /// Begins a generation if offsets that the target has seen will be used again. For example, the target has the
+    /// offsets before 100, and a restored partition ends at 80. The new generation begins at 80, so that its rows do
+    /// not count as duplicates.
     pub fn resume_appends(
         &mut self,
         found: Option<&SinkPosition>,
@@ -256,7 +266,8 @@ impl DeliveryProgress {
             position = committed.clone();
         }
 
-        // If a copy of the data directory was started, it is unknown where the histories part.
+        // The target can be ahead without a known restore, if a copy of the data directory was started. It is then
+        // unknown where the histories part, so the sink continues at the last commit that this log knows.
         let ends = match restored_ends {
             Some(ends) => ends.iter().map(|end| end.0).collect(),
             None if found.is_some_and(|found| found.generation >= self.generation && self.is_behind(found)) => {

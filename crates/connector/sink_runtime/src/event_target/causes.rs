@@ -1,7 +1,11 @@
-//! In which topic the cause of an event is, and whether it was erased.
+//! Finds out in which topic the cause of a derived event is, and whether that cause was erased.
 //!
-//! After an erasure, the view of the sink keeps its old rows until it has been built again. The erasure removes only the events
-//! that exist when it begins, so the sink must not append the remaining old rows of an erased cause.
+//! A sink `INTO EVENTS` appends the rows of a query as events. Each row names its *cause*: the key of the input record
+//! that has led to it, such as the stream `order-17`. An *erasure* removes the records with a key, usually to forget a
+//! person, and also the events that they have caused.
+//!
+//! After an erasure, the view of the sink keeps its old rows until it has been built again. The erasure removes only
+//! the events that exist when it begins, so the sink must not append the remaining old rows of an erased cause.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +72,9 @@ impl<'e> Causes<'e> {
         Self { inputs, topic, newer_rules }
     }
 
-    /// What an erasure needs to know about the topic of the events. With `has_one_cause`, an event has only data of its cause.
+    /// Describes from which topics the events are derived, so that an erasure there reaches them. `Derivation::Events`
+    /// says that an event can be found by its cause. `Derivation::Copy` says that events can also have other data of
+    /// that topic. With `has_one_cause`, an event has only data of its cause.
     pub fn derived_from(&self, has_one_cause: bool) -> DerivedFrom {
         let mut from = DerivedFrom::default();
         for (name, read_at) in &self.inputs {

@@ -1,4 +1,10 @@
-//! The columns of a sink `INTO EVENTS`, and the event that each row becomes.
+//! Checks the columns of a sink `INTO EVENTS`, and converts each row of its query to an event.
+//!
+//! A row names the `stream`, the `type` and the `data` of the event. It also names its *cause*, the input record that
+//! has led to it, by its key and its position. For example, the event `OrderExpired` has the cause `order-17` at the
+//! position of `OrderPlaced`. With the cause, an erasure of that key also finds the event, and the sink recognizes an
+//! event that it has appended before. A sink writes only to the streams of one *category*, such as `order-…`, which
+//! share a topic.
 
 use arrow::datatypes::Schema;
 use bytes::{Bytes, BytesMut};
