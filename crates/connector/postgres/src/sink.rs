@@ -6,6 +6,9 @@
 //!
 //! A task writes each batch while the runtime reads and encodes the next one. At most one such task runs, and every other
 //! use of the connection waits for it.
+//!
+//! A connection first *claims* the tables, so that older writers can no longer commit. A *load* sends all rows of a
+//! table, and can commit in parts. A *flush* writes the delayed rows, and precedes each commit.
 
 mod catalog;
 mod connection;
@@ -157,7 +160,8 @@ impl TargetGroup for PostgresTarget {
         let rows = refusals.into_rows();
         self.refused.extend((!rows.is_empty()).then(|| RefusedRows { table, batch: batch.clone(), rows }));
 
-        // Whether the load can commit depends on the result.
+        // A load must not commit while delayed rows wait for parents that it has not sent yet. So this waits for the
+        // write, to learn whether it has delayed any.
         if self.refers_to_loading_table(table) {
             self.possibly_delayed = self.session().await?.delayed.tables().clone();
         }

@@ -135,7 +135,7 @@ fn problems_of(table: &PreparedTable) -> Result<Vec<String>, TargetError> {
 }
 
 fn changes_rows(foreign_key: &ForeignKey, table: &PreparedTable) -> bool {
-    // The sink never updates a key, except for its spelling.
+    // The sink never updates a key, except for its *spelling*, as from 1.0 to 1.00, which PostgreSQL takes as equal.
     let refers_to_key = foreign_key.parent_columns.is_subset(&table.key_names());
     let changes_on_update = match foreign_key.on_update {
         Action::None | Action::Restrict => false,

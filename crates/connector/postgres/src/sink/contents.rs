@@ -3,6 +3,9 @@
 //! The runtime compares them with the input, for `VERIFY SINK` and when it sends a whole table again. It then deletes
 //! the rows that the input does not have. PostgreSQL computes a key and a digest both for the stored rows and for the
 //! rows of the input, so that its own conversions of values do not count as differences.
+//!
+//! `selected` is the index of the table that is read. `refuse_changed` omits the rows whose values the table's types
+//! would round or truncate, because the table cannot have those.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -20,7 +23,8 @@ impl Contents for PostgresTarget {
     async fn scan(&mut self, restart: bool) -> Result<Option<Vec<StoredRow>>, TargetError> {
         let mut session = self.session().await?;
         if restart {
-            // The scan would not see the rows that wait in the temporary table. A new connection has no such rows.
+            // The scan would not see the *delayed* rows, which wait in a temporary table until their constraints can be
+            // met. The error makes the sink connect again, and a new connection has no such rows.
             if session.delayed.tables().contains(&self.selected) {
                 return Err(TargetError::unavailable(
                     "a table must be loaded again while some of its rows are delayed",

@@ -85,7 +85,9 @@ pub(super) async fn send(
     }
 }
 
-/// In a table with a key, the index must also notice a row that another client has inserted.
+/// Whether `COPY` can write the batch. All rows must be new. If the table has a key, its unique index must also make
+/// `COPY` fail when another client has inserted that key, which only `OnConflict` guarantees. A *multiset* is a table
+/// without a key, in which `counts` has the number of copies of each row.
 fn only_adds_rows(table: &PreparedTable, batch: &SinkBatch) -> bool {
     let are_new = !batch.is_new.contains(&false) && !batch.deletes.contains(&true);
     match table.method {

@@ -5,6 +5,10 @@
 //!
 //! A migration never changes or removes a value. If the old rows prevent a type or a constraint, the table gets a
 //! looser one. The sink then *loads* the table, which sends all rows again, and the migration runs a second time.
+//!
+//! A sink of *upserts* keeps one row for each key, whereas a sink that *appends* never sends a row again. The comment
+//! also stores a permanent id for each column, by which a rename differs from a new column. An empty position in the
+//! table `daybook_sinks` makes the sink load the table.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -257,7 +261,7 @@ impl Migration<'_> {
             }
         }
 
-        // No load fills a new column in rows that were appended.
+        // A sink that appends never gets NOT NULL here, because no load fills a new column in its earlier rows.
         let mut is_complete = true;
         for column in self.columns {
             let is_required = found.column(&column.name).is_some_and(|stored| stored.is_required);

@@ -52,7 +52,8 @@ pub(super) async fn owner(connection: &Connection, name: &TableName) -> Result<O
     connection.query(&query, &[&name.table]).await?.first().map(|row| field(row, 0)).transpose()
 }
 
-/// The statement that sets a column in the row of `name`. An empty position causes a load.
+/// The statement that sets a column in the row of `name`. An empty position causes a *load*, which sends all rows
+/// again.
 pub(super) fn set(name: &TableName, column: &str, text: &str) -> String {
     format!("UPDATE {} SET {column} = {} WHERE table_name = {}", name.positions(), literal(text), literal(&name.table))
 }

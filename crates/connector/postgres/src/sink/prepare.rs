@@ -3,6 +3,9 @@
 //!
 //! It is one transaction, so a failed check leaves nothing behind. The number of round trips grows only with the tables that
 //! need a migration.
+//!
+//! A table is *provisional* if its old rows have prevented a part of its migration. The migration runs again after the
+//! sink has sent all rows anew. `enforcement` says whether the sink bypasses triggers and foreign keys.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +69,8 @@ pub(super) async fn prepare(
     refuse_overlap(&tables)?;
     find_parents(&mut tables);
 
-    // The role decides which rules apply. It is set only now, because it also disables event triggers.
+    // `session_replication_role` decides which rules apply, so the check of the rights needs it. It is set only now,
+    // because it would also disable the event triggers for the statements above.
     connection.run(enforcement.setting()).await?;
     pipeline(specs, tables.iter().map(|table| check_rights(connection, table)).collect()).await?;
     connection.run("COMMIT").await?;

@@ -25,7 +25,8 @@ pub(super) struct TextRows {
     cells: Vec<Option<Range<usize>>>,
     /// In the order of the batch.
     rows: Vec<TextRow>,
-    /// Those of the batch.
+    /// For each row of the batch, a hash of its key if it is an append that must not overtake a refused row with that
+    /// key.
     order_keys: Vec<Option<u128>>,
     pub refused: Vec<RefusedRow>,
 }
@@ -88,7 +89,8 @@ impl TextRows {
         self.rows.last().map_or(0, |last| last.row + 1)
     }
 
-    /// Refuses the rows for which `query` fails or returns a `reason`.
+    /// Refuses the rows whose values the table's types would change, for example by rounding. These are the rows for
+    /// which `query` fails or returns a `reason`.
     pub async fn refuse_changed(&mut self, connection: &Connection, query: Option<String>) -> Result<(), TargetError> {
         let Some(query) = query else { return Ok(()) };
         for (row, found) in self.query(connection, &query).await? {
@@ -105,7 +107,8 @@ impl TextRows {
         Ok(self.execute(connection, query, false).await?.results)
     }
 
-    /// Removes the rows that it writes or refuses. With `can_delay`, those remain that may succeed after other rows.
+    /// Removes the rows that it writes or refuses. With `can_delay`, the rows remain that a foreign key or a unique
+    /// index may accept after other rows, so that the caller can write them later.
     pub async fn write(
         &mut self,
         connection: &Connection,

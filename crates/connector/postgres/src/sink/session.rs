@@ -5,6 +5,9 @@
 //!
 //! Before the session writes a table, it locks that table and its row in `daybook_sinks`. It commits only if the row
 //! has this writer's epoch and last position, and if the table is still defined as it was at the start.
+//!
+//! A new connection *claims* the tables by storing its epoch. *Delayed* rows wait in a temporary table, because a
+//! constraint accepts them only together with later rows, and `flush` writes them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -117,7 +120,8 @@ impl Session {
         self.connection.run(&statements.join(";")).await
     }
 
-    /// Gives provisional tables the types and constraints that their rows now allow. It must follow a commit.
+    /// Completes the migration of the *provisional* tables, whose old rows have prevented a type or a constraint. It
+    /// must follow the commit that has replaced those rows.
     pub async fn complete_migrations(&mut self) -> Result<(), TargetError> {
         // New definitions would hide that a table was truncated meanwhile.
         self.check(&self.tables).await?;

@@ -6,6 +6,9 @@
 //!
 //! In all statements, the table is `t`, and the given rows are `u`. These have the texts `c0`, `c1` and so on, an
 //! `ordinal` that identifies the row, and the number of its `copies`, which is 0 for a delete.
+//!
+//! Two *spellings* of a key are texts that PostgreSQL takes as equal, such as 1.0 and 1.00. The sink treats them as
+//! different keys. The [`Method`] of a table says how a row replaces the one with its key.
 
 use super::names::{joined, list, literal, quoted};
 use super::table::{Column, Method, PreparedTable};

@@ -3,6 +3,9 @@
 //! Each column of the input is paired with the column that stores it, which can have another type and so may not keep
 //! every value. The [`Method`] says how a row replaces the one with its key, which depends on the unique indexes. The
 //! statements of the sink are built from this description.
+//!
+//! A *multiset* is an input without a key, which can have a row several times. All its columns then count as the key.
+//! Two *spellings* of a value are texts that PostgreSQL takes as equal, such as 1.0 and 1.00.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +29,8 @@ pub(super) struct PreparedTable {
     pub method: Method,
     /// The tables of the sink to which it refers by an enforced foreign key. They can include itself.
     pub parents: BTreeSet<usize>,
-    /// Whether its old rows prevent a type or a constraint that it should have. It can get those after a load.
+    /// Whether its old rows prevent a type or a constraint that it should have. It can get those after the sink has
+    /// sent all rows again.
     pub is_provisional: bool,
 }
 
@@ -36,7 +40,8 @@ pub(super) struct Column {
     pub quoted: String,
     /// The type that the values have in Daybook.
     pub own_type: ColumnType,
-    /// Whether it has the type of the captured column, or else `own_type`.
+    /// Whether it has the type that the sink would choose: that of the column in the database from which a source has
+    /// copied it, or else `own_type`.
     has_wanted_type: bool,
     pub stored: StoredColumn,
 }

@@ -27,7 +27,8 @@ pub(super) enum Encoded {
 pub(super) struct Changes {
     deleted: TextRows,
     written: TextRows,
-    /// The rows of a multiset that have no earlier copies. Searching for those could read the whole table.
+    /// The rows of a *multiset* (a table without a key) that have no earlier copies. They are only inserted, because
+    /// searching for earlier copies could read the whole table.
     added: TextRows,
 }
 
@@ -108,7 +109,8 @@ impl LockedTableWriter<'_> {
     }
 
     async fn delete(&mut self, keys: &mut TextRows, batch: Option<&SinkBatch>) -> Result<(), TargetError> {
-        // The changes of the children come later, so an attempt would often fail, and fill the server's log.
+        // If a foreign key refers to this table, its deletes are always delayed. The changes of the children come
+        // later, so an attempt now would often fail, and fill the server's log.
         if self.table.definition.foreign_keys.iter().any(|key| key.is_incoming) {
             return self.delayed.add(self.connection, self.table, keys, batch).await;
         }

@@ -4,6 +4,9 @@
 //! The delayed rows wait in a temporary table of the target, as texts. If one of them is refused in the end, the
 //! runtime needs its original values to set it aside for a retry. A whole table can be delayed, so the batches are kept
 //! in a local temporary file instead of in memory.
+//!
+//! The *ordinal* of a delayed row is its number in the order of arrival. `copies` is how many such rows the table must
+//! have, which is 0 for a delete.
 
 use std::error::Error;
 use std::fs::{File, create_dir_all};

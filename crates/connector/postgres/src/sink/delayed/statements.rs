@@ -62,7 +62,8 @@ pub(super) fn write(tables: &[&PreparedTable], ordinals: &Range<i64>, exchanges:
         let written = rows(table, ordinals, "copies > 0");
         combined.delete(table, &rows(table, ordinals, "copies = 0"));
 
-        // Unlike NO ACTION, RESTRICT refuses a delete even if the same statement inserts the key again.
+        // Exchanging values normally deletes the old rows and inserts them again. But unlike NO ACTION, RESTRICT
+        // refuses a delete even if the same statement inserts the key again. Such rows get unused values first instead.
         let is_restricted =
             table.definition.foreign_keys.iter().any(|key| key.is_incoming && key.on_delete == Action::Restrict);
         let can_conflict = table.method != Method::DeleteAndInsert && table.other_unique_indexes().next().is_some();
