@@ -4,6 +4,10 @@
 //! They implement [`BlockingTarget`], and the adapter runs each call on a thread for blocking work.
 //!
 //! When the runtime drops the target, a method that is still running fails at its current or next request.
+//!
+//! A *claim* makes the target refuse older writers, and returns the stored position. A *load* sends all rows again. It
+//! is *replacing* if its commit removes the earlier rows, and must then not commit in parts. A *loss* is a sentence
+//! that says why committed rows are missing in the target.
 
 use std::time::{Duration, Instant};
 

@@ -3,8 +3,9 @@
 //!
 //! Rows collect in a temporary file, and become files at each commit. `commits` makes each row appear exactly once.
 //!
-//! Files never change, so upserts are written as a log of changes, with extra columns that describe each change. A
-//! *load*, which sends all rows again, begins with a row that tells readers to discard the earlier ones.
+//! Files never change, so upserts are written as a log of changes. The extra column `_daybook_op` says what each row
+//! means: `upsert`, `delete`, `reset` or `keep`. A *load*, which sends all rows again, begins with a `reset`, which
+//! tells readers to discard the earlier rows. If the load cannot write the new row of a key, a `keep` exempts that key.
 
 mod commits;
 #[cfg(test)]

@@ -5,6 +5,10 @@
 //! files and stores the position of the sink. Data files never change, so an update adds the new row, and marks the old
 //! one as deleted by its file and row number, which `key_index` finds. After a commit, the sink merges small files and
 //! expires old snapshots.
+//!
+//! The temporary file is the *spool*. A *claim* makes the commits of older writers fail. A *load* sends all rows again,
+//! and its commit replaces the earlier files. A row that Iceberg cannot store is *refused*, and the runtime retries it
+//! later.
 
 mod catalog;
 mod create_and_alter_table;
@@ -198,7 +202,8 @@ impl BlockingTarget for Iceberg {
         Ok(columns::refused_rows(batch, refusals))
     }
 
-    /// The commit of a load removes all earlier files, so the rows are copied. The key index reads the copies afterwards.
+    /// Keeps the earlier rows of the keys whose new rows a load could not write. Its commit removes all earlier files,
+    /// so these rows are copied. The key index reads the copies afterwards.
     fn keep(&mut self, keys: &SinkBatch) -> Result<()> {
         self.open_index()?;
         let Some(index) = &self.index else { return Ok(()) };

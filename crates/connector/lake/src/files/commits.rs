@@ -13,6 +13,10 @@
 //!
 //! If the last manifest or the newest data file is missing, the sink reports a loss. Older files are not checked,
 //! because they can expire.
+//!
+//! The *epoch* numbers the connections of the sink. A new connection *claims* the directory with a manifest that has
+//! its epoch, and a writer that finds a higher one stops. A reported loss stays in the manifests until the runtime has
+//! *taken* it.
 
 use daybook_connector_api::sink::{Epoch, SinkPosition, TargetError};
 use serde::{Deserialize, Serialize};
@@ -123,7 +127,9 @@ impl Commits {
         self.next.loss.take()
     }
 
-    /// A manifest must follow. That fails if the storage is only unavailable, or if a newer writer has deleted the manifest.
+    /// Returns whether the newest file or the last manifest is missing. The caller must create a manifest next, so that
+    /// a false loss is never reported: that fails if the storage is only unavailable, or if a newer writer has deleted
+    /// the manifest.
     fn find_loss(&mut self) -> Result<bool> {
         let newest_file = self.next.newest_file.as_ref().map(|path| format!("{}/{path}", self.path));
         for url in newest_file.into_iter().chain([self.manifest_url(self.number)]) {

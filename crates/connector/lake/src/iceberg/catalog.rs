@@ -31,7 +31,8 @@ const S3_CREDENTIALS: Supplied = &[
     ("secret_access_key", "s3.secret-access-key"),
     ("session_token", "s3.session-token"),
 ];
-/// An endpoint receives a token that it could use itself. So the catalog chooses it only for a token of its own.
+/// For Google, the catalog may supply the endpoint only together with the token. Otherwise it could send the sink's own
+/// token to a server of its choice.
 const GOOGLE_CREDENTIALS: Supplied = &[("google_token", "gcs.oauth2.token"), ("endpoint", "gcs.service.host")];
 const AZURE_CREDENTIALS: Supplied = &[
     ("azure_sas_token", "adls.sas-token.{account}.dfs.core.windows.net"),

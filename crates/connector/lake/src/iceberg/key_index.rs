@@ -6,8 +6,10 @@
 //! The index is a cache on the local disk. It stays valid whether or not a commit succeeds, and whichever program writes:
 //!
 //! - A key has its newest location and its last committed one. A location counts only while its file is in the table.
-//! - A file is marked after all its keys. The keys of a file without a mark are read from that file.
-//! - A delete does not change the index, since deleting a position twice is harmless. Merging removes the key.
+//! - A *mark* says that all keys of a file are in the index, and is written after them. The keys of a file without a
+//!   mark are read from that file.
+//! - A delete does not change the index, since deleting a position twice is harmless. The key is removed when its file
+//!   is merged with others.
 
 use std::collections::HashSet;
 use std::fs::{self, File};
@@ -105,7 +107,8 @@ impl KeyIndex {
         Ok(())
     }
 
-    /// Gives the keys of some rows a new location, or none. Returns their locations in the table and in `pending` files.
+    /// Gives the keys of some rows a new location, or none for a delete. Returns the locations of the rows that these
+    /// replace, which are in the table or in the `pending` files of the next commit.
     pub(super) fn replace(
         &self,
         rows: &RecordBatch,
@@ -129,7 +132,8 @@ impl KeyIndex {
         Ok(replaced)
     }
 
-    /// The encoded keys of those `rows` that have no location. During a load, these are the keys that it has not written.
+    /// The encoded keys of those `rows` that have no location. A *load*, which sends all rows again, begins with an
+    /// empty index, so these are the keys that it has not written.
     pub(super) fn unknown_keys(&self, rows: &RecordBatch) -> Result<HashSet<Vec<u8>>> {
         let mut unknown = HashSet::new();
         for key in self.encode_keys(rows)? {

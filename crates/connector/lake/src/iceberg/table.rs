@@ -61,7 +61,7 @@ pub(super) struct IcebergState {
     /// Whether the writer's last snapshot has a data file.
     #[serde(default)]
     has_data: bool,
-    /// Whether another program has removed all data files, and the runtime has not taken that loss.
+    /// Whether another program has removed all data files, and the runtime of the sink has not been told yet.
     #[serde(default)]
     pub was_emptied: bool,
 }
@@ -99,7 +99,8 @@ impl IcebergTable {
         let earlier = self.reload(epoch)?;
         self.state = IcebergState { epoch, writer: Uuid::new_v4(), files: 0, ..earlier.clone() };
         if self.is_rolled_back() {
-            // Upserts need a load, because the key index does not have the rows that came back.
+            // A sink that appends continues at its last snapshot that remains. A sink of upserts gets no position, and
+            // so sends all rows again, because its index of keys does not have the rows that came back.
             let snapshot = self.last_own_snapshot().filter(|_| self.spec.mode == SinkMode::Append);
             self.state.position = snapshot.and_then(|own| SinkPosition::decode(&own.summary[POSITION_PROPERTY]).ok());
         } else {
