@@ -8,6 +8,9 @@
 //! leader could take the id back. So the position also has the *epoch*, which numbers the connections of the sink. A
 //! writer takes the id, reads the position, stops if it finds a higher epoch, and commits its own epoch before any
 //! record.
+//!
+//! These steps are the *claim*. A *load* sends all rows again. For upserts, the runtime first reads the topic back
+//! through [`Contents`], so that it writes only the differences.
 
 mod connect;
 mod end_offsets;
@@ -163,7 +166,8 @@ impl Contents for Kafka {
     }
 
     async fn expected(&mut self, batch: &SinkBatch) -> Result<Vec<Option<StoredRow>>, TargetError> {
-        // A load that finds only equal rows calls no other method.
+        // A load that finds only equal rows calls no other method, so its transaction must be committed here before it
+        // times out.
         self.session.lock().await.commit_long_load().await?;
 
         let records = records_of(&self.spec, &self.encoder, batch, self.partitions)?

@@ -350,7 +350,8 @@ impl Cluster {
             result => return result,
         };
 
-        // Members close their connections during an election, which has ended when one of them answers.
+        // The members of a Daybook cluster close their connections during an election. It has ended when one of them
+        // answers.
         if self.refresh(Some(&[]), false).await.is_ok() && self.view.broker(node).is_some() {
             return self.call_node_once(node, request, newest).await;
         }

@@ -43,7 +43,8 @@ pub struct PartitionView {
 }
 
 impl PartitionView {
-    /// Whether it has a leader that works. While a data shard is down, Daybook lists no replica as in sync.
+    /// Whether it has a leader that works. If the Daybook members that store a partition are down, the answer can name
+    /// a leader, but lists no replica as in sync.
     pub fn is_led(&self) -> bool {
         self.leader.is_some() && !self.in_sync.is_empty()
     }

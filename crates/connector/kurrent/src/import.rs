@@ -3,8 +3,8 @@
 //! It writes in *steps*. Each step is one command with some events and the upstream position after them, so a restart
 //! neither loses nor repeats an event.
 //!
-//! Apply would refuse a single event and still accept its step. So each event is checked first, against a state that
-//! includes all earlier steps and that no other writer can change.
+//! If the log refused one event, it would still accept the rest of its step, and that event would be lost. So each
+//! event is checked first, against a state that includes all earlier steps and that no other writer can change.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -44,7 +44,8 @@ pub(crate) struct Import<'a> {
     context: &'a SourceContext,
     step: u64,
     last: Option<LastEvent>,
-    /// For the streams of the current step. It is `DELETED` after a tombstone.
+    /// The version that the next event must have, for the streams of the current step. It is `DELETED` after a
+    /// tombstone.
     next_versions: HashMap<StreamName, StreamVersion>,
 }
 

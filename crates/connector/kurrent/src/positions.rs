@@ -21,7 +21,8 @@ pub(crate) fn position_header(context: &SourceContext) -> String {
     format!("kurrentdb-position-{}", context.source.first_name())
 }
 
-/// The commit position here of the last event up to the upstream position `text`, or 0.
+/// Translates the checkpoint `text` of a KurrentDB subscriber. Returns the commit position that the last event up to it
+/// has here, or 0.
 pub(crate) async fn map_checkpoint(context: &SourceContext, text: &str) -> Result<u64, CaptureError> {
     let checkpoint =
         text.parse().ok().map(|commit| AllPosition { commit, prepare: commit }).or(AllPosition::parse(text));

@@ -37,7 +37,8 @@ pub(crate) async fn examine(context: &SourceContext, client: &Client) -> Result<
     Ok(warnings)
 }
 
-/// Can be repeated. A group that exists here keeps only its filter and its parked events.
+/// Can be repeated. If a subscription already exists here, it keeps its filter and its parked events, and gets the
+/// upstream settings and checkpoint.
 pub(crate) async fn copy(context: &SourceContext, client: &Client, local: &Subscriptions) -> Result<(), CaptureError> {
     for info in listed(context, client).await? {
         let Some(source) = source_of(context, &info)? else { continue };
@@ -100,7 +101,9 @@ async fn start_of(
     }
 }
 
-/// `$ce-` and `$et-` streams are numbered by position here. A link to an event that was not imported is passed over.
+/// Translates a checkpoint in a `$ce-` or `$et-` stream. KurrentDB numbers the links in these streams consecutively,
+/// whereas Daybook uses the positions of their events in `$all`. So this follows the link with that `version` to its
+/// event. A link to an event that was not imported is passed over.
 async fn after_link(
     context: &SourceContext,
     client: &Client,

@@ -113,7 +113,8 @@ async fn connect_table(spec: TargetSpec, shared: Arc<Mutex<Session>>) -> Result<
         spec,
     };
 
-    // An open transaction can hide the position until `claim`, which repeats this check.
+    // This fails early if another sink owns the topic. An open transaction can hide the stored position until `claim`
+    // fences its writer, so `claim` repeats the check.
     if !session.has_hidden_position {
         let reading = StoredPosition::read(&mut session.cluster, &kafka.positions, &kafka.topic.name);
         let result = tokio::time::timeout(POSITION_TIMEOUT, reading).await;

@@ -19,7 +19,7 @@ use super::failure;
 pub(super) struct EndOffsets {
     /// The offset after the sink's last record, by the number of the partition.
     ends: BTreeMap<i32, i64>,
-    /// A loss that the runtime has not taken.
+    /// A description of a loss, until the runtime of the sink has been told.
     pub loss: Option<String>,
 }
 

@@ -23,7 +23,8 @@ pub(super) struct StoredPosition {
     pub transactional_id: String,
     pub topic_id: String,
     pub partitions: i32,
-    /// `None` before the first commit, and from the start of a load until its first commit.
+    /// `None` before the first commit, and from the start of a *load*, which sends all rows again, until its first
+    /// commit.
     pub position: Option<SinkPosition>,
     #[serde(default)]
     pub written: EndOffsets,

@@ -2,6 +2,10 @@
 //!
 //! The records have the same offsets in both clusters, so a group that moves to Daybook continues where it was. Groups
 //! move one by one. An offset that a client has committed here is therefore never replaced by a copied one.
+//!
+//! A *step* is one write of the source to the log. A group is *split* if it has commits in both clusters, and is
+//! further ahead in the other one. A partition is *verified* once a fetch has shown that the upstream partition
+//! continues the local one.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -3,6 +3,9 @@
 //! A record that arrives in the other cluster after that would be lost. So the promotion waits until no upstream
 //! partition has grown for some time, all records are applied here, and no consumer group still reads upstream.
 //! Meanwhile, the status of the source names the obstacle.
+//!
+//! A partition is *verified* if its last fetch has shown that the upstream partition continues the local one.
+//! *Upstream* is the other cluster.
 
 use std::time::Duration;
 
@@ -31,7 +34,8 @@ impl Mirror<'_> {
         sleep(QUIET_TIME).await;
         self.copy_topics().await?;
 
-        // This comes before the groups, whose offsets are limited to the local ends.
+        // The local ends are checked before the groups are copied. A copied offset is limited to the local end, so it
+        // is final only if the partition was already complete.
         let incomplete = before.iter().find(|(partition, end)| local_end(self.context, partition) != **end);
         let is_verified = self.observed.lock().is_all_verified();
         let reading = self.copy_groups(cluster).await?;

@@ -2,10 +2,14 @@
 //!
 //! One fetcher for each upstream broker reads committed batches, from the ends of the local partitions on. It removes
 //! the producer from each batch header, and does not decode the records. Aborted records, markers and compacted records
-//! leave gaps in the offsets, which apply fills.
+//! leave gaps in the offsets, which the local log fills with commit markers.
 //!
 //! The source stops if the upstream log was truncated, or if records or tombstones were removed before it read them.
 //! The option `skip_lost_records` accepts the second kind of loss.
+//!
+//! A *step* is one write to the log. `Origins` is what the source stores about each upstream topic, such as its leader
+//! epochs. `caught_up` is a time at which the copy had all stable records. A missing offset can have been a tombstone
+//! only if that time is longer ago than `delete.retention.ms`.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

@@ -3,8 +3,8 @@
 //! A record in Avro or Protobuf names its schema by an id, so the copied records are readable only if the ids are the
 //! same here. The source copies all subjects regularly, and also looks for unknown ids in each batch.
 //!
-//! A table rejects a record that is older than the version of its schema in the table's subject.
-//! So the versions of a schema are copied before its first record in each topic.
+//! A SQL table over a topic accepts a record only if its schema was registered in the topic's subject before the record
+//! was written. So the versions of a schema are copied before its first record in each topic.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -47,7 +47,7 @@ struct Seen {
     versions: BTreeSet<VersionName>,
     ids: BTreeSet<SchemaId>,
     uses: BTreeSet<SchemaUse>,
-    /// Ids in records that it did not have, since the last copy of all subjects.
+    /// The ids that records have named and the upstream registry did not have, since the last copy of all subjects.
     absent: BTreeSet<SchemaId>,
 }
 

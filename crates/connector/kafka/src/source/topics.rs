@@ -3,6 +3,9 @@
 //! The source calls this every few seconds. It creates the selected topics that are new, adds partitions, and copies
 //! changed configs. The result is the *layout*, which lists the partitions by their upstream leader, so that the source
 //! knows where to fetch.
+//!
+//! *Upstream* is the other cluster. An *origin* is what the source stores about one upstream topic: its id and the
+//! configs that it last saw. A *step* is one write of the source to the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
