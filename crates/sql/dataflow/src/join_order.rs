@@ -5,7 +5,9 @@
 //! customers, no join gets more rows than a table has.
 //!
 //! The state depends on the order, so it is chosen once, by [`choose_join_order`]. The caller stores it, and
-//! [`with_join_order`] repeats it whenever the plan is compiled. An order is the [`JoinStep::inputs`] of each step.
+//! [`with_join_order`] repeats it whenever the plan is compiled. An order is a list with one number for each *step*,
+//! which joins two parts of the plan. That number, [`JoinStep::inputs`], has a bit for each input that the result of
+//! the step combines.
 //!
 //! Invariant: a repeated order depends on no statistics and on no estimate. Any list of numbers gives a correct plan.
 
@@ -84,12 +86,14 @@ fn has_choice(plan: &LogicalPlan, sources: Sources<'_>) -> Result<bool> {
     let mut joins = 0;
     let relies_on_order = plan.exists(|node| {
         Ok(match node {
-            // In another order, this join or a later operator might never delete its state.
+            // A column with a watermark has a time before which no more rows arrive, so operators can delete older
+            // state. In another order, the column could lose its watermark, and this join or a later operator might
+            // never delete its state.
             LogicalPlan::Join(join) => {
                 joins += 1;
                 has_watermark(node) || has_watermark(&join.left) && has_watermark(&join.right)
             }
-            // The size of its work table is unknown.
+            // The number of rows that each iteration of a recursive query reads cannot be estimated.
             LogicalPlan::RecursiveQuery(_) => true,
             _ => false,
         })

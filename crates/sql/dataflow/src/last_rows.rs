@@ -9,6 +9,10 @@
 //! arrive. Stored tables and views both use this one implementation, so they always agree on the row.
 //!
 //! A row is any sequence of bytes here. A table stores the records of the row there, and a view its encoded columns.
+//!
+//! Besides setting or deleting one key, a `KeyedChange` has two special forms. With `clears`, it is a *truncation*,
+//! which deletes the rows of its partition whose keys begin with its `key`. With `is_copy`, the table has no key: `key`
+//! identifies all equal rows, and the change adds or removes one of them.
 
 use daybook_kv::{Tables, TablesBatch};
 
@@ -141,8 +145,10 @@ impl LastRows {
         Ok(self.deletions.push_if_missing(key, deletion)?)
     }
 
-    /// Examines some of the deletions of a partition before the offset `end`. Returns the keys that have no row and that
-    /// `is_wanted` accepts, which the caller must pass to [`Self::remove`]. `cursor` is empty at the start and at the end.
+    /// Lets a table find its remembered deletions after an erasure of personal data, because a deleted key can itself
+    /// be such data. Examines some of the deletions of a partition before the offset `end`. Returns the keys that have
+    /// no row and that `is_wanted` accepts, which the caller must pass to [`Self::remove`]. `cursor` is empty at the
+    /// start and at the end.
     pub fn take_deleted_keys(
         &mut self,
         partition: i32,

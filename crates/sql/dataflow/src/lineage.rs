@@ -38,7 +38,8 @@ impl Lineage {
         Self { rows, columns }
     }
 
-    /// The rows for which `predicate` holds. The order of the conditions has no effect.
+    /// The rows for which `predicate` holds. The hashes of its conditions are added, so neither their order nor their
+    /// division into several filters has an effect.
     pub fn filtered(&self, predicate: &Expr, schema: &DFSchema) -> Result<Self> {
         let conditions = self.expressions(split_conjunction(predicate), schema)?;
         let rows = conditions.iter().fold(self.rows.0, |sum, condition| sum.wrapping_add(condition.0));
@@ -64,6 +65,8 @@ impl Lineage {
             Expr::Literal(value, _) => return Digest::of_value(value),
             Expr::Cast(cast) => parts.push(Digest::of_type(cast.field.data_type())),
             Expr::TryCast(cast) => parts.push(Digest::of_type(cast.field.data_type())),
+            // A `Fold` is a user-defined aggregate. Its name does not determine its result, so its definition is
+            // hashed.
             Expr::AggregateFunction(call) => {
                 parts.extend(daybook_query::Fold::of(&call.func).map(|fold| Digest::new(&fold.0.definition, [])));
             }

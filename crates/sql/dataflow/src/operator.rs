@@ -1,8 +1,9 @@
 //! The trait that all incremental operators implement. Each operator has its own file in `operator/`.
 //!
-//! In each step of its dataflow, an operator gets the changes of its inputs as rows with weights, and returns the
-//! change of its output. It keeps whatever state it needs for that. For example, a filter needs none, and a join keeps
-//! the rows of both sides.
+//! The query of a materialized view is compiled to a *dataflow* of operators. In each *step*, which is one update of
+//! the view, an operator gets the changes of its inputs as rows with *weights* (+1 inserts a row, and -1 retracts it),
+//! and returns the change of its output. It keeps whatever state it needs for that. For example, a filter needs none,
+//! and a join keeps the rows of both sides.
 //!
 //! Only `step` is required. With the other methods, an operator lets the dataflow store and evict its state, take out
 //! the rows over which its expressions fail, limit its output, and run it when only the time has advanced.
@@ -38,8 +39,10 @@ pub(crate) struct StepContext<'a> {
     pub first: bool,
     /// Whether a recursive query runs the operator again within one step. Its output must then follow only from its input.
     pub is_iteration: bool,
-    /// The times at the end of the step. The inputs of this step can still have rows before its watermarks.
+    /// The clock (`now()`) and the watermarks at the end of the step. A *watermark* is the time before which a table
+    /// gets no more rows. The inputs of this step can still have rows before its watermarks.
     pub times: &'a Times,
+    /// How many bytes the operator should output. It can leave the rest of its input there for a later step.
     pub limit: OutputLimit,
 }
 

@@ -17,7 +17,8 @@ pub(crate) const ROW_BYTES_MAX: usize = 4 * MEGABYTE as usize;
 
 /// Limits each recursive query of a dataflow. A query that exceeds it has a [`crate::Failure`] instead of rows.
 ///
-/// The result depends on the limit, so its values are part of the fingerprint. The defaults must not change.
+/// The result depends on the limit, so its values are part of the hash that identifies the stored state of a view. The
+/// defaults must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecursionLimit {
     /// How often the recursive term may add rows.

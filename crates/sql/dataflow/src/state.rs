@@ -3,7 +3,7 @@
 //!
 //! State can be larger than memory, and writing each change to disk at once would be slow. So a `Cache` loads an entry
 //! when it is first used, and marks it as *dirty* when it changes. A checkpoint writes all dirty entries in one batch
-//! (`commit_into`). Only clean entries can be evicted, and only between steps.
+//! (`commit_into`). Only clean entries can be evicted, and only between *steps*, the updates of the view.
 //!
 //! The files in `state/` have the kinds of entries, such as the rows of one join key (`Group`). Through
 //! `OperatorState`, the dataflow commits, measures and evicts all of them alike.
@@ -107,7 +107,8 @@ impl From<StateError> for ArrowError {
 pub(crate) trait OperatorState {
     fn size(&self) -> Size;
     fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), StateError>;
-    /// Evicts about half of the clean entries, least recently used first.
+    /// Evicts clean entries until about half of the memory is free, first those that were not used since the last
+    /// eviction.
     fn shrink(&mut self);
 
     /// Whether a count that became negative since the previous call is still negative.
@@ -120,7 +121,8 @@ pub(crate) trait OperatorState {
         false
     }
 
-    /// The keys that got a value since the previous call. State that is not stored under the operator's key has none.
+    /// The keys that got a value since the previous call. The dataflow needs them to delete their state when their time
+    /// window has closed. State that is not stored under the operator's key has none.
     fn take_new_keys(&mut self) -> Arena {
         Arena::default()
     }
@@ -329,6 +331,7 @@ impl<E: Entry> OperatorState for Cache<E> {
     fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), StateError> {
         let Some(table) = self.table.clone() else { return Ok(()) };
         self.dirty.sort_unstable();
+        // In descending order, because `forget` moves the last slot, which must already be clean.
         for index in std::mem::take(&mut self.dirty).into_iter().rev() {
             let (key, slot) = self.slots.get_index_mut(index).expect("a dirty slot isn't dropped");
             let bytes = slot.entry.bytes();

@@ -1,5 +1,5 @@
-//! The options with which a dataflow is compiled: where it keeps the state of its operators, and the limits and the
-//! order of joins that apply to that state.
+//! The options with which a *dataflow*, the incremental operators of a materialized view, is compiled: where it keeps
+//! the state of its operators, and the limits and the order of joins that apply to that state.
 //!
 //! A running view passes the tables of its key-value store, so that its state survives a restart and can be larger than
 //! memory. A caller that only checks a query keeps the state in memory.

@@ -64,7 +64,8 @@ impl ScanStatistics {
     }
 }
 
-/// `key` has indexes among all columns of the relation.
+/// The statistics of one scan. `key` lists the columns of the relation's unique key, by their indexes among all its
+/// columns, and not only the scanned ones.
 fn estimate(scan: &TableScan, key: &[usize], sample: &InputSample) -> Statistics {
     let all_columns = scan.source.schema();
     let columns = scan.projected_schema.as_arrow();

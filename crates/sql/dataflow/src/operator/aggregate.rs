@@ -6,7 +6,8 @@
 //! extreme. Percentiles and distinct counts keep their values in the same way, and user-defined aggregates (*folds*)
 //! have their own state.
 //!
-//! A step first adds up its input for each group. For each changed group, it then retracts the old result row and
+//! A *step* is one update of the view. Its input is changed rows with *weights*: +1 inserts a row, and -1 retracts it.
+//! The step first adds up this input for each group. For each changed group, it then retracts the old result row and
 //! inserts the new one, unless they are equal.
 
 mod call;
@@ -158,7 +159,9 @@ impl Aggregate {
         Ok(())
     }
 
-    /// Like [`Self::values`]. A group whose value overflows has no row, and is a failure with the weight `sign`.
+    /// Like [`Self::values`]. A group whose value overflows has no row. It is reported as a *failure*, an error that
+    /// the view stores with the weight `sign`. So the error of the old totals (-1) cancels the one that was reported
+    /// for them earlier (+1).
     fn values_or_failure(
         &mut self,
         key: &[u8],

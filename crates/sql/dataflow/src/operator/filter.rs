@@ -1,8 +1,8 @@
 //! The incremental operator for `WHERE` and `HAVING`.
 //!
-//! It passes on each changed row for which the predicate is true, with its weight unchanged. It needs no state, because
-//! the retraction of a row gets the same answer as its insertion. Conditions on `now()` do not have that property, and
-//! are in `time_filter.rs`.
+//! It passes on each changed row for which the predicate is true, with its *weight* (+1 for an insertion, -1 for a
+//! retraction) unchanged. It needs no state, because the retraction of a row gets the same answer as its insertion.
+//! Conditions on `now()` do not have that property, and are in `time_filter.rs`.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
 //! The incremental operator for `unnest`, which turns each row into one row for each element of an array.
 //!
-//! It has no state, and runs DataFusion's own operator over the changed rows. That operator knows nothing of weights,
-//! so the weight is passed through as an additional last column. Retracting a row thus retracts all its elements.
+//! It has no state, and runs DataFusion's own operator over the changed rows. Each has a *weight*, +1 for an insertion
+//! and -1 for a retraction. That operator knows nothing of weights, so the weight is passed through as an additional
+//! last column. Retracting a row thus retracts all its elements.
 
 use std::sync::Arc;
 
@@ -16,13 +17,13 @@ use crate::step_memory::ROW_BYTES;
 use crate::{DataflowError, Effect, ZBatch};
 
 pub(crate) struct FlatMap {
-    /// Over rows of `input`, giving the output with the weight last.
+    /// DataFusion's operator. It gets batches with the schema `input`, and returns the output with the weight last.
     pub plan: SlotPlan,
     /// The columns of the input whose elements become rows.
     pub lists: Vec<usize>,
-    /// With the weight.
+    /// The columns of the input, followed by the weight.
     pub input: SchemaRef,
-    /// Without the weight.
+    /// The columns of the output, without the weight.
     pub output: SchemaRef,
     /// The columns that are not unnested, each with its index in the output and in the input.
     pub copied: Vec<(usize, usize)>,

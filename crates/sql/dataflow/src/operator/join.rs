@@ -1,9 +1,10 @@
 //! The incremental operator for inner, outer, semi, anti and mark joins.
 //!
 //! It stores the rows of both sides, grouped by their join keys. A changed row is matched against the other side's rows
-//! with the same key, and each pair gets the product of the two weights. The row is then stored for later changes of
-//! the other side. A step applies all left changes first, and then all right ones, so a pair of two new rows is output
-//! once. In the code, `mine` is the side that changes, and `theirs` is the other one.
+//! with the same key, and each pair gets the product of the two *weights* (+1 inserts a row, and -1 retracts it). The
+//! row is then stored for later changes of the other side. A *step*, which is one update of the view, applies all left
+//! changes first, and then all right ones, so a pair of two new rows is output once. In the code, `mine` is the side
+//! that changes, and `theirs` is the other one.
 //!
 //! Except in an inner join, a row can also change between matched and unmatched. In `customers LEFT JOIN orders`, the
 //! first order of a customer retracts the row that has that customer with NULLs. If the condition has only equal keys,
@@ -63,7 +64,8 @@ pub(crate) struct Side<Rows = Cache<Group>> {
     pub rows: Rows,
 }
 
-/// Which rows of a side are output on their own, outside of pairs. Its `Debug` text is part of the lineage.
+/// Which rows of a side are output on their own, outside of pairs. Its `Debug` text is hashed to identify the stored
+/// state, so it must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SideOutput {
     Nothing,

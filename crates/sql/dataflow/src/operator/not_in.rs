@@ -4,8 +4,9 @@
 //! - If it contains a NULL, no row qualifies.
 //! - Otherwise a row qualifies if its value is not NULL and has no match.
 //!
-//! The operator stores the left rows by their values, and counts the right ones. While the right side stays in the same
-//! case, a change touches only the rows with its value. When the case changes, all left rows are read.
+//! In a materialized view, it gets changed rows with *weights*: +1 inserts a row, and -1 retracts it. The operator
+//! stores the left rows by their values, and counts the right ones. While the right side stays in the same case, a
+//! change touches only the rows with its value. When the case changes, all left rows are read.
 
 use std::sync::Arc;
 
@@ -34,6 +35,7 @@ pub(crate) struct NotIn {
 const ROWS: &[u8] = b"rows";
 const NULLS: &[u8] = b"nulls";
 
+/// The case of the right side: it is empty, has a NULL, or has only other values.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Values {
     None,
@@ -61,6 +63,7 @@ impl Operator for NotIn {
             // Rare case: the first value, the last value or a null was added or removed. Scan all rows of the left
             // side.
             self.visible(before, -1, &mut rows)?;
+            // With `SomeNull`, `apply` changes the state and outputs nothing.
             self.apply(&left, &right, Values::SomeNull, &mut rows)?;
             self.visible(after, 1, &mut rows)?;
         }

@@ -1,5 +1,5 @@
 //! The incremental operator for a select list: it computes expressions over each changed row, and keeps the row's
-//! weight.
+//! *weight* (+1 for an insertion, -1 for a retraction).
 //!
 //! It needs no state, because the retraction of a row gives the same values as its insertion. A computed text or array
 //! can be far larger than its input, so the operator estimates its output from a sample first. The other operators

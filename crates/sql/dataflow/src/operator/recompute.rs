@@ -1,9 +1,9 @@
 //! The fallback for aggregates and window functions that cannot be updated row by row, such as a median.
 //!
-//! It stores all input rows by their key, which is the group or the partition. For each key that a step changes, it
-//! runs DataFusion's ordinary operator twice: over the rows before the change, whose result it retracts, and over the
-//! rows afterwards, whose result it inserts. Equal rows cancel. This is correct for any deterministic function, but one
-//! changed row costs as much as its whole group.
+//! It stores all input rows by their key, which is the group or the partition. For each key that a *step* (one update
+//! of a materialized view) changes, it runs DataFusion's ordinary operator twice: over the rows before the change,
+//! whose result it retracts, and over the rows afterwards, whose result it inserts. Equal rows cancel. This is correct
+//! for any deterministic function, but one changed row costs as much as its whole group.
 
 use std::sync::Arc;
 
@@ -43,7 +43,9 @@ pub(crate) struct Recompute {
 }
 
 impl Recompute {
-    /// Runs the operator on the current rows of `keys`. A key for which it fails has no output.
+    /// Runs the operator on the current rows of `keys`. The output gets the weight `sign`, which is -1 to retract it
+    /// and +1 to insert it. If the operator fails, the keys are halved until the failing ones are found. Such a key has
+    /// no output, and its error is recorded with the same weight, so that a later retraction cancels it.
     fn run(&mut self, keys: &[&[u8]], sign: i64) -> Result<ZBatch, DataflowError> {
         let parts = match (self.run_together(keys, sign), keys) {
             (Err(error), _) if error.is_out_of_memory() => return Err(error),
@@ -134,6 +136,7 @@ impl Operator for Recompute {
 
         let row_bytes = input.rows.get_array_memory_size() / input.len().max(1);
         let count = self.keys_within(&keys, &changed, row_bytes, context.limit.bytes_max)?;
+        // The input rows of the keys that do not fit are returned to the dataflow, which passes them to a later step.
         let deferred = Vec::from_iter(keys.drain(count..).filter_map(|key| changed.remove(key)).flatten());
         context.limit.defer(0, input, &deferred, usize::MAX)?;
 

@@ -1,4 +1,5 @@
-//! Maintains the result of `WITH RECURSIVE`, and enforces its limits.
+//! Maintains the result of `WITH RECURSIVE`, in a materialized view, and enforces its limits on the iterations and on
+//! the size of all rows. A *step* is one update of the view.
 //!
 //! # The problem
 //!

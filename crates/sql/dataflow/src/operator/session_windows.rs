@@ -3,8 +3,8 @@
 //!
 //! A *session* is a series of rows with the same key, each less than a *gap* after the previous one. With a gap of 10
 //! minutes, rows at 12:00 and 12:15 are in two sessions. A new row at 12:08 joins them, so both rows are retracted and
-//! inserted with the new bounds. A change reads only the sessions that it extends, joins or splits. With a watermark, a
-//! session is deleted when no later row can extend it.
+//! inserted with the new bounds. A change reads only the sessions that it extends, joins or splits. With a *watermark*
+//! (the time before which no more rows arrive), a session is deleted when no later row can extend it.
 //!
 //! A row is stored with the first and the last time that it covers, which are usually both its own time. If sessions
 //! cannot split and the output does not need the time, it covers its whole session, so equal rows are stored once.
@@ -29,7 +29,8 @@ pub(crate) struct Sessions {
     pub key_codec: RowCodec,
     pub time_column: usize,
     pub gap_us: i64,
-    /// Whether rows cover their whole session. The time column of the output is then constant.
+    /// Whether rows cover their whole session, as the opening comment describes. The time column of the output is then
+    /// constant.
     pub merges_rows: bool,
     /// For each added column, whether it is the end of the session. Otherwise it is the start.
     pub is_end: Vec<bool>,
@@ -153,6 +154,7 @@ impl Sessions {
             .ends
             .extend(after.chunk_by(|a, b| a.last == b.last).map(|rows| (rows[0].last.saturating_add(gap_us), key)));
 
+        // Retract all old rows with their old bounds, and insert all new ones. Rows whose session is unchanged cancel.
         let difference = summed(before.into_iter().map(|row| TimedRow { weight: -row.weight, ..row }).chain(after));
         for change in &difference {
             output.push(change.row, change.weight, Some([change.first, change.last.saturating_add(gap_us)]));

@@ -4,6 +4,10 @@
 //! Usually it only selects the columns that the query reads. But if the view reads the records of a keyed table itself,
 //! a record says only which row its key now has. The operator then stores the last row of each key (`LastRows`), and
 //! turns each record into a retraction of the previous row and an insertion of the new one.
+//!
+//! A key can be in several partitions, and the latest of their changes determines its row. A change that loses is
+//! *outranked*. A *placeholder*, such as NULL, stands for a value that does not fit its column. If the query reads one,
+//! the row is reported as a failure instead of being output.
 
 mod placeholders;
 
@@ -105,6 +109,7 @@ fn replace(
 ) -> Result<ZBatch, DataflowError> {
     let EncodedChanges { rows, codec, .. } = *changes;
     for change in keys {
+        // A truncation deletes all keys of its partition that have a prefix.
         if change.clears {
             // This is rare, so a full scan is acceptable.
             last.keys().try_for_each(|key| last.clear(change, &key?, &mut *changes))?;
@@ -140,6 +145,7 @@ struct EncodedChanges<'a> {
 
 #[derive(Default)]
 struct Output {
+    /// The encoded rows to retract.
     gone: Vec<Box<[u8]>>,
     /// The indexes of the new rows in the input.
     come: Vec<u32>,
@@ -150,7 +156,9 @@ struct Output {
 }
 
 impl EncodedChanges<'_> {
-    /// The values of a stored row that is added or removed. `None` if the query must not get it.
+    /// The values of a stored row that is added or removed. `None` if the query must not get it: a row with a
+    /// placeholder in its primary key does not exist, and one with a placeholder that the query reads is added to
+    /// `unfit`.
     fn readable<'r>(&mut self, stored: &'r [u8], weight: i64, origin: Origin) -> Option<&'r [u8]> {
         let MarkedRow { unfit, values } = MarkedRow::decode(stored);
         if unfit.iter().any(|column| self.placeholders.primary_key.contains(column)) {
@@ -169,6 +177,8 @@ impl EncodedChanges<'_> {
 
 impl RowChanges for EncodedChanges<'_> {
     fn row(&mut self, change: &KeyedChange, index: usize, previous: Option<&[u8]>) -> Result<Box<[u8]>, DataflowError> {
+        // `change.kept` lists the columns that the record omits because they keep their previous values. They also keep
+        // their placeholders.
         let mut unfit = self.placeholders.columns.get(&index).cloned().unwrap_or_default();
         let Some(before) = previous.filter(|_| !change.kept.is_empty()).map(MarkedRow::decode) else {
             return Ok(MarkedRow { unfit, values: self.encoded.row(index) }.encode());

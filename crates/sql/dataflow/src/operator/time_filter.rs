@@ -1,5 +1,6 @@
 //! Maintains conditions that depend on the time: comparisons with `now()`, and the filter of `EMIT ON WINDOW CLOSE`,
-//! which compares with a watermark.
+//! which compares with a *watermark*, the time before which no more rows arrive. A *step* is one update of the
+//! materialized view. It passes on rows with *weights*: +1 inserts a row, and -1 retracts it.
 //!
 //! # The problem
 //!
@@ -99,6 +100,7 @@ impl Operator for TimeFilter {
             None => context.times.clock_us,
         };
 
+        // When a recursive query runs the operator again within a step, the output must follow only from the input.
         let releases = self.has_backlog() && !context.is_iteration;
         let due = if releases { self.take_due()? } else { ZBatch::empty(Arc::clone(&self.output)) };
         let current = self.take_in(inputs[0], &times)?;

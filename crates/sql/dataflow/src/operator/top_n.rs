@@ -2,7 +2,9 @@
 //! upper bound.
 //!
 //! The rows of a partition are stored in their order. Ties are ordered by the row values, so all members choose the
-//! same rows. A step reads the first rows before and after its changes, and outputs the difference.
+//! same rows. A *step* (one update of the materialized view) reads the first rows before and after its changes, and
+//! outputs the difference as rows with *weights*: +1 inserts a row, and -1 retracts it. A stored row has the number of
+//! its copies as its weight.
 //!
 //! All rows are stored, because the next one must move up when one of the first is retracted. If the input only
 //! appends, that cannot happen, so only the first rows are stored.
@@ -43,7 +45,7 @@ pub(crate) struct Selection {
     pub numbering: Numbering,
 }
 
-/// The last output column. Its `Debug` text is part of the lineage.
+/// The last output column. Its `Debug` text is hashed to identify the stored state, so it must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Numbering {
     None,

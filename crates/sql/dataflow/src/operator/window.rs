@@ -15,14 +15,16 @@
 //!
 //! # One step
 //!
-//! The rows of a partition are stored in order, each with its results. Ties are ordered by the row values.
+//! A *step* is one update of the materialized view. It gets and outputs rows with *weights*: +1 inserts a row, and -1
+//! retracts it. The rows of a partition are stored in order, each with its results. Ties are ordered by the row values.
 //!
 //! 1. Store the inserted and removed rows.
 //! 2. Read the run around each change, and compute the results of its affected rows.
 //! 3. If a running call has changed the last affected row, later rows can change too. Read that partition again with
 //!    longer runs.
 //! 4. Store and output the results that differ.
-//! 5. If the order is a time with a watermark, delete the rows that no later change can read.
+//! 5. If the order is a time with a *watermark*, before which no more rows arrive, delete the rows that no later change
+//!    can read.
 //!
 //! For example, the rows with the values 1, 5 and 3 have the running maxima 1, 5 and 5. A row with the value 2 is
 //! inserted after the first. It continues from the seed 1, and gets 2. The next row still gets 5, so the rest of the

@@ -22,7 +22,8 @@ impl Deletions {
         self.0.put(&change.partition.to_be_bytes(), &row, 1, &time_prefix(change.time_ms))
     }
 
-    /// Adds a deletion of `key` that has left the queue without being forgotten.
+    /// Adds a deletion of `key` that has left the queue without being forgotten. That happens if it hides a row of the
+    /// same key in another partition.
     pub fn push_if_missing(&mut self, key: &[u8], deletion: &RowVersion) -> Result<(), StateError> {
         let queue = deletion.partition.to_be_bytes();
         let row = [&time_prefix(deletion.offset), key].concat();
@@ -56,6 +57,8 @@ impl Deletions {
                 self.0.put(&queue, row, 0, &[])?;
             }
         }
+        // The queue is a B+ tree, whose branches can still have copies of the removed keys. After an erasure, none may
+        // remain.
         self.0.renew_branches(&queue, cursor, next.as_deref())?;
         Ok(next.filter(|row| split_time(row).0 < end))
     }

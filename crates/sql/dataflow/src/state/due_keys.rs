@@ -1,6 +1,6 @@
 //! A stored queue of keys, ordered by the time at which their state must be examined. With it, an operator finds the
-//! state to delete when a watermark advances, without scanning all its keys. One step takes a limited number, and the
-//! rest remain as a backlog.
+//! state to delete when a *watermark* (the time before which no more rows arrive) advances, without scanning all its
+//! keys. One step of the view takes a limited number, and the rest remain as a backlog.
 //!
 //! The keys that one step adds for one time share a stored row, so a key costs little more than its bytes.
 

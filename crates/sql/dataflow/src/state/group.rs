@@ -1,8 +1,9 @@
-//! A `Group` has the rows that an operator stores under one key, such as the rows of one side of a join with the same
-//! join key.
+//! A `Group` has the rows that an operator of a materialized view stores under one key, such as the rows of one side of
+//! a join with the same join key.
 //!
-//! It is a sorted multiset of encoded rows. Each has its weight, which is the number of its copies. A join can also
-//! count how many rows of the other side match it.
+//! It is a sorted multiset of encoded rows. Each has its weight, which is the number of its copies. A weight can be
+//! negative for a moment, if a retraction is applied before its insertion. A join can also count how many rows of the
+//! other side match it.
 //!
 //! A group is loaded as a whole, but each row is its own entry on disk, so a checkpoint writes only the rows that have
 //! changed. A removed row stays in memory with the weight zero until its deletion is written.

@@ -48,7 +48,8 @@ impl LastRow {
         self.superseded.iter().any(|version| version.partition == partition && version.row.as_deref() != self.row())
     }
 
-    /// The number of partitions whose row loses by its timestamp, because the log has not ordered the records.
+    /// The number of partitions whose row loses by its timestamp, because the log has not ordered the records. The LSN
+    /// of such records is 0, as in a topic that is mirrored from Kafka.
     pub fn superseded_rows(&self) -> i64 {
         let is_mirrored = self.current.as_ref().is_some_and(|current| current.lsn == 0);
         self.superseded.iter().filter(|version| is_mirrored && version.row.is_some()).count() as i64
@@ -79,6 +80,7 @@ impl LastRow {
     pub fn forget_deletion(&mut self, partition: i32, offset: i64) {
         let is_deletion =
             |version: &RowVersion| (version.partition, version.offset) == (partition, offset) && version.row.is_none();
+        // Without the deletion, a row of lower rank could become the row of the key again.
         if self.versions().take_while(|version| !is_deletion(version)).any(|outranked| outranked.row.is_some()) {
             return;
         }

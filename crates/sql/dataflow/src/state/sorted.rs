@@ -1,5 +1,6 @@
-//! Operator state that keeps the rows of each key in byte order, with reads and deletes of ranges. Window functions,
-//! interval joins and timers use it, because they need only a few neighbors among the many rows of a key.
+//! State for the operators of a materialized view that keeps the rows of each key in byte order, with reads and deletes
+//! of ranges. Window functions, interval joins and timers use it, because they need only a few neighbors among the many
+//! rows of a key.
 //!
 //! A scan of the key-value store would also be ordered. But it would pass all the removed entries that a queue leaves
 //! in an LSM tree, and long rows would not fit in its keys. Pages need only point reads.
@@ -30,7 +31,7 @@ pub(crate) struct Sorted {
     negative_rows: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// A stored row. Its weight is never zero.
+/// A stored row. Its weight is usually the number of its copies, and is never zero.
 #[derive(Clone, Copy)]
 pub(crate) struct SortedRow<'a> {
     pub row: &'a [u8],

@@ -1,8 +1,8 @@
 //! Timers that tell an operator when a key has rows that it can delete.
 //!
-//! An interval join or a window function needs a row only until a watermark has passed some time. It sets a timer for
-//! that time and the row's key. In each step, it takes the keys whose timers are due, and examines only those. A timer
-//! can fire late, which only delays a deletion.
+//! An interval join or a window function needs a row only until a *watermark*, the time before which its input gets no
+//! more rows, has passed some time. It sets a timer for that time and the row's key. In each step, it takes the keys
+//! whose timers are due, and examines only those. A timer can fire late, which only delays a deletion.
 
 use daybook_kv::TablesBatch;
 use daybook_query::ColumnWatermark;

@@ -1,5 +1,6 @@
 //! The aggregate calls that `operator/aggregate.rs` can update row by row, and what the rows of one step contribute to
-//! each.
+//! each. A *step* is one update of a materialized view. Its input is a `ZBatch` of changed rows, each with a *weight*:
+//! +1 inserts a copy of the row, and -1 retracts one.
 //!
 //! A call such as `count`, `sum` or `avg` gets one `Sum` for each changed group, in which each row counts as often as
 //! its weight says. A retraction has a negative weight, and so subtracts. A call such as `min` or `count(DISTINCT …)`
@@ -28,7 +29,8 @@ pub(crate) struct Call {
     pub filter: Option<Arc<dyn PhysicalExpr>>,
 }
 
-/// The function that a call computes, with its result type where that varies. Its `Debug` text is part of the lineage.
+/// The function that a call computes, with its result type where that varies. Its `Debug` text is hashed into the
+/// *lineage*, which identifies the stored state, so it must not change.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Kind {
     Count,
@@ -107,7 +109,8 @@ pub(super) struct Values {
 }
 
 impl Call {
-    /// The rows' contribution to each group's sum. Empty for calls without sums.
+    /// The rows' contribution to each group's sum. `groups` has the group of each row, numbered below `count`. Empty
+    /// for calls without sums.
     pub(super) fn sums(&self, input: &ZBatch, groups: &[u32], count: usize) -> Result<Vec<Sum>, DataflowError> {
         if matches!(
             self.kind,
@@ -125,7 +128,7 @@ impl Call {
             return Ok(sums);
         }
         let rows = pairs.enumerate();
-        // Null slots have weight zero.
+        // The loops can read the value of a NULL argument without a test, because its row has the weight zero.
         match self.kind {
             Kind::BoolAnd | Kind::BoolOr => {
                 let values = arguments[0].as_boolean();

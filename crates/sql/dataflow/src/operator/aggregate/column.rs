@@ -1,4 +1,5 @@
-//! Builds the output column of one aggregate call during a step.
+//! Builds the output column of one aggregate call during a *step*, which is one incremental update of a materialized
+//! view.
 //!
 //! For each changed group, `operator/aggregate.rs` appends the value of the call before the change, and then its value
 //! afterwards. If no call has changed, it removes both again. This file computes a value from the stored totals, such
@@ -17,6 +18,8 @@ use datafusion::common::exec_datafusion_err;
 use super::{Extreme, Kind, Sum};
 use crate::DataflowError;
 
+/// The values so far. `Encoded` has bytes: a value in Arrow's row format for `min`, `max` and percentiles, an encoded
+/// `numeric` for its sum, or the text of the state of a user-defined aggregate (`Kind::Fold`).
 pub(super) enum Column {
     Integer(Vec<Option<i128>>),
     Float(Vec<Option<f64>>),
@@ -59,6 +62,7 @@ impl Column {
                     _ => float,
                 }));
             }
+            // For these calls, `count` is the number of true values, and `integer` that of false ones.
             Self::Bool(values) => {
                 let trues = sum.count > 0;
                 let falses = sum.integer > 0;
@@ -140,7 +144,7 @@ impl Column {
                 let (Kind::Extreme { at, .. } | Kind::Percentile { at, .. }) = kind else {
                     return Ok(Arc::new(values.into_iter().collect::<LargeBinaryArray>()));
                 };
-                // A null is a row too.
+                // The codec decodes only whole columns, so a missing value is replaced by the encoding of NULL.
                 let codec = &extremes[*at].codec;
                 let null = codec.encode(&[new_null_array(&extremes[*at].data_type, 1)])?;
                 let rows = values.iter().map(|value| value.as_deref().unwrap_or_else(|| null.row(0)));

@@ -3,15 +3,17 @@
 //! the latest state. A row that sorts last costs one call of the function. Any other change folds the kept rows of its
 //! group again.
 //!
-//! If a group is an event stream in version order, no row can arrive before the versions 0 to n. These are replaced by
-//! their state, so a stream without gaps keeps no rows. Gaps close when a stream is in several partitions, which a view
-//! reads one after another.
+//! An *event stream* is the history of one entity, whose events have the *versions* 0, 1, 2 and so on. If a group is
+//! such a stream in version order and has the versions 0 to n, no row can arrive before them. This *prefix* is replaced
+//! by its state, so a stream without gaps keeps no rows. After the versions 0, 1 and 3, the group has the state after
+//! 1, the row 3, and the state after 3. Gaps close when a stream is in several partitions, which a view reads one after
+//! another.
 //!
 //! One event cannot be taken out of that state. So the first deletion or truncation of a stream retracts all its events,
 //! which discards the state. A later step inserts the remaining events again.
 //!
-//! The function is much faster for a batch than for single rows. So a step first stores the rows of all its groups, and
-//! then computes their states together.
+//! The function is much faster for a batch than for single rows. So a step (one update of the view) first stores the
+//! rows of all its groups, and then computes their states together.
 
 use std::ops::Range;
 
@@ -36,6 +38,8 @@ pub(crate) struct FoldCall {
     pub codec: RowCodec,
     /// Whether each group is within one stream, and the first sort key is the version.
     pub follows_versions: bool,
+    /// For each group, its entries in byte order: `PREFIX`, `LATEST` and the kept rows. Putting an entry with the
+    /// weight 0 removes it.
     pub stored: Sorted,
 }
 
@@ -93,12 +97,14 @@ impl FoldCall {
         }
 
         for (row, weight) in rows.drain(..) {
+            // A retracted row that is not kept was in the prefix. All events of the stream are then retracted.
             if self.follows_versions && weight < 0 && self.stored.read(key, &row, |_| ())?.is_none() {
                 self.stored.put(key, PREFIX, 0, &[])?;
             } else {
                 self.stored.add(key, &row, weight)?;
             }
         }
+        // Take out all kept rows and the latest state, and append the rows again to the prefix.
         self.stored.remove_range(key, ROW, None, |kept| rows.push((kept.row.to_vec(), kept.weight)))?;
         self.stored.put(key, LATEST, 0, &[])?;
         self.append(key, &rows, false).map(Some)

@@ -84,6 +84,7 @@ impl Entry for Totals {
         for sum in &self.sums {
             varint::put_signed(&mut value, sum.count.into());
             varint::put_signed(&mut value, sum.integer);
+            // A tag says what follows: 0 for nothing, 1 for a float, 2 for a `numeric`, and 3 for a carry.
             if sum.carry != 0 {
                 value.push(3);
                 varint::put_signed(&mut value, sum.carry.into());

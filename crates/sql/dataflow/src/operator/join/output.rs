@@ -1,5 +1,6 @@
 //! Collects the output of a join while it processes the changes of one side. `mine` is that side, and `theirs` is the
-//! other one.
+//! other one. The join belongs to a materialized view, so each changed row has a *weight*: +1 inserts it, and -1
+//! retracts it. A *step* is one call of the join.
 //!
 //! There are three kinds of output: matching pairs, changed rows that appear on their own (as unmatched rows do in an
 //! outer join), and stored rows of the other side that have gained their first match or lost their last. They are
@@ -43,7 +44,7 @@ pub(super) struct Output<'a> {
     theirs: (Arena, Vec<i64>, Vec<bool>),
     parts: Vec<ZBatch>,
     limit: &'a mut OutputLimit,
-    /// The size of the output, including the pairs that a residual condition has rejected.
+    /// The size of the output, including the pairs that the condition besides the keys has rejected.
     bytes: usize,
     /// The size of the pairs of the current batch.
     batch_bytes: usize,
@@ -138,7 +139,9 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    /// Adds a changed row with its match flag.
+    /// Adds a changed row, if this kind of join outputs it on its own. `keep` says which rows of the side it outputs:
+    /// the unmatched ones with NULLs (`Extended`, an outer join), the `Matched` ones (a semi join), the `Unmatched`
+    /// ones (an anti join), or all with a Boolean column (`Marked`).
     pub fn mine(&mut self, index: usize, weight: i64, matched: bool) {
         let given = match self.keep {
             SideOutput::Nothing => false,
@@ -153,7 +156,8 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Adds a row of the other side whose match flag has changed.
+    /// Adds a row of the other side that has gained its first match (`matched`) or lost its last. Its previous output
+    /// is retracted, and its new output is inserted.
     pub fn theirs(&mut self, row: &[u8], weight: i64, matched: bool) {
         self.bytes += row.len() + ROW_BYTES;
         let mut give = |weight: i64, matched: bool| {

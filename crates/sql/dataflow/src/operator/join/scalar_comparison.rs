@@ -1,5 +1,6 @@
 //! The incremental operator for a comparison with a scalar subquery, as in `amount > (SELECT avg(amount) FROM orders)`.
-//! The planner makes a join of that, whose one side is only compared with the other.
+//! The planner makes a join of that, whose one side is only compared with the other. A row of the subquery is called a
+//! *scalar* here. As in all operators of a view, rows arrive with *weights*: +1 inserts a row, and -1 retracts it.
 //!
 //! Each new order changes the average. A plain join would then retract every order with the old average, and insert it
 //! with the new one. This operator outputs each order with the *result* of the comparison instead of the average. That
@@ -63,7 +64,7 @@ pub(crate) struct Comparisons {
     failed: Vec<u8>,
     /// The encoded columns of a scalar that has only NULLs.
     null_columns: Vec<u8>,
-    /// The stored form of that scalar. In an outer join, it replaces a missing one.
+    /// The stored form of that scalar. In an outer join (`SideOutput::Extended`), it replaces a missing one.
     padding: Vec<u8>,
 }
 
@@ -203,6 +204,8 @@ impl ScalarComparison {
             changed.push((&comparisons.padding, padding_weight));
         }
 
+        // All rows of a range have the same outcomes. If the old and the new scalar give the same one, their weights
+        // cancel, and the rows of that range are not read.
         for range in comparisons.ranges(&changed)? {
             let mut outcomes = BTreeMap::<Outcome<'_>, i64>::new();
             for (scalar, weight) in &changed {

@@ -2,10 +2,14 @@
 //! (*interval joins*), which would otherwise compare each new row with all earlier rows of its key, and never delete
 //! any. It also serves inner joins of append-only inputs, for which pages need fewer writes.
 //!
-//! Each row has a period, and two rows can match only if neither period starts after the other ends. For
-//! `b.at BETWEEN a.at AND a.at + INTERVAL '1' HOUR`, a row of `a` has an hour and a row of `b` an instant. The rows of a key
-//! are sorted by the end of their period, so a change reads one range. A row is deleted when the other side's watermark has
-//! passed its end.
+//! Each row has a period, and two rows can match only if neither period starts after the other ends. For `b.at BETWEEN
+//! a.at AND a.at + INTERVAL '1' HOUR`, a row of `a` has an hour and a row of `b` an instant. The rows of a key are
+//! sorted by the end of their period, so a change reads one range. A row is deleted when the other side's *watermark*,
+//! the time before which that side gets no more rows, has passed its end.
+//!
+//! The join belongs to a materialized view. Changed rows have *weights* (+1 inserts, -1 retracts). `mine` is the side
+//! that changes, and `theirs` is the other one. If the output gets too large, the remaining input is *deferred* to a
+//! later call.
 
 use std::sync::Arc;
 
@@ -25,7 +29,9 @@ use crate::state::{OperatorState, Sorted, SortedRow, Timers, split_time, time_pr
 use crate::step_memory::ROW_BYTES;
 use crate::{DataflowError, Effect, Times, ZBatch, varint};
 
-/// The fields are those of [`super::Join`]. Only an inner join can lack a residual condition.
+/// The fields are those of [`super::Join`]: `pairs` says whether matching pairs are output, and `residual` is the
+/// condition besides the equal keys. Only an inner join can lack it. `Side::keep` says which rows of a side are output
+/// on their own, as the unmatched rows of an outer join are.
 pub(crate) struct SortedJoin {
     pub sides: [Side<TimedRows>; 2],
     pub pairs: bool,
@@ -39,10 +45,12 @@ pub(crate) struct TimedRows {
     /// A row begins with its end and its start, if the side has them. If the side's rows are output on their own, the value
     /// is the number of matches.
     pub sorted: Sorted,
+    /// The keys by the times at which their rows can be deleted. `None` if they never can.
     pub timers: Option<Timers>,
 }
 
-/// A side has a start if the other has an end. Its `Debug` text is part of the lineage.
+/// A side has a start if the other has an end. Its `Debug` text is hashed to identify the stored state, so it must not
+/// change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PeriodColumns {
     pub start: Option<usize>,
@@ -145,7 +153,8 @@ impl SortedJoin {
         let mut probe = Probe { change: &change, theirs, output, pairs: self.pairs, matches };
         let done = probe.find_pairs(&rows, self.residual.as_mut())?;
 
-        // The order also has the rows that cannot match.
+        // `done` counts in `rows`, but `change.order` also has the rows that cannot match, such as those with a NULL
+        // key.
         let first_deferred = rows.get(done).and_then(|(next, _)| change.order.iter().position(|index| index == next));
         let (processed, deferred) = change.order.split_at(first_deferred.unwrap_or(input.len()));
         probe.output.defer(deferred)?;

@@ -2,8 +2,8 @@
 //!
 //! If a record has such an *unfit* value, its row gets a *placeholder* such as NULL, which no result may silently use.
 //! Most views learn of these rows from the stored table. A view that decodes the records itself cannot. So its copy of
-//! a row begins with the numbers of the unfit columns, and the row is a failing row for as long as the query reads one
-//! of them.
+//! a row begins with the numbers of the unfit columns, and if the query reads one of them, the row is a *failing row*:
+//! it leaves the computation, and the view reports an error until the row is replaced.
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_query::SqlError;
@@ -28,6 +28,7 @@ pub(super) struct UnfitChange {
     /// Their indexes among the values. There is at least one.
     pub columns: Vec<usize>,
     pub weight: i64,
+    /// The record that has made the change.
     pub origin: Origin,
 }
 
@@ -69,6 +70,8 @@ impl UnfitChange {
             format!("column \"{}\" has a value that cannot be read as its type", schema.field(self.columns[0]).name());
 
         let mut failure = Failure::new(SqlError::new(DATA_EXCEPTION, message), &row, self.weight)?;
+        // These values say which reads of the view must fail. The placeholders are left out, because the true values
+        // are unknown.
         failure.place.values = failure.place.values.with_columns(|column| !self.columns.contains(&column));
         Ok(Failure { origin: Some((source, self.origin)), row: String::new(), ..failure })
     }

@@ -1,5 +1,5 @@
-//! Computes one call of a window function, such as `rank() OVER (…)`, for the rows that a step of a view can have
-//! changed.
+//! Computes one call of a window function, such as `rank() OVER (…)`, for the rows that an update of a materialized
+//! view can have changed.
 //!
 //! `operator/window.rs` reads a *run* of consecutive rows around each change. Its *affected* rows need new results, and
 //! the others are only read. A call with a limited frame is computed by DataFusion from the run alone. A call that
@@ -131,8 +131,8 @@ impl Call {
         Ok(concat(&Vec::from_iter(parts.iter().map(|part| &**part)))?)
     }
 
-    /// Aggregates the frame of each affected row separately, to find the rows that fail. There can be none, because the
-    /// other rows of a run have incomplete frames.
+    /// Aggregates the frame of each affected row separately, to find the rows that fail. It is possible that none
+    /// fails: the error can have come from a row that is only read, whose frame is incomplete in the run.
     fn single_frames(
         &self,
         function: &SlidingAggregateWindowExpr,

@@ -55,11 +55,14 @@ impl Reach {
         self.preceding.distance.saturating_add(self.following.distance)
     }
 
+    /// A walk from a change to earlier rows. An earlier row is affected if its frame extends forward to the change, so
+    /// `following` limits the affected rows, and `preceding` limits their context.
     pub(super) fn backward(&self, sort_key: &[u8]) -> Walk {
         Walk::new(self.following, self.preceding, sort_key)
     }
 
-    /// `lookahead` more rows count as affected.
+    /// A walk from a change to later rows, with the extents exchanged. `lookahead` more rows count as affected, for
+    /// calls such as a cumulative sum, whose changes can continue beyond the reach.
     pub(super) fn forward(&self, sort_key: &[u8], lookahead: usize) -> Walk {
         Walk::new(
             Extent { rows: self.preceding.rows.saturating_add(lookahead), ..self.preceding },

@@ -1,9 +1,9 @@
 //! Encodes the results that a view stores with each row of a window function (`OVER (…)`), including whether a call has
 //! failed for it.
 //!
-//! A cumulative sum, for example, can overflow at one row. That row is then a failing row, and is not in the output.
-//! But it stays in its partition, with the error message and the state of its calls. So a later row has a result again
-//! if the sum returns to its range, and the error can be retracted when the data is corrected.
+//! A cumulative sum, for example, can overflow at one row. That row is then not in the output, and the view reports its
+//! error instead. But it stays in its partition, with the error message and the state of its calls. So a later row has
+//! a result again if the sum returns to its range, and the error can be retracted when the data is corrected.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -24,6 +24,7 @@ pub(super) struct Runs {
     /// For each number, the index in `rows` and `values`.
     indexes: Vec<usize>,
     rows: Arena,
+    /// For each of `rows`, the stored results of all its copies. `copies` splits them.
     values: Arena,
 }
 
@@ -47,7 +48,8 @@ impl Run {
 }
 
 impl Runs {
-    /// Adds the runs of a partition, and returns their indexes.
+    /// Adds the runs of a partition, and returns their indexes. `reach` says how many rows before and after a row its
+    /// frames can read. `lookahead` more rows after a change count as affected.
     pub fn read(
         &mut self,
         state: &mut Sorted,
