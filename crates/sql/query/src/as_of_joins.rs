@@ -46,8 +46,9 @@ struct Lookup {
     ties: Vec<Expr>,
     /// If this is not true for the right row, the left row has no match.
     is_match: Expr,
-    /// For some of the right columns, by their indexes: whether the value is only a placeholder. The index after the last
-    /// column stands for `is_match`.
+    /// For some of the right columns, by their indexes: whether the value is only a placeholder for an *unfit* one,
+    /// which the record has but the column cannot store. A left row that uses a placeholder fails. The index after the
+    /// last column stands for `is_match`.
     unfit: Vec<(usize, Expr)>,
 }
 
@@ -59,7 +60,8 @@ struct Conditions {
     of_right: Vec<Expr>,
 }
 
-/// Replaces each marked join of a plan that has its final types.
+/// Replaces each marked join of a plan that has its final types. The *mark* is a call at the start of the join's
+/// condition, which stands for the syntax that DataFusion does not know.
 pub(crate) fn replace(plan: LogicalPlan, names: &dyn Names) -> Result<LogicalPlan> {
     let replaced = transform_plan(plan, &mut |node| {
         let LogicalPlan::Join(join @ Join { filter: Some(filter), .. }) = &node else {
@@ -175,7 +177,8 @@ impl Lookup {
         let null_like = |value: &Expr, side: usize| ScalarValue::try_new_null(&value.get_type(schemas[side])?).map(lit);
         let mut left_values = Vec::new();
         for (at, value) in columns(&join.left).into_iter().enumerate() {
-            // A key or the time is not repeated, so that it keeps its watermark.
+            // A key or the time is not repeated, so that it keeps its *watermark*, the time up to which a materialized
+            // view knows the column to be complete.
             let index = merged.iter().position(|(_, [left, _])| *left == value).unwrap_or(merged.len());
             if index == merged.len() {
                 merged.push((format!("{LEFT}{at}"), [value.clone(), null_like(&value, 0)?]));
@@ -202,6 +205,7 @@ impl Lookup {
         let is_strict = matches!(self.comparison, Operator::Gt | Operator::Lt);
         let ties = if self.ties.is_empty() { numbered(RIGHT, right_width) } else { numbered(TIE, self.ties.len()) };
 
+        // At equal times, right rows come first for `>=` and `<=`, so that they match. For `>` and `<`, they come last.
         let first = [ident(TIME).sort(looks_back, false), ident(IS_RIGHT).sort(is_strict, false)];
         first.into_iter().chain(ties.map(|tie| tie.sort(true, true))).collect()
     }

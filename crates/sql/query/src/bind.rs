@@ -23,6 +23,8 @@ pub(crate) fn plan(
     provider: &Provider<'_>,
     parameters: &[Option<FieldRef>],
 ) -> Result<LogicalPlan, SqlError> {
+    // DataFusion would refuse a recursive query whose terms differ in their approximate types, so these are hidden from
+    // it and restored below. The next call keeps it from assuming wrong keys in a `GROUP BY`.
     let has_hidden_types = with_queries::prepare(&mut query);
     dependencies::hide_from_planner(&mut query);
     let with = correlated_subqueries::WithNames::of(&mut query);

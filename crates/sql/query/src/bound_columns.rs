@@ -2,7 +2,8 @@
 //!
 //! A view with `SELECT * FROM orders` must not gain a column when `orders` does, and must survive the rename of a
 //! column. So its definition records the columns that each input had when it was created. These are its *bound*
-//! columns. This file records them, and later shows the planner each input as it was then.
+//! columns. They are kept in its *scope*, the record of what the names in its text refer to. This file records them,
+//! and later shows the planner each input as it was then.
 //!
 //! To bind a query, it is planned with an empty table in the place of each table and view that it names. `read_columns`
 //! finds in that plan which of their columns it reads. A policy also needs `row_references`.
@@ -119,6 +120,8 @@ impl InputColumns {
                 };
                 let columns = ColumnMatch::new(bound, present_columns(names, name, &*rows));
                 columns.check(name)?;
+                // `Wording` tells from the text, for example from a `*`, whether a changed column can affect its
+                // meaning.
                 if columns.is_unchanged() || !Wording::of(select.text())?.is_affected_by(&columns) {
                     return Ok(rows);
                 }

@@ -59,10 +59,12 @@ pub struct QueryContext {
     deadline: Option<Instant>,
     /// The value of `now()`, if it is not the start of the statement.
     now_ms: Option<i64>,
-    /// Set while a view is planned for the query that reads it.
+    /// Set while a view is planned for the query that reads it. It counts the relations that nested views read, to
+    /// limit them.
     pub(crate) lookups: Option<Lookups>,
     /// Set while a [`crate::RowFilter`] is planned: the rows that it filters.
     pub(crate) unfiltered: Option<Arc<dyn TableProvider>>,
+    /// Whether the query sees the present columns of its inputs, or those that they had when it was stored.
     pub(crate) input_columns: InputColumns,
 }
 
@@ -141,7 +143,7 @@ impl QueryContext {
     }
 
     /// Returns the unoptimized plan of one SELECT, VALUES or WITH. Columns are named as in PostgreSQL; later duplicates
-    /// of a name are marked (see `output_name`).
+    /// of a name get an invisible suffix, which `output_name` removes.
     pub fn plan(&self, select: &str) -> Result<LogicalPlan, SqlError> {
         let query = parse::parse_query(select)?;
         self.plan_query(query, &[]).map_err(|error| error.located_in(select))
@@ -204,12 +206,14 @@ impl QueryContext {
             plan = self.untyped(query.clone(), parameters, naming, destination, &widened)?;
         }
 
-        // The other passes run once, on the query that reads the view.
+        // `OuterQuery` means that this is the query of a view or a policy inside another query. The other passes run
+        // only once, on the whole plan.
         if matches!(destination, Destination::OuterQuery) {
             return Ok(plan);
         }
 
-        // This sees the sorts that are removed next. Its error waits for those of typing, which explain aggregates of outer columns.
+        // This check must run before `subquery_order` removes unused sorts, whose keys it also checks. But its error is
+        // returned only after typing, which has a better message for an aggregate of outer columns.
         let grouping =
             if matches!(destination, Destination::Client) { grouped_subqueries::check(&plan) } else { Ok(()) };
         let is_maintained = matches!(destination, Destination::MaterializedView);
@@ -238,6 +242,8 @@ impl QueryContext {
             .map_err(to_sql_error)
     }
 
+    /// Rewrites the syntax tree and lets DataFusion plan it. The types in the result are approximate. `widened` names
+    /// the columns of `USING` that must be converted to the common type of both sides.
     fn untyped(
         &self,
         mut query: Query,
@@ -323,7 +329,8 @@ impl QueryContext {
         Ok(plan)
     }
 
-    /// Derives which rows of `select` are final, exactly as a query that has it as a subquery would.
+    /// Derives which rows of `select` are *final*, so that no later input can change them, exactly as a query that has
+    /// it as a subquery would.
     pub fn finality(&self, select: &StoredQuery) -> Result<Finality, SqlError> {
         let plan = self.with_columns_of(select).plan_for(Destination::OuterQuery, &select.tree()?, &[])?;
         let plan = emit::insert_filters(plan, &*self.names).map_err(to_sql_error)?;

@@ -1,8 +1,10 @@
 //! Finds the relations, functions and topics that a stored query or a function names itself, without the inputs of the
-//! views that it names. The owner of a definition needs rights for exactly these.
+//! views that it names. The owner of a definition needs rights for exactly these. A query reads a topic with the table
+//! function `records('topic')` or `events('topic')`.
 //!
-//! The query is not planned, because a materialized view continues after a change that makes its text ambiguous.
-//! The names can include too much, such as built-in functions, but never too little.
+//! The query is not planned, because planning can fail for a materialized view that still runs: a later change of an
+//! input can have made its text ambiguous. The names can include too much, such as built-in functions, but never too
+//! little.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -33,7 +35,8 @@ pub struct DirectInputs {
 }
 
 impl DirectInputs {
-    /// Collects what `select` names. `functions` is needed because the body of a function can be the name of a topic.
+    /// Collects what `select` names. `functions` is needed because a user's function can compute the name of a topic,
+    /// as in `records(topic_name())`.
     pub fn of_query(select: &StoredQuery, functions: &FindFunction) -> Result<Self, SqlError> {
         Ok(Self::of_tree(select.tree()?, functions))
     }

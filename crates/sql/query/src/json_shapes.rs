@@ -3,8 +3,9 @@
 //! In `SELECT jsonb_agg(jsonb_build_object('name', name, 'price', price)) FROM items`, every value is an array of objects
 //! with a text and a number. A search index can then have these fields. Stored JSON, on the other hand, can have any shape.
 //!
-//! Each column of each node gets the shape that its values have if they are read as JSON. That also applies to texts and
-//! arrays of texts, because the aggregates of JSON collect their items in them.
+//! Each column of each node gets the shape that its values have if they are read as JSON. A shape also includes null,
+//! and arrays of its values at any depth, so an array has the shape of its items. That also applies to texts and arrays
+//! of texts, because the aggregates of JSON collect their items in them.
 //!
 //! Invariant: every value has the shape of its column. A node or a function without a rule gives [`JsonShape::Unknown`],
 //! which is always correct.

@@ -55,7 +55,8 @@ pub trait Names: Debug + Send + Sync {
         Vec::new()
     }
 
-    /// The captured enums with this name, as the types of casts.
+    /// The enums with this name that sources have *captured*, that is, copied from other databases. A cast can name
+    /// them.
     fn enums_named(&self, _name: &str) -> Vec<EnumType> {
         Vec::new()
     }
@@ -70,7 +71,8 @@ pub trait Names: Debug + Send + Sync {
         None
     }
 
-    /// The rows that a table omits because they are late. `None` if it has no watermark.
+    /// The rows that a table omits because they are *late*: their time is before its *watermark*, the time up to which
+    /// it had assumed that all records have arrived. `None` if it has no watermark.
     fn late_rows(&self, _table: &dyn TableProvider) -> Option<Arc<dyn TableProvider>> {
         None
     }
@@ -80,7 +82,8 @@ pub trait Names: Debug + Send + Sync {
         Err(SqlError::unknown_relation("row_versions"))
     }
 
-    /// Which rows of a table or a materialized view are final. `None` if any row can change.
+    /// Which rows of a table or a materialized view are *final*, so that no later input can change them. `None` if any
+    /// row can change.
     fn finality(&self, _table: &dyn TableProvider) -> Option<Finality> {
         None
     }

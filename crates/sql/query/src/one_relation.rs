@@ -37,8 +37,9 @@ pub fn select_from_rows(values: impl IntoIterator<Item = ast::Expr>) -> Query {
     build::select(list.collect(), vec![build::table(ROWS, ROWS, ROWS)], None)
 }
 
-/// `value` is an expression over the result of `plan`. Returns it over the columns of the scan below, without qualifiers.
-/// `None` if `plan` does more than to project, filter and limit the rows of a scan.
+/// Lets a caller match an expression of a query with one of an index. `value` is an expression over the result of
+/// `plan`. Returns it over the columns of the scan below, without qualifiers. `None` if `plan` does more than to
+/// project, filter and limit the rows of a scan.
 pub fn over_scan(mut value: Expr, mut plan: &LogicalPlan) -> Option<Expr> {
     loop {
         let of_input = |column: &Column| {

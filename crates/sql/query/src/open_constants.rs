@@ -85,8 +85,9 @@ pub fn compared_types(plan: &LogicalPlan) -> BTreeMap<usize, Option<SqlType>> {
     types.into_iter().filter_map(only_type).collect()
 }
 
-/// Replaces `now()` by the parameter with the index `clock`. The parameters after it get the type text, which the planner
-/// does not know within views and policies.
+/// A plan that several sessions share must have nothing of one session. So this replaces `now()` by the parameter with
+/// the index `clock`. The parameters after it stand for the user and for settings. They get the type text, which the
+/// planner does not know within views and policies.
 pub fn with_session_parameters(plan: LogicalPlan, clock: usize) -> Result<LogicalPlan, SqlError> {
     let parameter = |index: usize, kind: DataType| {
         let field = Arc::new(Field::new("", kind, true));

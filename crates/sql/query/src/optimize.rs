@@ -45,7 +45,8 @@ pub(crate) type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 /// The name of one of DataFusion's rules, and a function from that rule to the rules that run in its place.
 pub(crate) type Replacement<R> = (&'static str, fn(R) -> Vec<R>);
 
-/// The logical rules of DataFusion that do not run unchanged. A test checks that each name exists.
+/// The logical rules of DataFusion that do not run unchanged. `unless(test, rule)` skips the rule where `test` is true.
+/// A test checks that each name exists.
 pub(crate) const REPLACEMENTS: &[Replacement<Rule>] = &[
     ("common_sub_expression_eliminate", |rule| vec![unless(has_dependent_window_calls, unless(guards_a_term, rule))]),
     ("decorrelate_predicate_subquery", |rule| vec![Arc::new(NULLABLE_OPERANDS), rule]),
@@ -65,7 +66,9 @@ pub(crate) const REPLACEMENTS: &[Replacement<Rule>] = &[
     ("single_distinct_aggregation_to_group_by", |rule| vec![Arc::new(GUARDED_CALLS), unless(has_narrow_sum, rule)]),
 ];
 
-/// Analyzes and optimizes `plan`. The deadline and the account of the statement are checked before each rule.
+/// Analyzes and optimizes `plan`. The deadline is checked before each rule. So is the *account* of the statement, which
+/// records whether it was cancelled or has exceeded a limit. Finally, `add_lookups` lets the scans below row policies
+/// use the query's conditions to find keys.
 pub(crate) fn optimize(state: &SessionState, plan: &LogicalPlan, deadline: Option<Instant>) -> Result<LogicalPlan> {
     let account = Account::current();
     if deadline.is_none() && account.is_none() {

@@ -1,8 +1,9 @@
 //! Turns an optimized logical plan into a physical plan, whose operators DataFusion can execute.
 //!
 //! It first plans the scans, because their statistics decide the order of joins. DataFusion's planner and its physical
-//! rules then run, some of them replaced because they can change a result. Finally, scans get hints, and joins become
-//! able to continue on disk. A materialized view has no physical plan, and uses only `join_order`.
+//! rules then run, some of them replaced because they can change a result. Finally, scans get *hints*, through which a
+//! running sort or join tells them which rows it does not need, and joins become able to continue on disk. A
+//! materialized view has no physical plan, and uses only `join_order`.
 
 pub(crate) mod join_order;
 mod late_columns;
@@ -50,6 +51,8 @@ pub(crate) async fn plan(state: &SessionState, optimized: &LogicalPlan) -> Resul
     let plan = recursive_annotations::align(plan)?;
 
     let mut state = Cow::Borrowed(state);
+    // Rows such as those of `unnest` or `UNION ALL` are expected in their order without a sort, so their batches must
+    // not be spread over threads.
     if has_implicit_order(&plan) {
         state.to_mut().config_mut().options_mut().optimizer.enable_round_robin_repartition = false;
     }

@@ -97,7 +97,8 @@ impl UserPool {
             return available;
         }
 
-        // The operators of an idle cursor never ask again. So a user may exceed the share only by half of the rest.
+        // The operators of an idle cursor never ask again, and so never release their memory. A user's total is
+        // therefore also limited, to halfway between the user's share and all memory.
         available.min(share_beside(0).midpoint(bytes_max).saturating_sub(own.bytes()))
     }
 

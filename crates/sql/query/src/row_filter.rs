@@ -39,8 +39,8 @@ impl RowFilter {
     }
 }
 
-/// Copies the conditions above each barrier to the scan below it. A dataflow must not get such a plan, because it evaluates the
-/// filters of a scan for every row.
+/// Copies the conditions above each *barrier*, which is such an `OFFSET 0`, to the scan below it. A materialized view
+/// must not get such a plan, because it evaluates the filters of a scan for every row.
 pub(crate) fn add_lookups(optimized: LogicalPlan) -> Result<LogicalPlan> {
     if !has_node(&optimized, is_kept_barrier) {
         return Ok(optimized);
@@ -74,6 +74,7 @@ pub fn with_lookup(plan: LogicalPlan, terms: Vec<Expr>) -> Result<LogicalPlan> {
     if let LogicalPlan::TableScan(mut scan) = plan {
         for term in terms {
             let support = scan.source.supports_filters_pushdown(&[&term])?;
+            // With `Inexact`, the scan uses the term only to narrow its search, and the filter above still applies it.
             if support == [TableProviderFilterPushDown::Inexact] && !scan.filters.contains(&term) {
                 scan.filters.push(term);
             }

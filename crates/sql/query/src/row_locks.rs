@@ -237,6 +237,7 @@ impl Taker<'_> {
             keyed = build::after_with(outer.with.as_ref().filter(|with| !with.cte_tables.is_empty()), keyed);
         }
 
+        // An inner query runs twice, so both runs must choose the same rows.
         let own_limits = usize::from(is_limited(query));
         if is_inner && (check_copied(&mut keyed).is_err() || count_queries(&mut keyed, is_limited) > own_limits) {
             return Err(not_allowed("in a subquery that depends on random() or on the LIMIT of another subquery")

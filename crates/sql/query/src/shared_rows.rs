@@ -28,7 +28,8 @@ use crate::correlated_subqueries::is_correlated;
 use crate::subquery_order::{Destination, POSITIONAL_FUNCTIONS, has_subquery, is_placeholder};
 use crate::walk::plan::{columns, has_node, transform_plan, visit_plan_expressions};
 
-/// Marks each node that has a choice. Copies that are made afterwards keep the mark.
+/// Marks each node that has a choice, even if it has no copy yet, because turning subqueries into joins copies nodes
+/// later, with their marks. [`unmark_single`] then removes the marks that were not needed.
 pub(crate) fn mark(plan: LogicalPlan, destination: Destination) -> Result<LogicalPlan> {
     // For each node, children before parents, its index in `kinds`.
     let mut kinds = Vec::new();
@@ -176,7 +177,9 @@ fn has_correlated_choice(node: &LogicalPlan, destination: Destination) -> Result
 
 /// Whether `node` is a window or an aggregate whose values can depend on the order of its input.
 fn has_unordered_calls(node: &LogicalPlan, destination: Destination) -> bool {
-    // A view adds floating-point numbers exactly, and sorts the values of an aggregate. Only a placeholder leaves it a choice.
+    // A view adds floating-point numbers exactly, and sorts the values of an aggregate. Its only choice comes from a
+    // *placeholder*: a window that gives the rows an order by a hash of their columns, of which the optimizer can keep
+    // different ones in each copy.
     let is_query = !matches!(destination, Destination::MaterializedView);
     let rounds = |calls: &[Expr]| {
         is_query && node.schema().fields().iter().rev().take(calls.len()).any(|field| field.data_type().is_floating())

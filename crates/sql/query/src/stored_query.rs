@@ -46,7 +46,8 @@ impl StoredQuery {
         self.parsed().map(|query| scope_in_path(query.clone(), path)).unwrap_or_default()
     }
 
-    /// The query with the current names of its relations and functions, and without a scope. It must not have bound columns.
+    /// The query with the current names of its relations and functions, and without a scope. Its scope must not record
+    /// the columns that its inputs had, because these would be lost.
     pub(crate) fn spelled(&self) -> Self {
         if self.scope.is_empty() { self.clone() } else { Self::new(&self.scope.spelled(&self.text)) }
     }

@@ -4,6 +4,11 @@
 //! In PostgreSQL, rows keep their order through projections and filters. Parallel and maintained plans have no such
 //! order. The sort keys are therefore passed up as additional columns to each node that depends on the order, and that
 //! node sorts by them.
+//!
+//! The elements of `unnest`, the rows of `VALUES` and the branches of `UNION ALL` have an order without any sort. The
+//! argument `elements` says how many of those also get sort keys. From `None` over `OfOneRow` and `Numbered` to `All`,
+//! each level includes more. A query needs few, because it reads such rows in their order. A materialized view keeps no
+//! order, and needs all.
 
 mod append;
 mod branches;
@@ -45,6 +50,7 @@ pub(crate) enum Destination {
     OuterQuery,
 }
 
+/// Gives each node that depends on the order of its input a sort by that order. For a client, that includes the result.
 pub(crate) fn preserve(plan: LogicalPlan, destination: Destination) -> Result<LogicalPlan> {
     let plan = transform_plan(plan, &mut |node| {
         if !reads_in_order(&node) {

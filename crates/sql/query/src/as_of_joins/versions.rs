@@ -17,7 +17,8 @@ use super::{Conditions, Lookup, latest_in, named_like, reads_only, refusal, unsu
 use crate::walk::plan::columns;
 use crate::{Names, Versions};
 
-/// For each column of a plan, its position in a table. `None` for a bound column that is gone.
+/// For each column of a plan, its position in a table. A stored query sees the columns that the table had when the
+/// query was created, its *bound* columns. The position is `None` if such a column was dropped since.
 type Positions = Vec<Option<usize>>;
 
 pub(super) fn lookup(join: &Join, time: &Expr, conditions: Conditions, names: &dyn Names) -> Result<Lookup> {
@@ -33,6 +34,9 @@ pub(super) fn lookup(join: &Join, time: &Expr, conditions: Conditions, names: &d
 
     let changes =
         LogicalPlanBuilder::scan(scan.table_name.clone(), provider_as_source(versions.changes), None)?.build()?;
+    // The versions have the table's columns, a flag for each that says whether the change has a value for it, five
+    // columns that describe the record, and a flag for each column that says whether its value is *unfit*. An unfit
+    // value does not fit its column, so the row has only a placeholder, which no result may use.
     let all = columns(&changes);
     let width = scan.projected_schema.fields().len();
     let [record_key, version_time, partition, offset, exists] = std::array::from_fn(|at| all[2 * width + at].clone());

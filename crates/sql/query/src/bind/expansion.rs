@@ -15,7 +15,8 @@ use daybook_text::sqlstate;
 
 use crate::{SqlError, relation_names};
 
-/// Bounds the time for planning the views of a query. Repeated attempts count too.
+/// Bounds the time for planning the views of a query. A query with repeated names can be planned several times, and
+/// each attempt counts.
 const LOOKUPS_MAX: usize = 1000;
 /// Bounds the later stages. A WITH query that reads a view looks it up once, but is copied for each reference.
 const NODES_MAX: usize = 10_000;

@@ -20,8 +20,9 @@ use crate::rewrite::{IN_RELATION, output_name};
 use crate::walk::node_rule::rewrite_matching;
 use crate::walk::plan::{on_expr, on_plan, transform_plan};
 
-/// The left operand of `IN (SELECT …)` can have been moved into the subquery. This makes it read the grouped expressions, such as
-/// `b + 1`, from the result of the aggregate.
+/// In a select list, `x IN (SELECT …)` has been rewritten as a scalar subquery that compares `x` with the rows of the
+/// relation [`IN_RELATION`]. In `SELECT b + 1 IN (SELECT …) FROM t GROUP BY b + 1`, that subquery would read the
+/// ungrouped `b`. This makes it read `b + 1` from the result of the aggregate instead.
 pub(crate) fn read_grouped_operands(plan: LogicalPlan) -> Result<LogicalPlan> {
     let rewritten = transform_plan(plan, &mut |node| {
         let Some(aggregate) = ungrouped(&node).map(|(aggregate, _)| aggregate.clone()) else {

@@ -1,6 +1,10 @@
 //! Plans the operators of PostgreSQL that DataFusion lacks or implements differently, such as those for JSON, arrays
 //! and times. DataFusion's planner asks this file first for each operator, and usually gets a call of one of our
 //! functions. The types are still approximate at this stage, so the typing pass can correct the choice.
+//!
+//! A *captured* type is one that comes from a PostgreSQL source and is stored as text, such as a range or `hstore`.
+//! Only an *annotation* in the metadata of the field tells it from text. `STAND_IN` is the decimal type that stands for
+//! `numeric` without a precision until the typing pass.
 
 use std::sync::Arc;
 

@@ -3,6 +3,11 @@
 //! Relations come from the caller's `Names`. If a name is a plain view, or a table with row policies, its query is
 //! planned here, and that plan takes the place of the name. So views are fully expanded, up to a limited depth. Each
 //! `timestamptz` column is also given the time zone of the session.
+//!
+//! Some relations in `FROM` have been replaced by names in internal schemas: `FILES_SCHEMA` for `read_csv(…)` and
+//! similar calls, `UNFILTERED_SCHEMA` for the rows to which a policy is being applied, `LATE_ROWS_SCHEMA` for
+//! `late_rows(t)` (the records that arrived behind the table's watermark), and `ROW_VERSIONS_SCHEMA` for
+//! `row_versions(t)` (the history of its rows).
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
@@ -126,6 +131,7 @@ impl<'a> Provider<'a> {
                 })
             }
         }?;
+        // A stored query sees the columns that the relation had when the query was created.
         self.context.input_columns.apply(&**self.context.names(), &stored_name(schema, name), rows)
     }
 

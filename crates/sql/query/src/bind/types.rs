@@ -71,6 +71,8 @@ impl PostgresTypes {
     }
 }
 
+/// The type for `numeric(precision, scale)`. One 128-bit type, `STAND_IN`, is reserved for `numeric` without a
+/// precision, so a cast with exactly its precision and scale gets the 256-bit type.
 fn decimal(precision: u64, scale: i64) -> Result<DataType> {
     match (u8::try_from(precision), i8::try_from(scale)) {
         (Ok(p @ 1..=38), Ok(s)) if s >= 0 && s <= p as i8 && DataType::Decimal128(p, s) != STAND_IN => {
@@ -94,7 +96,8 @@ impl TypePlanner for PostgresTypes {
     }
 }
 
-/// Adds the types that are stored as text with a [`Comparison`]. The typing pass implements the casts to them.
+/// Adds the types that are stored as text but do not compare like text, such as enums, `citext` and ranges. Their
+/// fields have a [`Comparison`] in the metadata. The typing pass implements the casts to them.
 #[derive(Debug)]
 pub(crate) struct ComparedTypes {
     /// Consulted first.

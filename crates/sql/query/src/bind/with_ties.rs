@@ -19,7 +19,8 @@ use crate::walk::plan::{columns, subquery, transform_plan};
 
 const RANK: &str = "daybook_rank";
 
-/// Replaces each limit that has [`WITH_TIES_MARK`].
+/// Replaces each limit that has [`WITH_TIES_MARK`]. DataFusion does not know the clause, so an earlier rewrite has
+/// turned it into `LIMIT daybook_with_ties(n)`.
 pub(super) fn replace(plan: LogicalPlan) -> Result<LogicalPlan> {
     let replaced = transform_plan(plan, &mut |node| {
         let LogicalPlan::Limit(limit) = &node else { return Ok(Transformed::no(node)) };

@@ -36,7 +36,8 @@ impl<'a> RowProbe<'a> {
         let copies = row.fields().iter().map(|field| Arc::new(field.as_ref().clone().with_name(copy_of(field.name()))));
         let fields = Vec::from_iter(row.fields().iter().cloned().chain(copies));
 
-        // Views must not be expanded, because their relations can have the name `alias` too.
+        // Views must not be expanded, because their relations can have the name `alias` too. With `Recorded`, the
+        // planner gets an empty table in the place of each relation.
         let mut context = context.with_input_columns(InputColumns::Recorded(Arc::default()));
         context.unfiltered = Some(Arc::new(EmptyTable::new(Arc::new(Schema::new(fields)))));
         Self { context, alias, row }
@@ -64,7 +65,8 @@ impl<'a> RowProbe<'a> {
         if word.is_qualified { copy } else { format!("{}.{copy}", quote_identifier(self.alias)) }
     }
 
-    /// The planner gives another name to a relation of a subquery that has the name of the row.
+    /// Counts the references to the original columns of the row. Comparing the relation with `alias` is enough, because
+    /// the planner gives another name to a relation of a subquery that has this name.
     fn count_references(&self, condition: &str) -> Option<usize> {
         let query = passing_rows(UNFILTERED_SCHEMA, self.alias, self.alias, parse_expression(condition).ok()?);
         let plan = self.context.plan_for(Destination::OuterQuery, &query, &[]).ok()?;

@@ -19,6 +19,7 @@ use super::free_columns::{free_columns, has_subquery, in_subqueries, own_free_co
 use super::outer::{Outer, Rows};
 use crate::walk::plan::{columns, on_expr, on_plan, transform_expr};
 
+/// Removes all distant references. `joined` counts the copies of outer rows, so that each gets its own name.
 pub(super) fn shorten(plan: LogicalPlan, joined: &mut usize) -> Result<LogicalPlan> {
     let shortened = plan.transform_down_with_subqueries(on_plan(&mut |node| match node {
         LogicalPlan::Join(join) => lateral(join, joined),
@@ -95,7 +96,9 @@ fn distant_columns(node: &LogicalPlan) -> Vec<Column> {
     }
 }
 
-/// Makes `node` read the current outer row from a copy, which is joined to its input.
+/// Makes `node` read the current outer row from a copy, which is joined to its input. `outer` is that copy: a relation
+/// with the distinct outer values. The condition `is_current` selects the values of the current outer row in it, and
+/// refers only one level out.
 fn with_copy(node: LogicalPlan, outer: &Outer) -> Result<LogicalPlan> {
     let input = node.inputs()[0].clone();
     let current = outer.is_current();

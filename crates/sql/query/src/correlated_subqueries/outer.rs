@@ -52,7 +52,7 @@ pub(super) struct Outer {
     /// The same columns, as the subquery refers to them.
     columns: Vec<Column>,
     /// The fields of `columns` in the outer query. If equal outer rows are merged, `rows` has the [`exact_key`] of each
-    /// value.
+    /// value, a form in which grouping does not turn a float's -0 into 0.
     fields: Vec<FieldRef>,
     rows: LogicalPlan,
 }
@@ -130,6 +130,7 @@ impl Outer {
         self.own().zip(others).map(|(own, other)| binary_expr(own, Operator::IsNotDistinctFrom, other))
     }
 
+    /// Whether `plan` refers to one of these outer columns.
     pub fn is_meant_by(&self, plan: &LogicalPlan) -> bool {
         self.count_references(plan, &[]) > 0
     }
@@ -352,6 +353,7 @@ impl Outer {
         if join.join_type == JoinType::Inner && !self.is_meant_by(&join.left) {
             return join_with(self.with(&join.right)?, (*join.left).clone(), condition)?.project(columns())?.build();
         }
+        // Both sides are computed for each outer value, so their rows match only if they belong to the same one.
         let right = Self { name: format!("{}_right", self.name), ..self.clone() };
         let of_right = right.renamed(self.with(&join.right)?, join.right.schema())?;
         let same = self.same_as(&right.name).chain(condition).collect::<Vec<_>>();

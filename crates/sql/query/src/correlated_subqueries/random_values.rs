@@ -1,7 +1,8 @@
 //! Refuses a correlated subquery in which all outer rows would wrongly get the same `random()` value. We turn such a
 //! subquery into a join, which computes each part only once unless it depends on the outer row.
 //!
-//! PostgreSQL usually computes them again for each outer row. It computes an uncorrelated WITH query or subquery only once.
+//! PostgreSQL usually computes random values again for each outer row. It computes an uncorrelated WITH query or
+//! subquery only once.
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;

@@ -3,8 +3,9 @@
 //! A plan can have several copies of a subquery, whose results are joined with each other. If rows tie in its
 //! `ORDER BY`, each copy could keep other ones, and rows would be lost in that join.
 //!
-//! The limit is computed with `row_number`, whose ties are ordered here by all columns. Sharing its rows instead would keep them
-//! in memory whenever they are among the outer rows of another subquery.
+//! Such a limit has become a condition on `row_number()`, partitioned by the columns with the outer values (`is_key`).
+//! This file appends all other columns to the order of that call, so only equal rows can tie. The alternative is to
+//! compute the subquery once for all copies, but its rows would then have to stay in memory.
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};

@@ -1,7 +1,8 @@
 //! Converts the constant of a comparison of times instead of its column.
 //!
-//! In `day < DATE '2024-01-01' + INTERVAL '1 year'`, the constant is a timestamp, so the column would be converted in each row.
-//! A scan or an index could not use that condition. The plans of materialized views are not changed.
+//! In `day < DATE '2024-01-01' + INTERVAL '1 year'`, the constant is a timestamp, so the column would be converted in
+//! each row. A scan or an index could not use that condition. This rule makes it `day < DATE '2025-01-01'`. The plans
+//! of materialized views are not changed.
 
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::tree_node::Transformed;
@@ -35,6 +36,7 @@ impl OptimizerRule for TimeComparisons {
     }
 
     fn rewrite(&self, node: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        // Only the optimizer of a materialized view turns this option off.
         let is_view = !config.options().optimizer.enable_physical_uncorrelated_scalar_subquery;
         if is_view || !matches!(node, LogicalPlan::Filter(_) | LogicalPlan::Join(_)) {
             return Ok(Transformed::no(node));

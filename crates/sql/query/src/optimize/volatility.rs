@@ -1,7 +1,7 @@
 //! Refuses a materialized view whose query calls a function such as `random()` or `current_user`.
 //!
-//! A view removes a row by computing the same values again with a negative weight. That works only if each function
-//! depends on nothing but its arguments, which PostgreSQL calls *immutable*.
+//! A view removes a row by computing its values again, and subtracting them from its result. That works only if each
+//! function depends on nothing but its arguments, which PostgreSQL calls *immutable*.
 
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};

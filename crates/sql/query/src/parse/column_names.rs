@@ -39,7 +39,8 @@ pub fn with_column_names(expression: &str, new_name: &dyn Fn(&str) -> Option<Str
 
 /// Formats the identifier `name` so that it can replace the identifier `old` in SQL text.
 pub fn written_like(old: &str, name: &str) -> String {
-    // A quoted name needs no space before the next word.
+    // A quoted name can touch the next word, as in `"a"IS NULL`, so its replacement needs quotes too.
+    // `quote_identifier` always adds quotes, and `quoted` only if the characters of the name need them.
     let needs_quotes = old.starts_with('"') || ALL_KEYWORDS.contains(&name.to_ascii_uppercase().as_str());
     if needs_quotes { quote_identifier(name) } else { quoted(name) }
 }

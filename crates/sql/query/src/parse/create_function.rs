@@ -3,6 +3,9 @@
 //! The log stores a function as the text of this statement, and the catalog parses it again with this file. The body is
 //! one SQL expression or JavaScript code. An aggregate names a function that computes its next state.
 //! [`CreateFunction`] keeps the parts of the text as they were written, so that it can be printed with another name.
+//!
+//! The *scope* of a function records what the names in its text refer to: the schema in which each was found, and later
+//! renames. A *stored name* is `name` in the schema `public`, and otherwise `schema.name`.
 
 use std::ops::Range;
 

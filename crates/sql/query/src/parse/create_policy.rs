@@ -3,6 +3,9 @@
 //! A row policy limits the rows of a relation that a role can read (`USING`) or write (`WITH CHECK`). It is stored as
 //! the text of this statement. So after a relation or a column was renamed, this file also prints it with the present
 //! names.
+//!
+//! The *scope* that is stored with a policy records what the names in its text refer to: the schema in which each was
+//! found, later renames, and the columns that its relations had when it was created.
 
 use std::ops::ControlFlow;
 
@@ -109,7 +112,8 @@ impl CreatePolicy {
         Ok(self)
     }
 
-    /// The same policy, with conditions that no row satisfies. Each has `cause` and its former text as a comment.
+    /// The same policy, with conditions that no row satisfies. It replaces a policy that is no longer valid for the
+    /// present columns. Each condition has `cause` and its former text as a comment.
     #[must_use]
     pub fn denying(&self, cause: &str) -> Self {
         let mut policy = self.clone();

@@ -1,6 +1,8 @@
 //! Parses and prints `CREATE VIEW` and `CREATE MATERIALIZED VIEW`.
 //!
-//! After a change of the name or the options, the statement is printed from its parts. Its query remains as it was written.
+//! After a change of the name or the options, the statement is printed from its parts. Its query remains as it was
+//! written. The *scope* of the query records what the names in it refer to: the schema in which each was found, later
+//! renames, and the columns that its inputs had.
 
 use std::collections::BTreeMap;
 
@@ -150,6 +152,7 @@ impl CreateView {
             Some(columns) => (format!("SELECT * FROM ({select}) AS {} ({columns})", quote_identifier(&name)), None),
             None => (select.to_owned(), Some(before)),
         };
+        // The optimizer moves no condition of a reader below `OFFSET 0`.
         let (select, select_offset) = if take_flag(&mut options, "security_barrier")? {
             (format!("SELECT * FROM ({select}) AS {} OFFSET 0", quote_identifier(&name)), None)
         } else {

@@ -8,7 +8,8 @@ use daybook_text::is_keyword;
 
 use crate::walk::ast::{EachExpr, walk};
 
-/// The position of the expression follows it. No placeholder that a client writes has a space.
+/// Begins the name of a placeholder, and is followed by the index of its expression. No placeholder that a client
+/// writes has a space.
 const PREFIX: &str = "$count ";
 
 /// Replaces each expression by a placeholder, and returns its tokens with their parentheses.

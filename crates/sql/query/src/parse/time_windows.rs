@@ -1,8 +1,10 @@
 //! Replaces Daybook's syntax for time with ordinary SQL, because DataFusion does not know it.
 //!
 //! A window function in `FROM`, such as `TUMBLE(orders, at, INTERVAL '1 hour')`, becomes a subquery that adds the
-//! columns `window_start` and `window_end`. `late_rows(t)` and `row_versions(t)` become names in internal schemas.
-//! `EMIT ON WINDOW CLOSE` becomes a marked filter, which `crate::time` completes when the query has a plan.
+//! columns `window_start` and `window_end`. `late_rows(t)` (the records that arrived too late for their window) and
+//! `row_versions(t)` (the history of the rows) become names in internal schemas. `EMIT ON WINDOW CLOSE`, which omits a
+//! row until its window has closed, becomes a filter on a special constant, which `crate::time` completes when the
+//! query has a plan.
 
 use std::ops::ControlFlow;
 
@@ -35,7 +37,8 @@ const OF_TABLE: [(&str, &str); 2] = [("late_rows", LATE_ROWS_SCHEMA), ("row_vers
 
 /// Replaces the words that the parser does not know. Returns whether the query needs [`expand`].
 ///
-/// `SESSION(TABLE t PARTITION BY k, …)` becomes `SESSION(t, k, …)`, and `EMIT ON WINDOW CLOSE` becomes a locking clause.
+/// `SESSION(TABLE t PARTITION BY k, …)` becomes `SESSION(t, k, …)`, and `EMIT ON WINDOW CLOSE` becomes a locking clause
+/// (`FOR SHARE OF …`), because the parser accepts that at the end of a query.
 pub(super) fn replace_words(tokens: &mut Vec<TokenWithSpan>) -> bool {
     let is_window = |token: &Token| WINDOWS.iter().any(|(name, _)| is_keyword(token, name));
     let is_of_table = |token: &Token| OF_TABLE.iter().any(|(name, _)| is_keyword(token, name));
@@ -110,7 +113,7 @@ fn expand_function(factor: &mut TableFactor) -> Result<(), SqlError> {
     let name = name.to_string().to_lowercase();
     let own_schema = OF_TABLE.iter().find(|(known, _)| *known == name).map(|(_, schema)| *schema);
     let usage = match WINDOWS.iter().find(|(known, _)| *known == name) {
-        // This is the function of one time.
+        // With three arguments, this is the ordinary function `hop(time, slide, size)`, which takes no table.
         Some(("hop", _)) if arguments.len() == 3 => return Ok(()),
         Some((_, usage)) => *usage,
         None if own_schema.is_some() => "",

@@ -46,7 +46,8 @@ pub struct ScanHint {
     /// The position in the output of the scan. If it is an integer, the needed values can have a wider type.
     pub column: usize,
     pub needed: NeededValues,
-    /// Whether each row of the scan reaches the operator. The first rows of a sort are then among those of each chunk.
+    /// Whether each row of the scan reaches the operator. The first rows of a sort are then among the first rows of
+    /// each part that the scan reads, so it can skip the rest of a part.
     pub is_unfiltered: bool,
 }
 

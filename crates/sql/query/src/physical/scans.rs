@@ -1,7 +1,8 @@
 //! Plans the scans of a query before its other nodes, because their statistics decide the order of joins.
 //!
-//! Estimated statistics describe only a part of the rows, such as those in the column cache. DataFusion must not see them: its
-//! filters conclude from an estimated range that a column is constant.
+//! Estimated statistics describe only a part of the rows, such as those in the *column cache*, which has copies of
+//! older rows in Parquet files. DataFusion must not see them: its filters conclude from an estimated range that a
+//! column is constant.
 
 use std::any::Any;
 use std::fmt;

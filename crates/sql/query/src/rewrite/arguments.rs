@@ -160,6 +160,7 @@ pub(super) fn convert_row_in_subquery(expr: &mut Expr) {
     }
 }
 
+/// Converts `ROW(a, b)` to a JSON object with PostgreSQL's names for its fields, `f1` and `f2`.
 fn constructed(row: &Expr) -> Option<Expr> {
     let columns = rows::columns(row)?.into_iter().zip(1..);
     Some(call(

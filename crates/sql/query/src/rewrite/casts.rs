@@ -67,7 +67,8 @@ fn refuse_byte_as_char(cast: &Expr) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// Gives the constants and parameters that `test` compares the type [`COMPARED_VARCHAR`], if they are cast to `varchar`.
+/// Gives the constants and parameters that `test` compares the type [`COMPARED_VARCHAR`], if they are cast to
+/// `varchar`. ORMs write `code = $1::varchar` for every string, and the typing pass must tell that from other casts.
 pub(super) fn mark_compared_varchars(test: &mut Expr) {
     use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
 
@@ -173,6 +174,7 @@ pub(super) fn cast_alike(rows: &mut [Parens<Vec<Expr>>]) {
     }
 }
 
+/// Whether `value` is a constant that takes its type from its context.
 fn is_open(value: &Expr) -> bool {
     matches!(value, Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(_) | Value::Null, .. }))
 }

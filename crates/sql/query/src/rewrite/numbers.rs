@@ -24,7 +24,8 @@ pub(super) fn literal(expr: &mut Expr) {
     }
 }
 
-/// The planner adds casts to the rows of VALUES and to a recursive term. A call distinguishes the query's own casts.
+/// The planner adds casts to the rows of VALUES and to a recursive term. The query's own casts are wrapped in a call of
+/// `OPTIONAL`, which returns its argument, so that the typing pass can tell them apart.
 pub(super) fn protect_casts(query: &mut Query) {
     in_body(&mut query.body, false);
     for named in query.with.iter_mut().filter(|with| with.recursive).flat_map(|with| &mut with.cte_tables) {

@@ -63,7 +63,8 @@ fn number(expr: &Expr) -> Option<usize> {
     name.strip_prefix('$')?.parse().ok()
 }
 
-/// Removes length and precision, which parameter types do not have. Catalog name types become text.
+/// Removes length and precision, which parameter types do not have. Returns `None` for a type such as `regclass`, whose
+/// cast looks up a name, so it declares no type for the parameter.
 fn unbounded(data_type: &DataType) -> Option<DataType> {
     match data_type {
         DataType::Numeric(_) | DataType::Decimal(_) | DataType::Dec(_) => {

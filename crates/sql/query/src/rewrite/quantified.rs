@@ -34,6 +34,7 @@ pub(super) fn by_elements(expr: &mut Expr) -> Result<(), SqlError> {
             let of_null = is_null(right).then(|| vec![(**right).clone()]);
             let Some(list) = elements(right)?.or(of_null) else { return Ok(()) };
             if matches!(compare_op, Eq | NotEq | Lt | LtEq | Gt | GtEq) && needs_common_type(left, &list) {
+                // The typing pass expands this call into the comparisons, when it knows the types of the elements.
                 let first = vec![text(&compare_op.to_string()), Expr::value(Value::Boolean(is_all)), (**left).clone()];
                 *expr = call(QUANTIFIED, [first, list].concat());
                 return Ok(());

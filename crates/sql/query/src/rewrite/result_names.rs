@@ -64,6 +64,7 @@ pub(super) fn marked(name: &str, at: usize) -> String {
     format!("{name}{MARK}{at}")
 }
 
+/// The name that an identifier means: in lower case, unless it is in quotes.
 pub(crate) fn folded(ident: &Ident) -> String {
     if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() }
 }

@@ -34,7 +34,8 @@ const ROW_FUNCTIONS: &[&str] = &[
     "generate_subscripts",
 ];
 
-/// A view that `is_maintained` cannot scan a table function.
+/// Rewrites one item of `FROM`. `is_maintained` is set for a materialized view, which cannot scan a table function, so
+/// even `generate_series(1, 10)` becomes an `unnest` there.
 pub(super) fn rewrite(factor: &mut TableFactor, is_maintained: bool) -> Result<(), SqlError> {
     if let Some(records) = records(factor) {
         *factor = records;

@@ -15,7 +15,8 @@ use crate::parse::parse_query;
 use crate::parse::print::printed;
 use crate::walk::ast::visit_own_expressions;
 
-/// The function that wraps each scalar subquery.
+/// The function that wraps each scalar subquery. It returns its argument, but declares that it can be NULL, as it is if
+/// the subquery has no row.
 pub(crate) const OPTIONAL: &str = "daybook_optional";
 /// The name of the subquery of `IN`, `ANY` or `ALL` inside the one that compares its rows with the left operand.
 pub(crate) const IN_RELATION: &str = "daybook_in";

@@ -23,7 +23,8 @@ pub(crate) fn with_unread_queries(mut query: Query) -> Option<Query> {
 
 #[derive(Default)]
 struct ReadAll {
-    /// The WITH queries so far. A reference to one of these names may not mean a WITH query further out.
+    /// The names of the WITH queries visited so far, inner ones first. If an outer WITH query has such a name, a
+    /// reference could mean the inner one, so the outer one counts as unread.
     defined: HashSet<String>,
     has_unread: bool,
 }

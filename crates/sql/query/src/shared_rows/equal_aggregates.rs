@@ -9,6 +9,8 @@
 //! ```
 //!
 //! The copies are compared after the optimizer has run. So a copy that has received its own filter stays separate.
+//! Equal copies are *marked*: each is wrapped in a `SharedRowsNode` with the same id, and a query executes only one of
+//! them. That node is *optional*, because it only saves work.
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};

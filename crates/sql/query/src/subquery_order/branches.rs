@@ -13,8 +13,10 @@ use super::{by_last_columns, project, with_keys};
 use crate::correlated_subqueries::is_correlated;
 use crate::walk::plan::{columns, has_node};
 
-/// Returns `union` with the number of the branch and the sort keys of all branches as additional last columns, and the order by
-/// those. Returns nothing if it is enough to read the branches in turn.
+/// Returns `union` with the number of the branch and the sort keys of all branches as additional last columns, and the
+/// order by those. Returns nothing if it is enough to read the branches in turn. That is not enough if a branch is
+/// sorted, if the union is in a correlated subquery, or if `elements` is at least `Numbered`, which means that the rows
+/// then pass through a join or a sort, or belong to a materialized view.
 pub(super) fn with_branch_keys(
     union: &LogicalPlan,
     elements: Elements,
@@ -36,8 +38,9 @@ fn is_sorted(plan: &LogicalPlan) -> Result<bool> {
     }
 }
 
-/// Adds the number of the branch, counted from `next`, and then the returned keys. A key is NULL in the other branches.
-/// Nested unions stay nested, because types are resolved pair by pair.
+/// Adds the number of the branch, counted from `next`, and then the returned keys. `with_keys` gives a branch its own
+/// sort keys as last columns. A key is NULL in the other branches. Nested unions stay nested, because types are
+/// resolved pair by pair.
 fn numbered(plan: &LogicalPlan, elements: Elements, next: &mut i64) -> Result<(LogicalPlan, Vec<SortExpr>)> {
     let width = plan.schema().fields().len();
     let LogicalPlan::Union(union) = plan else {

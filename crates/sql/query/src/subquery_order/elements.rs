@@ -1,6 +1,10 @@
 //! The order of the elements of an array, of a set-returning function and of `VALUES`.
 //!
 //! PostgreSQL returns them in order, and queries such as `ARRAY(SELECT f(x) FROM unnest(a) x)` rely on that.
+//!
+//! A materialized view keeps no order of rows, and neither does a join or a sort. Where the order is needed there, this
+//! file adds the position of each element as a column, by which a later node sorts. `with_keys` does the same for any
+//! input that has an order: it returns the plan with its sort keys as additional last columns.
 
 use std::sync::Arc;
 

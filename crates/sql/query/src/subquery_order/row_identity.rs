@@ -1,12 +1,17 @@
-//! Gives the rows of a materialized view a fixed order where a query would use the order in which they arrive. That is
-//! needed, for example, to keep the elements of each unnested array together.
+//! Gives the rows of a materialized view a fixed order where a query would use the order in which they arrive. For
+//! example, `SELECT array_agg(tag) FROM (SELECT unnest(tags) AS tag FROM posts) t` must keep the tags of each post
+//! together. So the tags are sorted by keys that identify their post, and then by their position in its array.
 //!
 //! The order has two sort keys in which no two rows tie: a hash of the row, and its number among the rows with that
-//! hash.
+//! hash. Unlike a number among all rows, these keys do not change when a row with another hash is inserted or deleted.
 //!
-//! A change therefore moves no other rows. The hash must not make the view compute values that it does not need, because
-//! those can fail. The optimizer therefore sees only a placeholder, a window that reads no columns and that filters can pass.
-//! Copies of it can get different columns, so [`crate::shared_rows`] marks the nodes that read its order.
+//! The hash reads all columns of the row. If the optimizer saw that, it would keep columns that the query does not
+//! need, and computing those can fail. So it sees only a *placeholder*: a window that reads no columns, and that
+//! filters can pass. After optimization, [`replace_placeholders`] hashes the columns that remain.
+//!
+//! A plan has a copy of a `WITH` query for each reference. The optimizer could leave other columns in each copy, which
+//! would give other hashes and another order. So [`crate::shared_rows`] makes it treat the copies of a node that reads
+//! this order alike.
 
 use std::sync::Arc;
 

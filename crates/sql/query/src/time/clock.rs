@@ -30,7 +30,8 @@ use crate::walk::plan::{has_node, on_expr, transform_expr};
 /// Compares a value of the clock, such as `current_date - 7`, with its argument, which is a date or a timestamp.
 #[derive(Clone, Debug)]
 pub struct ClockComparison {
-    /// Describes `steps` and `operator` completely, except for `zone`. It is a part of the fingerprint of stored state.
+    /// Describes `steps` and `operator` completely, except for `zone`. It is a part of the hash by which a view
+    /// recognizes its stored state, so its form must not change.
     name: String,
     /// The time zone of the view.
     zone: String,
@@ -122,7 +123,8 @@ pub(crate) fn replace_comparisons(plan: LogicalPlan, state: &SessionState, zone:
     Ok(replaced?.data)
 }
 
-/// The optimizer makes a condition on both sides of an inner join a part of the join. This puts it above the join again.
+/// The optimizer makes a condition on both sides of an inner join a part of the join. If it depends on the clock or on
+/// a watermark, this puts it above the join again, because a view computes such conditions only in a filter.
 pub(crate) fn lift_from_joins(plan: LogicalPlan) -> Result<LogicalPlan> {
     let lifted = transform_plan(plan, &mut |node| {
         let LogicalPlan::Join(mut join) = node else { return Ok(Transformed::no(node)) };

@@ -6,6 +6,11 @@
 //! optimized, so a query and a view have the same ones. The search begins at the result, and ends at the first nodes
 //! that have such a column. A subquery is treated like a table, so a materialized view gives the same rows whether it
 //! is read or computed again.
+//!
+//! The `Finality` of a node says whether its rows are only added, and has a *bound* for each time column: a watermark
+//! plus an offset, below which no row changes any more. A column is *padded* if it can be NULL although the row has a
+//! time in another column, as after an outer join. A `TimeCondition` is true when its watermark has reached the least
+//! of its columns, each plus an offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,7 +49,8 @@ pub(crate) const SEPARATE_FILTERS: NodeRule = NodeRule("separate_emit_filters", 
     predicates.try_fold(LogicalPlan::clone(&filter.input), filtered).map(Transformed::yes)
 });
 
-/// Replaces each mark of the clause with its filters. Fails if a row of the result could still change.
+/// The parser has left a *mark* for the clause, which is a filter on a special constant. This replaces each mark with
+/// the real filters. Fails if a row of the result could still change.
 pub(crate) fn insert_filters(plan: LogicalPlan, names: &dyn Names) -> Result<LogicalPlan> {
     let filtered = transform_plan(plan, &mut |node| match node {
         LogicalPlan::Filter(filter) if is_mark(&filter.predicate) => {
@@ -191,6 +197,7 @@ fn final_condition(node: &LogicalPlan, rows: &Finality, names: &dyn Names) -> Op
     let ends = bounds.iter().map(|(at, bound)| (*at, 1_i64.saturating_sub(bound.greatest_offset_us())));
 
     let has_window = times.iter().any(|(_, time)| time.is_window);
+    // A matched row of an outer join is never retracted, so it need not wait, unless it belongs to a window.
     let matched = rows.times.iter().find(|(at, time)| time.proves_match && is_time(**at) && !has_window);
     let all = columns(node);
     let times = ends.chain(matched.map(|(at, _)| (*at, AT_ONCE_US)));

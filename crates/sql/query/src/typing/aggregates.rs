@@ -3,6 +3,12 @@
 //!
 //! One call can become several. The average and the variance of exact numbers are computed from exact sums and counts,
 //! which a materialized view can update row by row.
+//!
+//! `Calls::part` adds a call to the node, and returns its column. The caller computes the returned expression in a
+//! projection above the node. `NUMERIC` is our encoding of `numeric` without a fixed scale. Enums, JSON and uuids are
+//! stored as text with an *annotation* in the metadata of the field. An aggregate loses that, so its result is wrapped
+//! in a call that restores it. A *sortable* form of a value has bytes in the right order, and can be converted back
+//! after `min` or `max`.
 
 use std::sync::Arc;
 

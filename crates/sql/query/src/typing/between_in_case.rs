@@ -54,7 +54,8 @@ pub(super) fn separated(expr: &Expr, schema: &DFSchema, typed: &dyn Fn(Expr) -> 
     })
 }
 
-/// Unlike those of a list, the elements of an array get their common type without regard to the value.
+/// Expands `x < ALL (ARRAY[a, b])`, which an earlier rewrite has turned into a call with the arguments `'<', true, x,
+/// a, b`. Unlike those of a list, the elements of an array get their common type without regard to the value.
 fn quantified(arguments: &[Expr], schema: &DFSchema, typed: &dyn Fn(Expr) -> Result<Expr>) -> Result<Option<Expr>> {
     use Operator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
     let [name, is_all, _, _, ..] = arguments else { return Ok(None) };

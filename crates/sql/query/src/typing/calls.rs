@@ -3,6 +3,11 @@
 //! PostgreSQL has variants of a function for integers, exact numbers (`numeric`) and doubles, with different results:
 //! `round(2.5)` is 3 for a `numeric`, but 2 for a double. DataFusion's planner has only matched the name. This file
 //! chooses the variant from the final types of the arguments, and converts them.
+//!
+//! `NUMERIC` is our encoding of `numeric` without a fixed scale, which Arrow sees as bytes. `unify` converts numbers to
+//! their common type. A *key* has equal bytes for equal values, such as 1.0 and 1.00. `check_repeatable` refuses to
+//! copy an operand that is random or too large. Earlier stages have inserted the functions whose names begin with
+//! `daybook_`.
 
 use std::mem::take;
 
@@ -55,7 +60,8 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
     let widest = kinds.iter().filter_map(class).max();
     match name {
         "daybook_widened" | "daybook_either" if args.len() == 2 => {
-            // An inner join takes the side that needs no conversion, which decides the scale.
+            // These stand for a column that `USING` has merged, in an outer and in an inner join. An inner join takes
+            // the side that needs no conversion, which decides the scale.
             let is_second = name == "daybook_either" && kinds[0] != NUMERIC && kinds[1] == NUMERIC;
             unify(&mut operands(&mut *args, schema))?;
             return Ok(Some(args.swap_remove(is_second.into())));
@@ -130,7 +136,7 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
                     "replacing array elements requires numbers of one scale; cast them to numeric(p,s)",
                 ));
             }
-            // These functions compare bits, so each zero needs a call of its own.
+            // These functions compare bits, so 0 and -0 each need a call of their own.
             if let Some(value) = args.get(1).filter(|value| type_of(value, schema).is_floating()).cloned() {
                 args[1..].iter().try_for_each(|value| check_repeatable(value, 4))?;
                 args[0] = call.func.call(args.clone());

@@ -5,6 +5,10 @@
 //! DataFusion's planner sees only text, and often loses the annotation of the type. So it can plan
 //! `coalesce(attributes, '') -> 'plan'` as an operator of JSON. Here each operand has its final type, and the expression
 //! becomes the operator of `hstore`. The file `captured_types` of `daybook_function` lists what each type allows.
+//!
+//! The annotation is a `Comparison`, which `of` reads from an expression. It is `Typed` for the types above, and also
+//! describes enums, `citext` and others. `marked` gives a value the annotation, `plain` converts it to ordinary text,
+//! and `read_as` parses a text as a value of the type.
 
 use std::iter::once;
 use std::mem::take;
@@ -121,7 +125,7 @@ impl Typing {
         self.bound_call(call.clone(), schema).map(Some)
     }
 
-    /// `lower` or `upper`.
+    /// `lower` or `upper`, which return a bound of a range, but change the case of a text.
     fn bound(&self, call: &mut ScalarFunction, schema: &DFSchema) -> Result<Option<Expr>> {
         let kind = call.args.first().and_then(|value| captured_type(value, schema));
         let Some(CapturedType::Range(subtype)) = kind else {

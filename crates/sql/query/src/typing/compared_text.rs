@@ -6,6 +6,10 @@
 //! Each expression over such a value does one of four things. It compares the value by a *key* whose bytes have the
 //! right order, passes the annotation on to its result, takes the value as plain text where PostgreSQL does, or is
 //! refused.
+//!
+//! The calls that do this are `Key`, `Mark` (which gives a value the annotation), `Plain` (the cast to text), `Digits`
+//! (the amount of `money`) and `Like` (an operand of `LIKE`). A *collation* here is one of MySQL, which can ignore
+//! case. An `Opaque` type cannot be compared at all, and an `Unordered` one only for equality.
 
 use std::mem::take;
 
@@ -126,7 +130,8 @@ pub(super) fn prepare(expr: &mut Expr, schema: &DFSchema) -> Result<Option<Compa
     Ok(None)
 }
 
-/// Whether `call` is an `array_agg(DISTINCT …)` that can collect its values behind their keys. Equal values must have equal bytes.
+/// Whether `call` is an `array_agg(DISTINCT …)` that can collect each value with its key as a prefix, so that sorting
+/// the bytes gives the right order. Equal values must have equal bytes.
 pub(super) fn collects_in_order(call: &AggregateFunction, comparison: &Comparison, schema: &DFSchema) -> bool {
     call.func.name() == "array_agg"
         && call.params.distinct

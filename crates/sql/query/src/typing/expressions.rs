@@ -3,6 +3,10 @@
 //! It rewrites casts, arithmetic and comparisons so that they give PostgreSQL's results, and passes function calls on
 //! to `calls.rs`. For example, both operands of `+` are converted to the type that PostgreSQL would choose, and the
 //! operator becomes a call that reports an overflow.
+//!
+//! `NUMERIC` is our encoding of `numeric` without a fixed scale, for which DataFusion's planner has used the decimal
+//! type `STAND_IN`. `unify` converts numbers to their common type. `comparable` prepares the operands of a comparison,
+//! and `key` gives equal values, such as 0 and -0, equal bytes.
 
 use std::iter::once;
 use std::mem::take;
@@ -201,6 +205,8 @@ pub(super) fn arithmetic(mut left: Expr, op: Operator, mut right: Expr, schema: 
         convert_all(&mut both, &kind)?;
         return checked_operator(name, left, right, &kind);
     }
+    // `digits` gives the digits before and after the point. A sum or a product stays an Arrow decimal if these fit one,
+    // because that is faster. All other results are `NUMERIC`.
     if let [Some(a), Some(b)] = kinds.iter().map(digits).collect::<Vec<_>>()[..]
         && matches!(op, Operator::Plus | Operator::Minus | Operator::Multiply)
         && let (whole, scale) =

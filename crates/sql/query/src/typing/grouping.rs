@@ -29,7 +29,9 @@ pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     // A key can be written twice, but has only one column.
     let mut seen = HashSet::new();
     node.group_expr.retain(|key| seen.insert(key.clone()));
-    // The keys after the extra one depend on a primary key. They have the same bytes in all rows of a group.
+    // If the query groups by a primary key, an earlier rewrite has appended a constant (the *extra* key), and then the
+    // other columns that the query reads of that table. These have the same bytes in all rows of a group, so they need
+    // no comparison keys. The constant is removed here.
     let written_keys = node.group_expr.iter().take_while(|key| !is_extra_key(key)).count();
     if written_keys < node.group_expr.len() {
         node.group_expr.remove(written_keys);
@@ -63,6 +65,7 @@ pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     let plan = LogicalPlan::Aggregate(Aggregate::try_new(node.input, node.group_expr, calls.parts)?);
     let mut values: Vec<_> = columns(&plan).into_iter().take(group_names.len()).chain(results).collect();
     for (at, first) in representatives {
+        // `representative` returns the recovered value, and tells a view that it identifies the group.
         let key = take(&mut values[at]);
         values[at] = if has_sets { representative_in_set(key, first) } else { representative(key, first) };
     }

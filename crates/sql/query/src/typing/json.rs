@@ -96,7 +96,7 @@ pub(super) fn annotated(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
             call.args.iter().map(|item| Type::Array(kind(item).into())).collect()
         }
         Expr::ScalarFunction(call) if call.name() == "coalesce" => call.args.iter().map(kind).collect(),
-        // A constant is normalized only here.
+        // If an operand is a constant, nothing else would check and normalize its text as JSON.
         Expr::ScalarFunction(call)
             if matches!(call.name(), "array_append" | "array_prepend" | "array_concat")
                 && !call.args.iter().all(Expr::any_column_refs) =>

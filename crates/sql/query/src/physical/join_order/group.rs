@@ -7,7 +7,8 @@
 //!
 //! Semi and anti joins come from `EXISTS` and `NOT EXISTS`. They only remove rows, and are called *restrictions* here.
 //!
-//! A join whose condition can fail is not part of a group, so that this condition sees the same rows as in the written order.
+//! A join whose condition can fail (`needs_guard`), as a division can, is not part of a group, so that this condition
+//! sees the same rows as in the written order.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

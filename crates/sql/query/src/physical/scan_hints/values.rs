@@ -11,7 +11,8 @@ use datafusion::arrow::compute::{SortOptions, concat, filter, is_not_null, sort_
 use datafusion::common::Result;
 use parking_lot::Mutex;
 
-/// More keys than this are unlikely to exclude a chunk or a page, and take long to sort.
+/// More keys than this are unlikely to exclude a Parquet file of the column cache or one of its pages, and take long to
+/// sort.
 const JOIN_KEYS_MAX: usize = 8192;
 
 #[derive(Clone, Debug)]

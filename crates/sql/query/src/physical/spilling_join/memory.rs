@@ -1,8 +1,9 @@
 //! Reads as many rows of a join's input as fit in memory. If the input ends before that, the join runs in memory.
 //! Otherwise it continues on disk, and processes one such *piece* at a time.
 //!
-//! The rows are reserved twice while they are read. The operator needs that for a moment, when it copies them into one batch.
-//! Afterwards, half of the memory that it has found remains for the other operators of the query.
+//! Twice the size of the rows is reserved while they are read. DataFusion's join needs that much for a moment, when it
+//! copies them into one batch. Afterwards it needs only half, and the rest remains for the other operators of the
+//! query.
 
 use std::fmt;
 use std::sync::Arc;
@@ -64,7 +65,8 @@ impl Piece {
     }
 }
 
-/// The context for a join of a [`Piece`]. It has no functions, because a join looks up none.
+/// The context for a join of a [`Piece`]. Its memory pool refuses nothing, because the piece is known to fit. It has no
+/// functions, because a join looks up none.
 pub(super) fn for_join(context: &TaskContext, largest_scan: usize) -> Arc<TaskContext> {
     let mut runtime = RuntimeEnv::clone(&context.runtime_env());
     runtime.memory_pool = Arc::new(Granting(Arc::clone(context.memory_pool())));

@@ -7,8 +7,11 @@
 //! SELECT c.name, count(*) FROM customers c JOIN orders o ON o.customer = c.id GROUP BY c.id, c.name
 //! ```
 //!
-//! Only the columns that the planner would refuse are added. A stored query always gets the same ones, because its
-//! scope records the key. If the table gets another key, the query therefore still means the second form.
+//! Only the columns that the planner would refuse are added. A stored query always gets the same ones, because the key
+//! is stored with it. If the table gets another key, the query therefore still means the second form.
+//!
+//! A `Scope` has the relations and columns that one `FROM` clause makes visible. It is *partial* if some of its columns
+//! are unknown. A *marked* name has an invisible suffix that makes it unique, which `output_name` removes.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

@@ -3,6 +3,10 @@
 //! The hard case is `USING` and `NATURAL`. In PostgreSQL, `a FULL JOIN b USING (id)` merges both `id` columns into one,
 //! which comes first and has the value of the side that has a row. DataFusion keeps both. So this file records the
 //! expression for each merged column, and `references.rs` puts it in the place of the name.
+//!
+//! The result is a `Scope`, which is *partial* if some columns are unknown, as those of most functions in `FROM` are. A
+//! *marked* name has an invisible suffix that makes it unique, which `output_name` removes. A relation gets one if an
+//! enclosing query has a relation of the same name.
 
 use std::collections::HashSet;
 
@@ -202,6 +206,9 @@ fn without_lateral(factor: &mut TableFactor) -> Result<(), SqlError> {
     Ok(())
 }
 
+/// Joins two scopes by `USING` or `NATURAL`, and replaces `constraint` by `ON` where the planner would compare the
+/// wrong columns. `widened` names the merged columns whose sides have different types. `is_at_time` is set for `ASOF`
+/// and `FOR SYSTEM_TIME AS OF`.
 fn merge(
     mut left: Scope,
     mut right: Scope,
@@ -211,6 +218,8 @@ fn merge(
     is_at_time: bool,
 ) -> Result<Scope, SqlError> {
     let mut merged = Scope { needs_expansion: true, ..Scope::default() };
+    // An earlier right or full join has merged such a column, so it is not that of the leftmost relation, which the
+    // planner would compare.
     let is_either = |column: &InputColumn| column.origin == Origin::Either;
     let is_marked = |column: &InputColumn| column_name(&column.value).is_some_and(|own| own != column.name);
     let needs_condition = left.columns.iter().chain(&right.columns).any(|own| is_either(own) || is_marked(own));
@@ -237,6 +246,7 @@ fn merge(
         let right = take(&mut right, &name, "right")?;
         equal.push(binary(left.value.clone(), BinaryOperator::Eq, right.value.clone()));
         let origin = if optional.left || is_either(&left) { Origin::Either } else { Origin::Leftmost };
+        // The typing pass replaces the two calls below by one of their arguments, converted to the type of both.
         let is_converted = needs_condition || widened.contains(&name);
         let value = match optional {
             Optional { left: false, right: false } if is_converted => {

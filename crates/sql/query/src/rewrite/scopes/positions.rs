@@ -1,6 +1,9 @@
 //! Handles numbers that refer to result columns, as in `ORDER BY 1`. DataFusion's planner recognizes them only as plain
 //! keys of `ORDER BY` and `GROUP BY`. PostgreSQL also accepts them in parentheses, in `DISTINCT ON` and in grouping
 //! sets, so there they are replaced by the expressions that they mean.
+//!
+//! The `Scope` has the columns of the `FROM` clause. It is *partial* if some of them are unknown, so that any name
+//! could be an input column.
 
 use datafusion::sql::sqlparser::ast::{Distinct, Expr, GroupByExpr, Select, SelectItem, Value};
 use daybook_text::sqlstate;

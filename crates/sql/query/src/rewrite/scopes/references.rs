@@ -4,6 +4,9 @@
 //! A name is rewritten only if DataFusion's planner would find another column or none. That happens if `USING` has
 //! merged the column, or if its relation was given a *marked* name to distinguish it from one in an enclosing query
 //! (`scopes.rs`).
+//!
+//! Each `FROM` clause around the expression has a `Scope` with its columns. A scope is *partial* if some of them are
+//! unknown, so the search for a name ends there.
 
 use std::ops::ControlFlow;
 
@@ -54,6 +57,7 @@ impl Resolver<'_> {
             return Ok(None);
         };
         let scope = &self.scopes[level];
+        // The planner would prefer an alias in the select list of an inner query to this column.
         let is_hidden = self.scopes[level + 1..].iter().flat_map(|inner| &inner.aliases).any(|alias| alias == name);
         match scope.position(name).map(|at| &scope.columns[at]) {
             Some(column) => {
@@ -93,7 +97,8 @@ impl Resolver<'_> {
         Ok(())
     }
 
-    /// If `name` is a column of an enclosing query, records that in the scope of that query.
+    /// If `name` is a column of an enclosing query, records that in the scope of that query. `grouping_keys.rs` needs
+    /// that to add the column to `GROUP BY`.
     fn note_outer_column(&mut self, name: String) {
         let Some(level) = self.scopes.iter().rposition(|scope| scope.has(&name)) else { return };
         if level + 1 < self.scopes.len() {

@@ -1,4 +1,5 @@
-//! Prepares a select list for DataFusion's planner.
+//! Prepares a select list for DataFusion's planner. A `Scope` has the columns of the `FROM` clause, and is *partial* if
+//! some of them are unknown.
 //!
 //! It replaces `*` by the columns where the planner would expand it differently, for example after `USING`. And
 //! PostgreSQL allows `SELECT a.id, b.id`, whereas the planner needs different names. So a repeated name gets a *mark*,
@@ -58,7 +59,8 @@ impl Scope {
         }
     }
 
-    /// Names the columns that a time window adds. They replace input columns of the same names, so windows can be nested.
+    /// Names the columns `window_start` and `window_end`, which a time window such as `TUMBLE` adds with the prefix
+    /// `WINDOW_MARK`. They replace input columns of the same names, so windows can be nested.
     pub(super) fn replace_window_bounds(&self, projection: &mut Vec<SelectItem>) -> Result<(), SqlError> {
         let added_name = |item: &SelectItem| match item {
             SelectItem::ExprWithAlias { alias, .. } => alias.value.strip_prefix(WINDOW_MARK).map(str::to_owned),

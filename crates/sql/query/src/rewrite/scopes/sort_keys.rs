@@ -1,5 +1,10 @@
-//! Inside an `ORDER BY` expression, a name refers to an input column. The planner prefers an output column of the same
-//! name, so such a column gets its name only after the sort.
+//! Corrects how DataFusion's planner resolves the names in `ORDER BY` and `DISTINCT ON`.
+//!
+//! In PostgreSQL, a name inside a sort expression refers to an input column: `SELECT -a AS a FROM t ORDER BY a + 1`
+//! sorts by `t.a + 1`. The planner prefers the output column of that name. So the output column gets a *marked* name,
+//! with an invisible suffix, and an enclosing query restores its name after the sort.
+//!
+//! The `Scope` has the columns of the `FROM` clause. It is *partial* if some of them are unknown.
 
 use std::collections::{HashMap, HashSet};
 
@@ -53,7 +58,8 @@ fn unrenamed_column(item: &SelectItem) -> Option<&Expr> {
     (column_name(value)? == item_name(item)?).then_some(value)
 }
 
-/// Renames the output columns that hide an input column from a sort key. Returns whether there are any.
+/// Renames the output columns that hide an input column from a sort key. Returns whether there are any. `is_retry` is
+/// set if the planner has reported an ambiguous name in a first attempt. Qualified names then count too.
 pub(super) fn hide_aliases(select: &mut Select, order: &mut [OrderByExpr], scope: &Scope, is_retry: bool) -> bool {
     if matches!(select.distinct, Some(Distinct::Distinct)) {
         // Every sort key must be an output column, so no input column is hidden.

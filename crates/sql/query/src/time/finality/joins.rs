@@ -4,6 +4,11 @@
 //!
 //! The output for a row changes when that row changes, or when a matching row of the other side does. If a match requires
 //! `payment.at <= order.at + 15 minutes`, a new payment affects only the orders from its watermark minus 15 minutes on.
+//!
+//! A `Finality` says whether rows are only added, and has a *bound* for each time column: a watermark plus an offset,
+//! below which no row changes. `bounded_by` keeps only the given bounds and those that they imply. `retracting` records
+//! that rows can be removed, and `with_input` adds the reasons for which another input can change. A *join at a time*
+//! is `ASOF` or `FOR SYSTEM_TIME AS OF`, whose condition begins with a call that *marks* it.
 
 use datafusion::common::{DFSchema, JoinType};
 use datafusion::logical_expr::expr_rewriter::strip_outer_reference;
@@ -70,7 +75,9 @@ pub(super) fn of_join(join: &Join, [left, right]: [&Finality; 2], conditions: &[
     }
 }
 
-/// Adds the unmatched rows of an outer join to its `pairs`.
+/// Adds the unmatched rows of an outer join to its `pairs`. The columns of a side that can be missing become *padded*:
+/// they can be NULL. If pairs are never retracted, a value in such a column *proves a match*, and so shows that the row
+/// is final.
 fn padded(mut pairs: Finality, join_type: JoinType, [left, right]: [Side<'_>; 2]) -> Finality {
     let width = left.schema.fields().len();
     let proves_match = pairs.is_append_only() && join_type != JoinType::Full;

@@ -3,6 +3,11 @@
 //! example, a filter keeps all promises of its input, whereas an aggregate can change its earlier rows.
 //!
 //! The rules apply to a plan as it was written, in which `EMIT ON WINDOW CLOSE` is placed, and to the optimized plan of a view.
+//!
+//! A `Finality` says whether rows are only added, and has a *bound* for each time column, below which no row changes. A
+//! bound is an offset from a *watermark*, the time before which a table gets no more rows. `bounded_by` keeps only the
+//! given bounds and those that they imply, `retracting` records why rows can be removed, and `unbounded` also gives up
+//! all bounds. A column `is_padded` if it can be NULL in a row that has another time, as after an outer join.
 
 use std::collections::HashMap;
 use std::marker::PhantomData;
@@ -78,7 +83,8 @@ impl Derivation<'_> {
         finality
     }
 
-    /// Whether `node` passes on each event at most once, and in its order. Any other node can repeat or delay an event.
+    /// The events of one stream arrive in the order of their versions, which `event_columns` records. This says whether
+    /// `node` passes on each event at most once, and in its order. Any other node can repeat or delay an event.
     fn keeps_event_order(&mut self, node: &LogicalPlan) -> bool {
         match node {
             LogicalPlan::TableScan(_) => true,
@@ -209,7 +215,9 @@ impl Derivation<'_> {
         all
     }
 
-    /// Of equal values such as 1.0 and 1.00, the smallest encoding is shown. Typing adds an aggregate call for that.
+    /// `DISTINCT` usually only adds rows. But of equal values such as 1.0 and 1.00, it shows the smallest encoding, so
+    /// a later row can replace a value. A typed plan has an aggregate call for that, and gets the rule for aggregates
+    /// instead.
     fn distinct(&mut self, input: &LogicalPlan, keys: &[Expr]) -> Finality {
         let schema = input.schema();
         let has_several_forms =

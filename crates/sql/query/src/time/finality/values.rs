@@ -2,6 +2,11 @@
 //!
 //! If `at` is complete up to 10:00, then `at + INTERVAL '1 hour'` is complete up to 11:00, and the windows computed
 //! from `at` get a bound too. This file recognizes such expressions. Any other computed column has no watermark.
+//!
+//! A `Finality` has these watermarks for the columns of one node. It also knows which columns are always NULL, which
+//! identify the stream and the order of an event, and the least *distance* between two time columns, such as one hour
+//! from `window_start` to `window_end`. `lower_bound` returns a column and an offset whose sum is at most an
+//! expression.
 
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::TreeNode;

@@ -3,6 +3,11 @@
 //!
 //! A changed input row affects only its own group or partition. If the rows are ordered by time and none reads a later one,
 //! it also affects no earlier row. If each new row is the last one of its partition, no result ever changes.
+//!
+//! A `Finality` says whether rows are only added, and has a *bound* for each time column, below which no row changes. A
+//! bound is an offset from a *watermark*, the time before which a table gets no more rows. `bounded_by` keeps only the
+//! given bounds and those that they imply, `retracting` records why rows can be removed, and `union` keeps what holds
+//! for both of two results.
 
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::expr::{GroupingSet, WindowFunction};
@@ -67,7 +72,9 @@ impl Finality {
         groups.retracting("a later row can change the result of an aggregate")
     }
 
-    /// Whether a new event cannot change the result of `call` for an earlier one.
+    /// Whether a new event cannot change the result of `call` for an earlier one. An *event stream* is the ordered
+    /// history of one entity. The call must be partitioned by the stream, and ordered by the version or the position of
+    /// its events.
     ///
     /// A view reads the partitions of a topic one after another, so an event of another stream can arrive with a lower
     /// position. The order by position is therefore not enough.

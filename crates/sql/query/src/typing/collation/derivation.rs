@@ -21,14 +21,15 @@ use crate::typing::compared_text;
 use crate::typing::numbers::type_of;
 use crate::typing::uuids::{holds_uuids, is_annotated};
 
-/// The collation of a value. Of two, the greater one applies.
+/// The collation of a value. Of two, the greater one applies: one from a `COLLATE` clause, and otherwise the greater
+/// `Locale`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Derived {
     is_explicit: bool,
     pub locale: Locale,
 }
 
-/// The bytes of a key already have the right order.
+/// A *key* is a text that the planner computes for sorting. Its bytes already have the right order.
 const OF_KEY: Derived = Derived { is_explicit: true, locale: Locale::Bytes };
 
 /// The columns of a node, each with its collation.
