@@ -1,4 +1,6 @@
-//! Decides whether a user may read or write a path.
+//! Decides whether a user may read or write a path, for `read_parquet`, `read_csv`, `read_json` and `COPY … TO`. A
+//! *connection* is a named object with credentials, which an administrator creates. A *sink* is a job that continuously
+//! exports a table, here as files.
 //!
 //! An administrator may use all files below `sinks.directory`. Other users, and all paths in buckets, need a connection whose
 //! option `reads` or `targets` allows the path. So only an administrator chooses the hosts that receive requests.
@@ -68,7 +70,7 @@ impl FileLocation {
             })?,
         }
 
-        // A connection can name a local path in either form.
+        // A connection can allow a local path either relative to `sinks.directory` or as an absolute path.
         let (path, url_prefix, absolute_prefix) = split(written, options)?;
         check_names(written, path, access)?;
         let check = |suffix: &str| {
@@ -142,7 +144,8 @@ fn check_kind(
     let message = if connection.kind != "files" {
         format!("connection \"{}\" is for {}, not for files", connection.name, connection.kind)
     } else if is_for_buckets && Provider::of_url(path).is_none() {
-        // The administrator does not expect that its pattern `*` also allows local files.
+        // An administrator who gives a connection to a bucket the pattern `*` does not expect that this also allows
+        // local files.
         format!("connection \"{}\" is for buckets, so the path must begin with s3://, gs:// or az://", connection.name)
     } else {
         return Ok(());
@@ -150,7 +153,8 @@ fn check_kind(
     Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
 }
 
-/// Readers take every file below the path of a sink for its rows, and the sink would not notice a replaced one.
+/// Refuses to write below the path of a sink. Readers would take such a file for rows of the sink, and the sink would
+/// not notice if one of its files were replaced.
 fn refuse_files_of_sink(user: &dyn FileUser, url_prefix: &str, path: &str) -> Result<(), SqlError> {
     let contains_path = |sink: &SinkDefinition| {
         let Some(url) = sink.options.get("path").filter(|_| sink.kind == "files") else { return false };

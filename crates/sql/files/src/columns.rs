@@ -190,7 +190,8 @@ pub(super) fn typed(list: &[(String, String)]) -> Result<Vec<Column>, SqlError> 
         return Err(too_many_columns());
     }
 
-    // A table reserves some names, which a file can have.
+    // The types are read by the parser of `CREATE TABLE`. That reserves some names which a file can have, so the
+    // columns get numbers as names meanwhile.
     let numbered = list.iter().enumerate().map(|(at, (_, sql_type))| (format!("c{at}"), sql_type.clone()));
     let table = CreateTable::of_result("CREATE TABLE files", &Vec::from_iter(numbered), "")?;
     let columns = table.definition.columns.iter().zip(list);

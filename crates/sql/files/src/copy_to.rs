@@ -67,6 +67,7 @@ impl ParquetEncoder {
         let properties = WriterProperties::builder().set_compression(compression).build();
         let options = ArrowWriterOptions::new().with_properties(properties).with_skip_arrow_metadata(true);
         let mut writer = ArrowWriter::try_new_with_options(Vec::new(), empty.schema(), options).map_err(unwritable)?;
+        // Some SQL types are written as text. The metadata names them, so that `read_parquet` can restore them.
         writer.append_key_value_metadata(types_of_texts(schema));
         Ok(Self { writer, rows: 0 })
     }

@@ -50,7 +50,8 @@ pub(super) fn csv_texts(texts: StringArray, column: &Column) -> StringArray {
 }
 
 impl CsvDecoder {
-    /// `start` has the first line.
+    /// `start` is the beginning of the file, with its first line. `declared` are the names that the query lists. They
+    /// replace the names in the header by position, unless the header has the same names in any order.
     pub fn new(start: &[u8], options: &CsvOptions, declared: Option<&[String]>) -> Result<Self, Failure> {
         let delimiter = options.delimiter.unwrap_or_else(|| likely_delimiter(start));
         let format = Format::default().with_header(options.has_header).with_delimiter(delimiter);

@@ -4,7 +4,7 @@
 
 /// The names in a path, and the depth of a search.
 pub(super) const NAMES_MAX: usize = 32;
-/// Where a sink has its position and its uncommitted files.
+/// The directory in which a *sink*, a job that exports a table as files, has its position and its uncommitted files.
 pub(super) const SINK_DIRECTORY: &str = "_daybook";
 
 pub(super) struct Pattern {
@@ -32,7 +32,8 @@ impl Pattern {
     }
 
     pub fn step(&self, progress: MatchState, name: &str) -> MatchState {
-        // Writers give such names to unfinished files and to their own data. As in Spark, a partition is an exception.
+        // Writers give such names to unfinished files and to their own data. As in Spark, a partition such as `_day=7`
+        // is an exception.
         let is_hidden = name.starts_with('.') || (name.starts_with('_') && !name.contains('='));
 
         let mut next = 0;

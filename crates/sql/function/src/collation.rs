@@ -41,7 +41,8 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
 
 /// Replaces each text in `value`, which can also be an array or a row, by its key from [`Locale::keys`].
 ///
-/// The version is an argument because an index or a view recognizes its stored state by the names and arguments of calls.
+/// `Locale::VERSION` changes when the keys do. It is an argument because an index or a view recognizes its stored state
+/// by the names and arguments of calls.
 pub fn collation_key(value: Expr, locale: Locale) -> Expr {
     let call: Call = |args, name| {
         let locale = Locale::named(name).expect("the setting is the name of a locale");

@@ -141,8 +141,10 @@ pub(super) fn convert_array(values: &ArrayRef, each: &dyn Fn(&str) -> Result<Cow
 
 pub(super) fn invalid_value(comparison: &Comparison, text: &str) -> DataFusionError {
     match comparison {
-        // The label can be new. A view must then not record the row as failed, because its retraction would succeed. With
-        // this code the view stalls, and it continues when it is planned with the label.
+        // The label can have been added after the query was planned. A materialized view stores an ordinary error with
+        // its row, until the retraction of that row fails in the same way. But once the label is known, the retraction
+        // would succeed, and the error would stay. With this SQLSTATE, the view stops instead, and continues when it is
+        // planned with the label.
         Comparison::Enum(kind) if !kind.ranks.is_empty() => failure(
             sqlstate::CANNOT_CONNECT_NOW,
             format!("the enum did not have the label \"{text:.80}\" when the query was planned"),

@@ -90,6 +90,7 @@ pub fn converted(value: &Expr, to: &DataType) -> Option<Expr> {
     Some(CONVERT.call(vec![value.clone(), lit(ScalarValue::try_new_null(to).ok()?)]))
 }
 
+/// Whether Arrow's cast between these types can give another result than PostgreSQL's.
 fn differs(from: &DataType, to: &DataType) -> bool {
     match (from, to) {
         (DataType::List(from), DataType::List(to)) => {

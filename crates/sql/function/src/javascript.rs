@@ -1,6 +1,8 @@
 //! A function of `LANGUAGE javascript` as a scalar function from texts to a text. The planner adds the casts.
 //!
-//! An exception is an error of its row. A limit has a SQLSTATE of the class 53, so a view stops instead of storing it.
+//! An exception is an error of its row, which a materialized view stores while it continues with the other rows. A call
+//! that exceeds a limit, such as that on time or memory, gets a SQLSTATE of the class 53 (insufficient resources). A
+//! view stops on such an error, because another run could succeed.
 
 use std::sync::Arc;
 
@@ -60,7 +62,8 @@ impl ScriptFunction {
             return Ok(None);
         }
 
-        // The thread keeps the engine after the statement has ended.
+        // The thread keeps the JavaScript engine after the statement has ended, so its memory must not count for the
+        // user who happens to make this call.
         let result = daybook_account::for_all_users(|| self.script.call(arguments, || check_interruption().is_err()));
         result.map_err(|error| match error {
             CallError::Exception(message) => {

@@ -3,6 +3,9 @@
 //! value has a normalized one.
 //!
 //! The functions here find a part of the text without parsing the rest. Those in `edit` and `path` work on a tree.
+//!
+//! A *kernel* computes a function for a whole batch, in the usual case. If it returns `None`, the function's *body*,
+//! the closure in its row of the table, computes each row instead.
 
 mod build;
 mod edit;
@@ -40,7 +43,7 @@ const TABLE: FunctionTable = &[
     ("json_in(text) json", |row| parse(row.text(0)).map(|_| row.text(0).into())),
     (FIELD, |row| get(row, |value| value.field(&JsonKey::new(row.text(1))))),
     ("jsonb_get(jsonb, int) jsonb; jsonb_get_text(jsonb, int) text", |row| {
-        // A scalar is stored as an array of one element.
+        // PostgreSQL treats a `jsonb` scalar as an array of one element here.
         get(row, |value| match value.kind() {
             "array" | "object" => value.element(row.int(1)),
             _ => matches!(row.int(1), -1 | 0).then_some(value),

@@ -151,7 +151,8 @@ pub fn row_hash(mut values: Vec<Expr>) -> Expr {
     )
 }
 
-/// Returns `value`. The dataflow recognizes by this name that the result identifies a row if `key` does.
+/// Returns `value`, which is one of the values that have `key`. The compiler of materialized views recognizes by this
+/// name that the result identifies a row if `key` does.
 pub fn representative(key: Expr, value: Expr) -> Expr {
     call(
         "representative",

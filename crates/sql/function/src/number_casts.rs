@@ -1,7 +1,8 @@
 //! The casts from and to exact numbers (integers and `numeric`), and from `double precision` to `real`.
 //!
-//! Arrow's casts cannot be used for these. It does not know our encoding of `numeric` without a precision, and it
-//! rounds and overflows differently from PostgreSQL. So the planner replaces such a cast by [`number_cast`].
+//! Arrow's casts cannot be used for these. It does not know our encoding of `numeric` without a precision (`NUMERIC`, a
+//! binary column), and it rounds and overflows differently from PostgreSQL. So the planner replaces such a cast by
+//! [`number_cast`].
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! A fast path for arithmetic and casts on a column of `numeric` values, if the digits of all of them fit in 128 bits.
 //! The general type, `Numeric`, allocates memory for each value.
 //!
-//! Arithmetic and casts try such a column first, because its values need no allocations. If one value or one result does not
-//! fit, or is an error, they compute the whole batch again with `Numeric`.
+//! Arithmetic and casts try this form first. If one value or one result does not fit, or is an error, they compute the
+//! whole batch again with `Numeric`.
 
 use std::sync::Arc;
 

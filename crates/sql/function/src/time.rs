@@ -3,6 +3,9 @@
 //! Operators are in `arithmetic`, and `extract` and `date_trunc` in `fields`.
 //!
 //! Every result is checked against the range of its type, so that a finite value never becomes an infinity.
+//!
+//! Dates are days since 1970, times and timestamps are microseconds, and `i64::MIN` and `i64::MAX` are the infinities.
+//! A *kernel* computes a frequent function for a whole batch. If it returns `None`, the closure computes each row.
 
 mod arithmetic;
 mod fields;

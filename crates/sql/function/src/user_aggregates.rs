@@ -1,4 +1,5 @@
-//! The aggregates of `CREATE AGGREGATE`, which apply a function to a state and each row in order.
+//! The aggregates of `CREATE AGGREGATE`, which apply a function to a state and each row in order. Such an aggregate is
+//! called a *fold*, and one application of its function is a *step*.
 //!
 //! The arguments of a row are packed into one text, and the state is a text too: empty for NULL, `=` and a value, or `!`,
 //! a SQLSTATE and a message. A failure is a state that never changes, and only [`FOLD_RESULT`] reports it. Views store
@@ -90,7 +91,8 @@ impl Fold {
         state_of(self.0.initial_value.as_deref())
     }
 
-    /// Fails only with an error that depends on the machine, because that must not become a state.
+    /// Applies one step. An error of the function becomes the state. But one that depends on the machine, such as a
+    /// lack of memory, is returned, because another run could succeed.
     pub fn next_state(&self, state: String, input: &str) -> Result<String> {
         if state.starts_with('!') {
             return Ok(state);

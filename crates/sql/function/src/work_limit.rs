@@ -1,4 +1,6 @@
-//! Bounds the work of one call, because a call that does not return after an interruption ends the SQL process.
+//! Bounds the time and the memory of one call of a SQL function. A statement is *interrupted* by a cancel request, a
+//! timeout or a memory limit. If it does not stop soon afterwards, the process that runs all queries and views is
+//! ended.
 //!
 //! Our own loops call [`check_interruption`]. The loops of libraries cannot. If their work grows with the product of two
 //! lengths, that product is limited for each row, and a large batch is computed row by row.
@@ -56,7 +58,8 @@ pub(crate) fn check_growth(name: &str, bytes: impl IntoIterator<Item = usize>) -
     Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message))
 }
 
-/// Fails with SQLSTATE 53200 if the step of a view or the user that calls `name` lacks the memory for a result of this size.
+/// Fails with SQLSTATE 53200 if the materialized view or the user that calls `name` lacks the memory for a result of
+/// this size.
 pub(crate) fn check_memory(name: &str, bytes: usize) -> Result<(), SqlError> {
     // A buffer grows by doubling, and its values are usually copied once.
     if daybook_account::reserve_for_step(bytes.saturating_mul(3)) {

@@ -1,4 +1,6 @@
-//! One instance of QuickJS with one compiled function.
+//! One instance of the JavaScript engine QuickJS, with one compiled SQL function of `LANGUAGE javascript`. Its result
+//! must depend only on its arguments, because every server of a cluster computes the same views. The `Meter` records
+//! whether a call has reached a limit of time, memory or stack.
 //!
 //! All objects that outlive a call are frozen, and all code of the function is inside one JavaScript function. So each call
 //! runs that code from its first line, with new variables, and finds nothing that an earlier call has written.
@@ -108,6 +110,7 @@ fn compile<'js>(
     let output = describe_output(context, &definition.output).map_err(failed)?;
     let entry = wrap.call((function, source.as_str(), kinds, output)).map_err(failed)?;
 
+    // The probe makes each `**` invalid as an operator. If it does not compile, the code uses that operator.
     let probe = math::with_invalid_powers(&source);
     if probe != source && evaluate(context, &format!("({probe})"), FILE_NAME).is_err() {
         context.catch();

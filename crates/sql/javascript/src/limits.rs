@@ -1,8 +1,9 @@
-//! The limits of one call.
+//! The limits of work, memory and stack for one call of a SQL function in JavaScript, which the engine QuickJS runs.
 //!
-//! QuickJS does not reach a limit at the same point each time: the size of a stack frame depends on the compiler, and the
-//! heap can hold garbage of earlier calls. It also reports a lack of memory or stack as an ordinary exception. With
-//! `try { recurse() } catch { return depth }`, two members could therefore store different numbers.
+//! QuickJS does not reach a limit at the same point each time: the size of a stack frame depends on the compiler, and
+//! the heap can hold garbage of earlier calls. It also reports a lack of memory or stack as an ordinary exception. With
+//! `try { recurse() } catch { return depth }`, two servers of a cluster could therefore store different numbers in the
+//! same view.
 //!
 //! So each limit is recorded in a [`Meter`], which the code cannot reach, and the outcome of such a call is discarded:
 //!

@@ -1,4 +1,5 @@
-//! Keeps the host's C library out of results. Its `sin` or `pow` can differ in the last bit between versions and processors.
+//! Keeps the host's C library out of the results of SQL functions in JavaScript, because every server of a cluster must
+//! compute the same views. Its `sin` or `pow` can differ in the last bit between versions and processors.
 //!
 //! The functions of `Math` are replaced by those of the crate `libm`. The operator `**` cannot be replaced, so it is refused.
 

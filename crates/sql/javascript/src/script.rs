@@ -1,6 +1,7 @@
-//! The definition of a function, and its calls.
+//! The definition of a SQL function of `LANGUAGE javascript`, and its calls. Arguments and results are passed as texts.
 //!
-//! An engine takes milliseconds to start and cannot move to another thread. So each thread keeps those that it has used last.
+//! An *engine* is an instance of QuickJS with one compiled function. It takes milliseconds to start and cannot move to
+//! another thread. So each thread keeps those that it has used last.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -72,7 +73,8 @@ pub enum CallError {
     /// The code is invalid or has thrown an exception. The same arguments always cause this error.
     #[error("{0}")]
     Exception(String),
-    /// Another attempt or another member could get further, so this must not be stored as the outcome of the call.
+    /// Another attempt or another server of the cluster could get further, so this must not be stored as the outcome of
+    /// the call.
     #[error("{0}")]
     Limit(Limit),
 }

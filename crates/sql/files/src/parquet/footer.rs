@@ -16,8 +16,8 @@ use crate::store::{OpenFile, read_range};
 const TAIL_BYTES: u64 = 64 << 10;
 /// The length of the footer, and the magic number.
 const END_BYTES: usize = 8;
-/// The decoder reserves about 100 bytes for each row group that the footer declares, and one byte can declare one. The limit of
-/// the process allows twice the budget.
+/// The decoder reserves about 100 bytes for each row group that the footer declares, and one byte can declare one. The
+/// factor can be lower than that, because the process may use twice the `Budget`, which is the memory of a query.
 const EXPANSION_MAX: u64 = 64;
 
 /// The decoder stores the whole path of each column, so the product of these three limits its memory.

@@ -1,4 +1,5 @@
-//! Computes from the pages of a column how much memory its decoding can need.
+//! Computes from the pages of a column in a Parquet file how much memory its decoding can need. The file is untrusted,
+//! and a failed allocation would end the process. `Budget::step` fails if an amount exceeds the memory of a query.
 //!
 //! A few bytes can stand for gigabytes: through the size in a page header, a compressed stream, a long dictionary entry or
 //! prefix that every row repeats, or a run of list elements. Each of these is measured or bounded here.
@@ -123,6 +124,8 @@ fn read_headers(mut input: Input<'_>, is_gzip: bool, budget: &Budget) -> Result<
             check_gzip(contents.get(levels as usize..).ok_or(DAMAGED)?, expanded)?;
         }
 
+        // Field 1 is the type of the page: 0 for data, 2 for a dictionary, and 3 for data of version 2. Each type has
+        // its own header in another field, and the encoding in another field of that header.
         let (own, encoding_id) = match header.count(1) {
             Some(0) => (5, 2),
             Some(2) if is_first => (7, 2),

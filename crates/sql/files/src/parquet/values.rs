@@ -1,7 +1,8 @@
 //! Converts the values of a Parquet file to the types of SQL columns, for `read_parquet`. It also converts the minimum
 //! and maximum that the file stores for each row group, with which a scan skips groups.
 //!
-//! Values that Arrow cannot convert exactly pass through their text, and so get the checks of an `INSERT`.
+//! Values that Arrow cannot convert exactly are printed, and `assign` then reads that text with the checks of an
+//! `INSERT`.
 
 use std::sync::Arc;
 

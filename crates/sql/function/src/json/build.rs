@@ -1,5 +1,6 @@
 //! PostgreSQL's functions that build JSON from SQL values, such as `json_build_object` and `json_build_array`. Each is
-//! a row in a table of signatures (`overloads.rs`).
+//! a row in a table of signatures (`overloads.rs`), with a closure that computes one result. In a signature, `asjson`
+//! accepts any value and passes its JSON text, `?` lets an argument be NULL, and `...` repeats it.
 //!
 //! A `json` result keeps its text, so each function must put spaces exactly where PostgreSQL's does. The `jsonb` form
 //! of a function normalizes that text.
@@ -36,7 +37,8 @@ pub(super) const TABLE: FunctionTable = &[
         };
         row.texts(0).into_iter().map(|item| item.map(checked).transpose()).collect()
     }),
-    // A row, from the names and values of its columns.
+    // The planner inserts these for `to_json(t)`. The first builds a row from the names and values of its columns. The
+    // second makes it NULL if its flag is NULL, as it is where an outer join has no row of `t`.
     ("json_of_row(asjson?...) json", |row| Ok(format!("{{{}}}", entries(&row.texts(0), ":")?.join(",")).into())),
     ("json_if_present(json, bool) json", |row| Ok(row.text(0).into())),
     // The aggregates collect these with `array_agg`. In `json_agg`, an array or a row begins a new line.

@@ -1,8 +1,9 @@
 //! Computes a function for all rows of a batch in one loop.
 //!
-//! The body of `date_trunc('day', at)` reads the name of its unit again for each row, and returns each result as a `Datum`.
-//! That costs more than the computation. So a frequent function also has a *kernel*, which reads its constants once and
-//! writes an Arrow array. Both call the same function for each value.
+//! A function's *body* is a closure that computes one row. That of `date_trunc('day', at)` reads the name of its unit
+//! again for each row, and returns each result as a `Datum`. That costs more than the computation. So a frequent
+//! function also has a *kernel*, which reads its constants once and writes an Arrow array. Both call the same function
+//! for each value.
 //!
 //! A kernel handles only the usual case. It returns `None` if an argument is not the constant that it expects, or if a row
 //! is unusual or an error. The body then computes the batch, and reports the error.

@@ -1,7 +1,8 @@
 //! The types that can occur in the signature of a function, such as `date(timestamptz) date` (see `overloads.rs`).
 //!
 //! A name can have several signatures. [`Type::cost`] ranks the implicit conversions from the type of an argument to
-//! that of a parameter, so that the closest signature is chosen. [`Type::convert`] then converts the values.
+//! that of a parameter, so that the closest signature is chosen. [`Type::convert`] then converts the values. The *body*
+//! of the function is the closure that computes one row from them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -50,7 +51,8 @@ pub enum Type {
     /// Any value, which the body reads as JSON.
     AnyAsJson,
     Array(Box<Type>),
-    /// The body reads it as text.
+    /// A range, `hstore`, a network address or a vector, which a source has copied from PostgreSQL. The body reads it
+    /// as text.
     Captured(CapturedType),
 }
 

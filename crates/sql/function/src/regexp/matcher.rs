@@ -31,7 +31,8 @@ pub(crate) struct Pattern {
     atoms: Vec<Atom>,
     groups: usize,
     ignores_case: bool,
-    /// The pattern as the `regex` crate can run it. This filter matches at least wherever the real pattern does.
+    /// The pattern as the `regex` crate can run it: without lookarounds, and with any text for a back reference. This
+    /// filter matches at least wherever the real pattern does.
     filter: Regex,
     /// About the number of states of the filter. In the worst case, each byte of a text visits them all.
     states: usize,
@@ -163,6 +164,7 @@ struct Matcher<'a> {
     groups: Groups,
 }
 
+/// Orders ascending positions so that the preferred end comes first: the last one, unless the part is not greedy.
 fn preferred(mut ends: Positions, is_greedy: Option<bool>) -> Vec<usize> {
     if is_greedy != Some(false) {
         ends.reverse();

@@ -42,8 +42,10 @@ pub(super) struct Syntax<'a> {
     pub atoms: Vec<Atom>,
     pub groups: usize,
     pub ignores_case: bool,
+    /// The groups that have ended, and that a back reference may therefore name.
     closed: Vec<usize>,
     repetitions: usize,
+    /// The number of lookaheads and lookbehinds around the present position.
     looks: usize,
     stops_at_newline: bool,
     anchors_lines: bool,

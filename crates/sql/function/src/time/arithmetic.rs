@@ -3,6 +3,11 @@
 //!
 //! They follow PostgreSQL's rules. An interval has months, days and a time, which are added in that order, the first
 //! two in local time. So adding `1 day` across a change to daylight saving time differs from adding `24 hours`.
+//!
+//! A `Span` has the three fields of an interval. Dates are days since 1970, timestamps are microseconds, and `i64::MIN`
+//! and `i64::MAX` are their infinities. `moved` applies a change to a finite time and checks the range of the result,
+//! so `i64::MAX` from such a change becomes an error. A *kernel* computes a whole batch. If it returns `None`, the
+//! closure in the table computes each row.
 
 use std::sync::Arc;
 
@@ -147,6 +152,7 @@ fn totals(row: &Row<'_>) -> Answer<Span> {
     Ok(Span { months: field(0)?, days: field(1)?, micros: field(2)? })
 }
 
+/// The planner wraps the sort key of a `RANGE` frame with an offset in this check.
 fn range_key(time: i64) -> Answer {
     if (time / DAY_MICROS).abs() > RANGE_KEY_DAYS_MAX {
         return Err(SqlError::new(

@@ -23,7 +23,8 @@ use crate::overloads::{Answer, Batch, Datum, FunctionTable, Kernels, Row, map_va
 
 const DATE_PART: &str = "date_part(text, timestamptz) float8; date_part(text, timestamp) float8; \
     date_part(text, date) float8; date_part(text, time) float8; date_part(text, interval) float8";
-/// The planner chooses the name by the scale of the field.
+/// The planner chooses the name by the decimal places of the field: `extract6` for seconds and the epoch, and
+/// `extract3` for milliseconds.
 const EXTRACT: &str = "extract(text, timestamptz) decimal0; extract(text, timestamp) decimal0; \
     extract(text, date) decimal0; extract(text, time) decimal0; extract(text, interval) decimal0; \
     extract3(text, timestamptz) decimal3; extract3(text, timestamp) decimal3; \
