@@ -49,7 +49,7 @@ impl LastRow {
     }
 
     /// The number of partitions whose row loses by its timestamp, because the log has not ordered the records. The LSN
-    /// of such records is 0, as in a topic that is mirrored from Kafka.
+    /// of such records is 0.
     pub fn superseded_rows(&self) -> i64 {
         let is_mirrored = self.current.as_ref().is_some_and(|current| current.lsn == 0);
         self.superseded.iter().filter(|version| is_mirrored && version.row.is_some()).count() as i64
