@@ -3,6 +3,13 @@
 //!
 //! A new constraint is validated at the snapshot of the transaction. Its commit fails if the table has later rows, and the
 //! commit of a write fails if its table has a later constraint. So no row escapes both checks.
+//!
+//! Each action makes a new `CREATE TABLE` statement, and `store_table` adds it to the transaction. The last argument of
+//! that function says whether the materialized views of the table must be built again. That is needed if the action
+//! changes which records count as rows: a table omits, or *rejects*, a record that does not fit its definition.
+//!
+//! A *keyed* table keeps the last row of each key, whereas in an *append-only* table each record adds a row. A
+//! *captured* table is a copy that a source keeps of a table in another database, and cannot be altered here.
 
 use std::sync::Arc;
 
@@ -134,7 +141,8 @@ async fn add_column(session: &mut SessionState, old: &CatalogItem, definition: &
     validate_checks_from(session, &new.name, old.checks.len()).await
 }
 
-/// The records keep their field. Views, policies and indexes know the column by its id, so they need no change.
+/// Renames a column. The field in the records keeps its name. Views, policies and indexes know the column by its id, so
+/// they need no change.
 async fn rename_column(session: &mut SessionState, item: &CatalogItem, column: &str, to: &str) -> Result<(), SqlError> {
     let table = item.table()?;
     let at = column_index(table, column)?;
@@ -148,7 +156,8 @@ async fn rename_column(session: &mut SessionState, item: &CatalogItem, column: &
     store_table(session, &item.create_table()?.with_column_name(at, to)?, false).await
 }
 
-/// Invalid records can become valid. The views that read the topic have omitted them, and so are built again.
+/// Makes the table use the current schemas of the schema registry. Rejected records can then become rows. The views
+/// that read the topic itself have omitted these records, and so are built again.
 async fn refresh_schema(session: &mut SessionState, item: &CatalogItem) -> Result<(), SqlError> {
     let refreshed = with_schemas(&session.privileges, &without_schema_ids(item.create_table()?)?)?;
     let table = item.table()?;
@@ -176,7 +185,8 @@ async fn drop_constraint(
     }
 }
 
-/// The constraint is enforced already, so concurrent writes cannot violate it.
+/// `VALIDATE CONSTRAINT`: checks the existing rows against a constraint that was added as `NOT VALID`. New writes are
+/// checked against it already, so concurrent ones cannot violate it.
 async fn validate_constraint(session: &mut SessionState, item: &CatalogItem, constraint: &str) -> Result<(), SqlError> {
     let table = item.table()?;
     let at = check_index(table, constraint)?;
@@ -184,7 +194,8 @@ async fn validate_constraint(session: &mut SessionState, item: &CatalogItem, con
         return Ok(());
     }
 
-    // An earlier snapshot would lack the rows from before the constraint.
+    // If the snapshot is older than the last change of the table, it can lack rows that were written before the
+    // constraint was added. The commit must then fail if such rows exist.
     if write_snapshot(session).await?.lsn < item.altered {
         require_no_later_rows(&session.shared, &session.at, table);
     }

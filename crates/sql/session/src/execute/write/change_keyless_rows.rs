@@ -6,6 +6,10 @@
 //!
 //! The first `UPDATE` or `DELETE` gives the table that envelope, as a part of the same transaction. That is refused
 //! while something relies on the table being append-only.
+//!
+//! This file also has the refusals of `TRUNCATE` for append-only tables, which concern the same readers. In the code,
+//! `has_removals` means that a table has the envelope `CHANGES`. `is_keyed` is true for such a table too, because its
+//! whole rows serve as keys. A definition that was `created` at `UNCOMMITTED` exists only in the open transaction.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,6 +42,7 @@ use crate::execute::session_state::SessionState;
 /// Whether a user who may alter the table has accepted that its topic gets records which remove rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Consent {
+    /// The statement is `ALTER TABLE … SET (append_only = false)`.
     Given,
     Implied,
 }
@@ -76,7 +81,7 @@ pub(super) async fn refuse_written_field(session: &mut SessionState, table: &Tab
     let Some(added) = table.columns.last().filter(|_| has_removals_in_log) else { return Ok(()) };
     let Some(topic) = session.shared.shard.catalog().topic(&table.topic).map(|topic| topic.id) else { return Ok(()) };
 
-    // As `jsonb`, any value is valid.
+    // Scan the topic as an append-only table with only this field. Its type is `jsonb`, so that any value is valid.
     let mut any = TableDefinition::parse("CREATE TABLE field (value jsonb) FROM TOPIC field")?.columns;
     let columns = Vec::from_iter(any.pop().map(|any| Column { origin: added.origin.clone(), ..any }));
     let field =
@@ -106,7 +111,9 @@ pub(super) async fn remove_rows(session: &mut SessionState, run: &Run, rows: &Re
     }
     write_snapshot(session).await?;
 
-    // Other transactions identify these rows by other columns, so apply could not detect a conflict with them.
+    // `has_same_rows` is false if this transaction sees other columns than the stored table has, for example after its
+    // own `ALTER TABLE`. Other transactions then identify these rows by other values, so no conflict with them could be
+    // detected. The commit must therefore fail after any other write to the table.
     let table = &run.plan.table;
     if run.stored.as_ref().is_some_and(|stored| !stored.has_same_rows) {
         require_no_later_rows(&session.shared, &session.at, &table.definition);

@@ -64,6 +64,7 @@ pub(super) async fn refuse_null_fields(session: &mut SessionState, item: &Catalo
         return Ok(());
     }
 
+    // With NOT NULL, the scan would omit the rows that we look for. So the column is nullable during the scan.
     store_table(session, &create.with_nullable(at, true)?, false).await?;
     let has_nulls = |batch: RecordBatch| std::future::ready(batch.column(at).null_count() > 0);
     if rows_of_table(session, table).await?.try_any(has_nulls).await.map_err(to_sql_error)? {
@@ -116,7 +117,8 @@ fn query_of(default: &str, table: &TableDefinition) -> Result<ast::Query, SqlErr
     Ok(query)
 }
 
-/// Each row would need its own value, and so a new record. As in PostgreSQL, `now()` has one value for all rows.
+/// Refuses a default such as `random()`. Each existing row would need its own value, and so a new record. As in
+/// PostgreSQL, `now()` has one value for all rows.
 fn refuse_volatile(session: &mut SessionState, default: ast::Query) -> Result<(), SqlError> {
     let names = Arc::new(session.names());
     let plan = session.context().with_names(names).plan_query(default, &[]).map_err(without_position)?;

@@ -3,6 +3,10 @@
 //! Invariant: each row gets the value that a cast of its old value gives. If the two types do not guarantee that, the column
 //! is read once with each type, and the results are compared. The exception is [`TypeChange::follows_producers`], after
 //! which a row has the value of its record.
+//!
+//! A *widening*, such as `int` to `bigint`, gives that guarantee. `follows_producers` is true if the change only lets a
+//! table with a key read more of the values that its Kafka producers write. Such a change repairs *unfit* rows, whose
+//! values did not fit the old type. So it must work while the old column cannot be read, and while views use it.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -65,11 +69,14 @@ pub(super) async fn set_type(
         require_no_later_rows(&session.shared, &session.at, new);
     }
 
-    // Rounding can make values equal. The rows that the transaction has written must also claim their new values.
+    // Rounding can make values equal. So the unique indexes on the column are validated again. That also *claims* the
+    // new values of the rows that the transaction has written, which means that the commit checks them against other
+    // writers.
     let altered =
         session.definitions().get(&item.name).cloned().ok_or_else(|| SqlError::unknown_relation(&item.name))?;
     indexes.retain(|_, index| index.is_unique() && !column.has_type_of(&old.columns[at]));
-    // An integer has the same hash in each width.
+    // Claims are hashes of values, and an integer has the same hash in each width. So after a widening of integers,
+    // only the indexes with expressions need that.
     let keeps_hashes = change == TypeChange::Widening && column.data_type.is_integer();
     indexes.retain(|_, index| !keeps_hashes || index.parts.iter().any(|part| part.column().is_none()));
     for (name, index) in &indexes {

@@ -3,6 +3,10 @@
 //! The rights are checked again first, because they can have been revoked since the statements ran. The work is then
 //! taken out of the session, so the transaction ends even if the commit fails, and `execute/pending.rs` proposes it.
 //! Changes of users and access rules follow in entries of their own.
+//!
+//! A transaction is *implicit* if a write or a request with several statements has begun it without `BEGIN`. Its work
+//! has three parts: `pending` has its changes of definitions, `writes` its records and row locks, and `grants` its
+//! changes of users and access rules.
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::Stage;
@@ -45,10 +49,12 @@ pub(crate) async fn commit_work(session: &mut SessionState) -> Result<(), SqlErr
         authorized = authorized.and_then(|()| refuse_cascade_to_sinks(session));
     }
     let grants = std::mem::take(&mut session.transaction.grants);
+    // The counters of identity columns that only this transaction has, because it has created or restarted them.
     let counters = defer_counters(session);
     let pending = take_pending(&session.privileges, &mut session.transaction, &session.at, 0);
     let mut writes = session.at.writes.lock().take();
-    // The client of such a transaction has had no time to act on its locks.
+    // Row locks (`FOR UPDATE`) only make a commit fail after a conflict. An implicit transaction ends with its request,
+    // so its client cannot have acted on the locked rows. If it has changed nothing, the locks are not needed.
     if let Some(writes) = writes.as_mut().filter(|_| session.transaction.is_implicit && pending.is_empty()) {
         writes.release_locks_if_unwritten();
     }
@@ -61,6 +67,7 @@ pub(crate) async fn commit_work(session: &mut SessionState) -> Result<(), SqlErr
         reservation,
         ..RowChanges::default()
     };
+    // This guard keeps `discard_work` from rolling back the rows of temporary tables.
     let _committing = Committing::begin(&session.at.temporary);
     discard_work(session);
     authorized?;
@@ -96,7 +103,8 @@ fn authorize_commit(session: &SessionState) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// The materialized views that the transaction creates, if its commit waits until they are applied.
+/// The materialized views that the transaction creates, for whose start the commit waits. Empty if the setting
+/// `daybook.ack` (the *stage*) lets the commit return before it is durable.
 fn views_to_await(settings: &Settings, transaction: &Transaction, definitions: &SqlCatalog) -> Vec<String> {
     if transaction.pending.is_empty() || settings.stage() < Stage::Durable {
         return Vec::new();

@@ -28,9 +28,11 @@ use crate::execute::session_state::SessionState;
 pub(crate) struct RowChanges {
     pub writes: Option<Writes>,
     pub snapshot: Option<Cut>,
-    /// See `Transaction::written_tables`.
+    /// The written tables, as they were when the rows were checked against their constraints.
     pub tables: Vec<WrittenTable>,
+    /// Set if other SQL commits to these tables wait for this one, because it has lost to them repeatedly.
     pub reservation: Option<Reservation>,
+    /// The names of the topics to create. `deleted` has those to delete.
     pub created: BTreeSet<String>,
     pub deleted: Vec<(String, TopicId)>,
 }
@@ -58,6 +60,7 @@ pub(crate) async fn commit_rows(
         definitions.iter().flat_map(|changes| audited_changes(session, changes.clone().into())).collect();
     audited.extend(rows.deleted.iter().map(|(name, _)| AuditedChange::new("delete_topic", name.clone())));
     audited.extend(rows.created.iter().map(|name| AuditedChange::new("create_topic", name.clone())));
+    // `_waiting` is dropped if the statement is cancelled, which tells the commit that nobody waits for it.
     let (_waiting, abandoned) = tokio::sync::oneshot::channel();
     let commit = Commit {
         shard: session.writing_shard().acknowledging(session.settings.stage()),
@@ -121,7 +124,8 @@ pub(crate) fn may_drop_topics(definitions: &SqlCatalog, drop: &DropDefinition) -
         || drop.cascade && definitions.dependents(&drop.name).iter().any(has_topic)
 }
 
-/// Adds the topics of the tables that `draft` creates and drops.
+/// Adds the topics of the tables that `draft` creates and drops. The draft is the transaction's private copy of the
+/// catalog, with its list of changes.
 pub(crate) fn add_topic_changes(session: &SessionState, draft: &Draft, rows: &mut RowChanges) -> Result<(), SqlError> {
     // Other sessions can have defined tables since the draft began.
     let before = session.shared.definitions();
@@ -136,6 +140,7 @@ pub(crate) fn add_topic_changes(session: &SessionState, draft: &Draft, rows: &mu
     for name in freed_topics(&before, &after) {
         if let Some(topic) = catalog.topic(&name).filter(|topic| !topic.settings.streams) {
             let table = before.all().find(|table| table.own_topic() == Some(name.as_str()));
+            // The table's topic was deleted, and someone has created another one with the same name.
             if table.is_some_and(|table| !session.shared.has_own_topic(table)) {
                 continue;
             }

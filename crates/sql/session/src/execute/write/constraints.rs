@@ -25,7 +25,8 @@ use crate::execute::open_transaction::Transaction;
 use crate::execute::open_transaction::written_table::WrittenTable;
 use crate::execute::session_state::SessionState;
 
-/// Makes the commit fail if the table of `plan` gets another constraint before it.
+/// Makes the commit fail if the table of `plan` gets another constraint before it. It also refuses a write to a topic
+/// that only the SQL writes of another table or view may change, such as the topic of a table with a unique index.
 pub(super) fn note_written(session: &mut SessionState, plan: &WritePlan) -> Result<(), SqlError> {
     let definitions = session.definitions();
     let table = &plan.table.definition;
@@ -51,6 +52,7 @@ pub(super) fn note_written(session: &mut SessionState, plan: &WritePlan) -> Resu
         item,
         WrittenTable { id: item.id, table: Some(Arc::clone(&plan.table)), unique, removes_rows },
     );
+    // This table reads a topic that can belong to another table, which could get a unique index before the commit.
     if table.own_topic.is_none() {
         for owner in definitions.of_kind(DefinitionKind::Table).filter(|other| other.own_topic() == Some(&table.topic))
         {
@@ -64,7 +66,8 @@ pub(super) fn note_written(session: &mut SessionState, plan: &WritePlan) -> Resu
     Ok(())
 }
 
-/// The commit of a transaction that has changed the table relies on that table already.
+/// Adds `written` to the tables that the commit checks. A table that this transaction has altered is omitted, because
+/// the commit already fails if another session changes its definition.
 fn note_table(transaction: &mut Transaction, item: &CatalogItem, written: WrittenTable) {
     let all = &mut transaction.written_tables;
     if item.altered != UNCOMMITTED && !all.iter().any(|known| known.is_same(&written)) {

@@ -90,6 +90,7 @@ pub(super) async fn create_table_and_topic(
             change_definition(session, Change::Annotate(changes)).await?.map_err(|error| refusal(&error))?;
         }
         if !matches!(form, TableForm::Like(_)) && !is_temporary(name) {
+            // A following `ADD PRIMARY KEY` takes this statement back, and creates the table again with that key.
             let changes = earlier_changes..session.transaction.pending.len();
             let created = CreatedTable { text: text.to_owned(), table: table.clone(), changes, writes };
             session.transaction.created_table = Some(Box::new(created));
@@ -127,7 +128,8 @@ fn columns_of(session: &mut SessionState, query: &Query, names: &[String]) -> Re
     Ok(columns.collect())
 }
 
-/// Returns an insert into the new table.
+/// Adds the table and its topic to the transaction. Returns the state of an `INSERT` into the new table, with which
+/// `CREATE TABLE … AS` writes its rows.
 async fn define_with_topic(session: &mut SessionState, statement: &CreateTable) -> Result<Run, SqlError> {
     let (statement, row_options) = statement.split_row_options()?;
     let row_options = row_option_changes(&statement.definition, row_options)?;
@@ -170,7 +172,8 @@ async fn define_with_topic(session: &mut SessionState, statement: &CreateTable) 
     Ok(run)
 }
 
-/// A renamed table keeps its topic. A new table with the former name then gets a topic with a number.
+/// Chooses the name of the new table's topic, and checks the rights for it. It is normally the name of the table. But a
+/// renamed table keeps its topic, so a new table with the former name gets a topic such as `orders_2`.
 fn choose_topic(
     session: &mut SessionState,
     table: &TableDefinition,
@@ -210,8 +213,9 @@ fn choose_topic(
     TopicName::new(&name).map_err(|error| SqlError::invalid_parameter(error.to_string()))
 }
 
-/// The topic of a user who may create only the table. Producers could later expect any name that this user can choose,
-/// and the table would then show their records. So the name has a random part.
+/// The name of the topic for a user who may create the table, but has no rights on topics. Kafka producers could later
+/// begin to write to any name that this user can choose, and the table would then show their records to the user. So
+/// the name has a random part.
 pub(super) fn unclaimed_topic(privileges: &Privileges, wanted: &str, options: &OwnTopic) -> Result<String, SqlError> {
     // Such configs can name other topics and subjects, or make the topic a category of streams.
     if let Some(config) = options.configs.keys().find(|config| config.starts_with("daybook.")) {
@@ -226,7 +230,8 @@ pub(super) fn unclaimed_topic(privileges: &Privileges, wanted: &str, options: &O
     Ok(name)
 }
 
-/// The defaults of the brokers must not remove rows, so these are set on the topic.
+/// The configs with which the topic of `table` is created. They override the server's defaults for retention and
+/// compaction, which could otherwise remove rows.
 pub(crate) fn first_configs(table: &TableDefinition, options: &OwnTopic) -> Result<BTreeMap<String, String>, SqlError> {
     let mut configs = topic_config::of_table(table.replaces_by_key());
     configs.insert("max.message.bytes".to_owned(), ROW_BYTES_MAX.to_string());

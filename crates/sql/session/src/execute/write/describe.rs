@@ -3,6 +3,9 @@
 //!
 //! A driver that prepares a statement also asks for the types of its parameters and for the columns of `RETURNING`,
 //! before it runs. These are derived here from the plan.
+//!
+//! The plan consists of ordinary queries, such as the one that chooses the rows of an `UPDATE` (`plan.rs`). A parameter
+//! that is assigned directly to a column is in none of them, and takes the type of that column.
 
 use std::sync::Arc;
 
@@ -47,6 +50,7 @@ fn describe_write(
     fields: &mut Vec<Option<FieldRef>>,
 ) -> Result<Option<SchemaRef>, SqlError> {
     let plan = write_plan(session, write)?;
+    // While the scope is open, these queries can name the rows of the write, as `RETURNING` does.
     let scope = Scope::open(&session.at, &plan.table);
     let is_blind = writes_blindly(&session.privileges, &plan);
     scope.set(|written| written.is_blind = is_blind);
@@ -54,7 +58,8 @@ fn describe_write(
 
     for (index, column) in &plan.assigned {
         let field = fields[*index].get_or_insert_with(|| Arc::new(plan.table.definition.columns[*column].field()));
-        // Only this type has all values of `numeric`, but queries do not accept it for a parameter.
+        // Only `NUMERIC`, our own encoding, has all values of `numeric`, but queries do not accept it for a parameter.
+        // So a parameter that occurs a second time gets a decimal. `write.parameters` is sorted, with each occurrence.
         if field.data_type().is_decimal() || *field.data_type() == NUMERIC {
             let second = write.parameters.partition_point(|other| other < index) + 1;
             *field =
@@ -100,7 +105,8 @@ pub(super) fn write_plan(session: &SessionState, write: &Write) -> Result<Arc<Wr
     let table = &plan.table.definition;
     plan.privileges(write).try_for_each(|privilege| session.privileges.authorize_write(privilege, &table.name))?;
 
-    // The queries of other statements name the table, and so are checked like any query. A producer knows its records.
+    // `ON CONFLICT DO UPDATE` and `RETURNING` show rows without a query that names the table, so the right to read it
+    // is checked here. A user who may write to the topic as a Kafka producer needs no such right for `RETURNING`.
     let is_producer = || session.privileges.identity.allows(Operation::Write, Resource::topic(&table.topic));
     if matches!(plan.conflict, ConflictAction::Update(_)) || (plan.returning.is_some() && !is_producer()) {
         session.privileges.authorize_reads(&[Readable::table(table.name.clone(), table)])?;

@@ -68,7 +68,8 @@ pub(super) async fn drop_column(
 
 /// The definitions that depend on a column of `table`.
 pub(super) fn users_of_column(definitions: &SqlCatalog, table: &str, column: ColumnId) -> Vec<Arc<CatalogItem>> {
-    // A sink of one table and its view are not bound, and read all columns.
+    // Most readers are stored with the list of the columns that they use. A sink of one table and its hidden view have
+    // no such list, and read all columns. A view with a `future_name` is an unfinished replacement, and is ignored.
     let reads_all = |user: &&Arc<CatalogItem>| {
         let query = user.query().ok().flatten().filter(|query| query.scope().columns.is_none());
         let tree = query.and_then(|query| query.tree().ok());
@@ -88,7 +89,9 @@ pub(super) async fn store_with_other_values(
 ) -> Result<(), SqlError> {
     let old = item.table()?;
 
-    // A record that was omitted because of this column becomes a row, which the views lack unless they read stored rows.
+    // A table omits (*rejects*) a record whose value does not fit a column, so this change can turn records into rows.
+    // A view that follows the stored rows of a table with a key gets them. A view that decodes the topic itself, and so
+    // has its own *copy* of the table, has passed them. It is built again if the number of rows changes.
     let has_copy = |user: &Arc<CatalogItem>| user.binding().is_some_and(|binding| !binding.reads_stored_tables);
     let has_copies = session.definitions().users(&item.name).any(has_copy);
     let views_decode = has_copies || !old.replaces_by_key();
@@ -97,7 +100,8 @@ pub(super) async fn store_with_other_values(
     } else {
         None
     };
-    // A view with its own copy of such a table finds a removed row by all its values.
+    // In a table without a key, a removal names its row by all values. So a view with its own copy of that table is
+    // always built again. The last argument of `store_table` requests that.
     let changes_identity = old.has_removals() && has_copies;
     store_table(session, new, changes_identity).await?;
     if let Some(before) = rows_before

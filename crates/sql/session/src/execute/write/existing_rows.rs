@@ -33,6 +33,7 @@ use crate::execute::session_state::SessionState;
 use crate::execute::shared_query::rows_for_write;
 use crate::scan::table_lookup::TableLookup;
 
+/// Looks up the rows with these primary `keys`, and their records.
 pub(super) async fn find_rows(session: &mut SessionState, run: &Run, keys: Vec<Bytes>) -> Result<Found, SqlError> {
     let snapshot = write_snapshot(session).await?;
     table_lookup(&session.shared, &session.at, run).find(snapshot, keys).await
@@ -42,12 +43,15 @@ pub(super) fn table_lookup(shared: &Arc<EngineContext>, at: &Arc<ReadAt>, run: &
     TableLookup::new(Arc::clone(&run.plan.table), run.stored.clone(), shared, at)
 }
 
+/// Runs one of the queries from which a write is made. It also records the inputs of that query, so that an erasure of
+/// personal data there can find the copies.
 pub(super) async fn query_part(
     session: &mut SessionState,
     query: &Query,
     parameters: &[ScalarValue],
 ) -> Result<Rows, SqlError> {
-    // Otherwise the earlier position would become that of the transaction.
+    // The first read fixes the snapshot of a transaction. A query with AS OF must not be that read, or the write would
+    // use the earlier position too.
     if query.statement.as_of.is_some() {
         write_snapshot(session).await?;
     }
@@ -57,8 +61,9 @@ pub(super) async fn query_part(
     Ok(rows)
 }
 
-/// Like [`query_part`] for the query of `changes`, with a shared plan if there is one. A statement with a condition is never
-/// blind, so its query needs the same rights as a SELECT.
+/// Like [`query_part`], for the query that chooses the rows of an `UPDATE` or `DELETE`. It uses a plan that all
+/// sessions share, if there is one. Only a statement with `WHERE` has such a plan, and it needs the same rights as a
+/// SELECT.
 pub(super) async fn query_changes(
     session: &mut SessionState,
     changes: &Changes,
@@ -102,7 +107,8 @@ pub(super) async fn rows_of_table(
     columns_of_table(session, table, &table.columns).await
 }
 
-/// Like [`rows_of_table`] for only these `columns`, so that an unfit value in another one does not fail it.
+/// Like [`rows_of_table`] for only these `columns`, so that it does not fail if a stored value does not fit the type of
+/// another column.
 pub(super) async fn columns_of_table(
     session: &mut SessionState,
     table: &TableDefinition,

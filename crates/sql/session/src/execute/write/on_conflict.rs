@@ -3,6 +3,10 @@
 //!
 //! As in PostgreSQL, the *arbiter* is the primary key or the unique index that the clause names. A row that violates it
 //! is skipped or updates the existing row. A violation of any other constraint is an error.
+//!
+//! Keys and values are compared by their hashes. For each unique index, `Claims` has the value that each new row needs
+//! (`values`), and the keys of the existing rows that have one of these (`taken`). `run.affected` has the keys that the
+//! statement has already inserted or updated.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -84,8 +88,8 @@ impl Arbiter {
     }
 }
 
-/// For each of the new `rows`, whether it is inserted. Those that are not then claim nothing. `found` has the rows with
-/// their keys, and `claims` has an element for each unique index.
+/// For each of the new `rows`, whether it is inserted. The other rows are removed from `claims`. `found` has the rows
+/// with their keys, and `claims` has an element for each unique index.
 pub(super) fn new_rows(
     run: &mut Run,
     (rows, records): (&RecordBatch, &Encoded),

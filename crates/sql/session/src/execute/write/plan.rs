@@ -2,6 +2,13 @@
 //!
 //! `UPDATE t SET a = a + 1, b = 'x' WHERE c` becomes `SELECT t.*, a + 1 FROM t WHERE c`. Constants and parameters are
 //! converted directly, so most inserts plan no query.
+//!
+//! The *source* of a write supplies its rows, and an *operand* says where one assigned value comes from. `RETURNING`,
+//! `ON CONFLICT` and defaults are queries too. They read the rows of the running write from relations in the internal
+//! `WRITTEN_SCHEMA`: `proposed` has the new rows, `existing` the stored rows with which these conflict, and `defaults`
+//! one row for each default that is needed.
+//!
+//! `replaces_by_key` is true for a table with a key. `is_restricted` means that row policies apply to the user.
 
 use std::sync::Arc;
 
@@ -67,7 +74,7 @@ pub(crate) enum Source {
 #[derive(Debug)]
 pub(crate) struct Changes {
     pub query: Query,
-    /// The same query, for a shared plan.
+    /// The text of the same query, by which a plan that all sessions share can be found.
     pub shaped: Option<Box<ShapedQuery>>,
     pub assignments: Vec<(usize, Operand)>,
     /// If the query joins a table without a key, the column that has a number for each row of that table.
@@ -79,6 +86,7 @@ pub(crate) enum Operand {
     Default,
     Constant(Option<String>),
     Parameter(usize),
+    /// The index of the column in the result of the source's query.
     Computed(usize),
 }
 
@@ -274,7 +282,8 @@ impl Planner<'_> {
             }
         }
 
-        // A statement must be able to replace or delete a value that does not fit its column, so it must not read it.
+        // A Kafka producer can write a value that does not fit its column, and reading that value is an error. A
+        // statement must still be able to replace or delete it. So old values that are not needed become NULL.
         let deletes_blindly = columns.is_empty() && self.write.returning.is_none();
         for (at, old) in list.iter_mut().enumerate().filter(|_| definition.replaces_by_key()) {
             if !self.table.key.contains(&at) && (deletes_blindly || columns.contains(&at)) {
@@ -422,7 +431,7 @@ pub(super) fn inserted_columns(
     }
 }
 
-/// A position would refer to a text that the client did not send.
+/// Removes the character position from an error. It would refer to a generated query, which the client did not send.
 pub(super) fn without_position(error: SqlError) -> SqlError {
     SqlError { position: None, ..error }
 }

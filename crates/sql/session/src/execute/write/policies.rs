@@ -60,12 +60,14 @@ pub(super) async fn check_policies(
     let Some(PolicyChecks(queries)) = run.plan.policy_checks.as_ref().filter(|_| rows.num_rows() > 0) else {
         return Ok(());
     };
+    // The query of the check reads the batch from one of these two internal relations.
     run.scope.set(|written| match which {
         CheckedRows::Conflicting | CheckedRows::Replaced => written.existing = rows.clone(),
         CheckedRows::Inserted | CheckedRows::Updated => written.proposed = rows.clone(),
     });
 
-    // No value that a policy reads reaches the table, so an erasure need not follow these reads.
+    // Other queries of a write record their inputs, so that an erasure of personal data can find the copies. No value
+    // that a policy reads reaches the table, so that is not needed here.
     let Query { kind, statement } = &queries[which as usize];
     let (_, (_, passed)) = Box::pin(planned_rows(session, kind, statement, &[])).await.map_err(without_position)?;
     let passed: Vec<RecordBatch> = passed.try_collect().await.map_err(to_sql_error)?;

@@ -3,6 +3,10 @@
 //! Policies decide which stored rows a statement may change, and which new rows it may write. The first becomes a
 //! filter on the rows that the statement chooses. The second becomes queries that return the rows which pass.
 //! `policies.rs` runs those for each batch, and fails the statement if a row is missing.
+//!
+//! The queries here do not contain the conditions. They read a relation in the internal `WRITTEN_SCHEMA`, whose name
+//! encodes a `RowAccess`: the command, and whether the stored or the new rows are meant. The session resolves that name
+//! to those rows, filtered by the policies that apply to the user.
 
 use datafusion::sql::sqlparser::ast::{Expr, TableWithJoins, Value};
 use daybook_query::{PolicyCommand, SqlError, WRITTEN_SCHEMA, build};

@@ -3,6 +3,14 @@
 //! `INSERT INTO b SELECT * FROM a` copies data. If a person is later erased from `a`, the report of that erasure must
 //! name `b`. So the topic of `b` stores that it is derived from that of `a`. If the erasure happens between the read
 //! and the commit, the commit fails, because it would bring the erased data back.
+//!
+//! An *erasure* permanently removes chosen records from topics and views. While a statement runs,
+//! `transaction.reads.from` collects the topics that it reads, each with the LSN up to which that read has obeyed
+//! erasures. [`end_reads`] passes them to the commit in two ways: `add_topic` makes it fail after a later erasure of
+//! that topic, and `add_copy` stores the derivation with the written topic.
+//!
+//! Data can also arrive indirectly. A view or a temporary table (`trace`) remembers the topics of its rows. The system
+//! tables in the schema `daybook` quote keys and records in lists and error messages.
 
 use daybook_auth::Operation;
 use daybook_command::{Derivation, DerivedFrom, NoteDerivation};
@@ -64,7 +72,7 @@ pub(crate) async fn note_export(
     began_at: Lsn,
     path: &str,
 ) -> Result<(), SqlError> {
-    // A server that follows a bucket cannot write to the log.
+    // A server that only follows the backups of another one in object storage cannot write to the log.
     if session.shared.follows_bucket {
         return Ok(());
     }
@@ -130,7 +138,8 @@ pub(crate) fn reads_of_views(shared: &EngineContext, uses: &Uses) -> ViewReads {
     reads
 }
 
-/// Adds the inputs of the tables, views and sinks whose errors or parked rows the write can have read in the schema `daybook`.
+/// Adds the inputs of the tables, views and sinks whose errors or parked rows (those that a target has refused) the
+/// write can have read in the schema `daybook`.
 fn add_quoted_records(shared: &EngineContext, transaction: &mut Transaction) {
     let reads = &mut transaction.reads;
     let is_read = |relation: &str| reads.daybook_relations.iter().any(|name| name == relation);
@@ -206,7 +215,8 @@ pub(super) fn end_reads(
     let key = &run.plan.table.definition.primary_key;
     let target = run.plan.table.definition.topic.as_str();
     let (updates, changes_keys) = match &run.plan.source {
-        // These records copy whole rows, but not the keys and the headers that a producer has given them.
+        // In a table without a key, even a deletion writes records with whole rows. They lack the Kafka keys and the
+        // headers of the original records, so this counts as a change of keys.
         Source::Changes(changes) if run.plan.table.definition.has_removals() => {
             from.retain(|topic| !changes.assignments.is_empty() || topic == target);
             (true, true)
@@ -233,7 +243,8 @@ pub(super) fn end_reads(
         let names = from.iter().map(|(topic, ..)| topic).chain(reads_own_rows.then_some(target));
         names.filter_map(|name| catalog.topic(name)).for_each(|topic| writes.reads.add_topic(topic, began_at));
 
-        // An update reads each row that it changes, and an erasure of its key removes both versions.
+        // If an update keeps the key, an erasure of that key removes the old and the new version. So the table need not
+        // be recorded as a copy of itself.
         from.retain(|topic| !updates || changes_keys || topic != target);
         if !from.is_empty() {
             writes.reads.add_copy(target, from);

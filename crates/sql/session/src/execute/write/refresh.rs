@@ -65,6 +65,7 @@ pub(super) async fn refresh_view(
     let planned = view_with_id(session, id)?;
     let query = query_of(session, &planned)?;
     {
+        // If the caller's token asks for it, wait for the sources behind the query before the snapshot is chosen.
         let owner = AsOwner::begin(session, &planned)?;
         wait_for_query(owner.session, &query.kind, &query.statement, &[]).await.map_err(without_position)?;
     }
@@ -117,7 +118,8 @@ fn query_of(session: &SessionState, view: &CatalogItem) -> Result<Query, SqlErro
     Ok(Query::new(QueryStatement::stored(&select).map_err(without_position)?))
 }
 
-/// A query only warns of a table that a source has not copied yet. The readers of the view would not get that warning.
+/// Fails if the view reads a table that a source is still copying from its database. A query only gets a warning in
+/// that case, but the readers of the view would not see it.
 fn refuse_incomplete_inputs(session: &SessionState, view: &Arc<CatalogItem>, lsn: Lsn) -> Result<(), SqlError> {
     let definitions = session.definitions();
     CapturedColumns::read_by(std::iter::once(view), &definitions).check_at(lsn, false)?;

@@ -18,6 +18,15 @@
 //! An update changes only the assigned fields in the existing record, so fields that the table does not declare remain.
 //! If the key changes, as in `UPDATE t SET id = 2 WHERE id = 1`, it writes a deletion for key 1 and a record for key 2.
 //! In a table without a key, it writes a record that removes the old values, and one with the new values.
+//!
+//! A [`Run`] is the state of this execution. There are three kinds of tables: one with a key (`replaces_by_key`), one
+//! without a key that can lose rows (`has_removals`), and an append-only one (not `is_keyed`), which the first `UPDATE`
+//! or `DELETE` converts to the second kind. `table.deletions(rows)` makes the tombstones of rows, and so is also used
+//! to get their encoded keys. The queries for defaults, `RETURNING` and `ON CONFLICT` read the current batch from
+//! `run.scope`.
+//!
+//! A Kafka producer can have written a value that does not fit its column. Such a column is *unfit*, and has a
+//! placeholder on which no check may rely.
 
 use std::sync::Arc;
 
@@ -310,9 +319,11 @@ pub(super) async fn insert_rows(
     check_policies(session, run, CheckedRows::Inserted, rows).await?;
     check_rows(session, &run.plan.table, rows).await?;
     let plan = Arc::clone(&run.plan);
+    // A table with a watermark omits records whose time is too old, so such a row is refused instead.
     if plan.table.definition.watermark.is_some() && !is_temporary(&plan.table.definition.name) {
         with_writes(&session.shared, &session.at, |writes| writes.require_timely(&plan.table, rows))?;
     }
+    // Without a key, or if the statement replaces existing rows, no primary key can be a duplicate.
     if !plan.table.definition.replaces_by_key() || matches!(plan.conflict, ConflictAction::Replace) {
         let claims =
             claims_of_replacements(session, run, plan.unique.iter().collect(), records, (rows, records)).await?;
@@ -327,7 +338,8 @@ pub(super) async fn insert_rows(
     let is_new = new_rows(run, (rows, records), &found, &mut claims)?;
     let mut unfit_columns = found.unfit_columns.clone();
     for (index, claims) in plan.unique.iter().zip(&claims).filter(|(_, claims)| !claims.taken.is_empty()) {
-        // The statement must not act on a row that is newer than its snapshot.
+        // The *holders* are the rows that already have a wanted unique value. The index can be newer than the snapshot,
+        // and the statement must not act on such a newer row. So they are looked up again by their keys.
         let holders = find_rows(session, run, plan.table.deletions(&claims.holders)?.keys()).await?;
         let is_indexed = |at: usize| index.uses_column(&plan.table.definition.columns[at].name);
         refuse_unfit_columns(&plan.table, &holders.unfit_columns, is_indexed)?;
@@ -462,6 +474,7 @@ async fn push_records(
     let time = TimestampMs(session.transaction.now_ms.unwrap_or_default());
     check_for_other_tables(session, &run.plan.table, records, &rows, time).await?;
 
+    // Producers can write one key to several partitions. A new record goes to each partition that has a value for it.
     let mut destinations = Vec::new();
     if run.plan.table.definition.replaces_by_key() {
         let snapshot = write_snapshot(session).await?;

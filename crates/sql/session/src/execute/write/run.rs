@@ -30,6 +30,7 @@ pub(crate) struct Run {
     /// The number of affected rows.
     pub count: usize,
     pub parameters: Vec<ScalarValue>,
+    /// Lets the queries of this write, such as that for `RETURNING`, read its current batch of rows.
     pub scope: Scope,
     /// The stored rows of the table.
     pub stored: Option<TableHandle>,
@@ -71,6 +72,8 @@ pub(super) fn selected(rows: &RecordBatch, is_included: &[bool]) -> Result<Recor
 /// As in PostgreSQL, `UPDATE` and `DELETE` ignore the others, and `MERGE` fails.
 pub(super) fn first_occurrences(run: &mut Run, changes: &Changes, result: &RecordBatch) -> Result<Vec<bool>, SqlError> {
     let table = &run.plan.table;
+    // A row is identified by its key, and `deletions` computes the hashes of those. A table without a key
+    // (`has_removals`) has numbered rows if the query is a join. Without a join, no row can occur twice.
     let identities = match changes.row_number {
         Some(at) => {
             let numbers = cast(result.column(at), &DataType::Int64).map_err(to_sql_error)?;

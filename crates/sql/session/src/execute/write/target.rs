@@ -73,7 +73,8 @@ pub(super) fn require_on_table(session: &mut SessionState, privilege: Privilege,
     let committed = session.shared.definitions();
     let in_log = session.definitions().get(table).and_then(|found| committed.by_id(found.id));
 
-    // A write without policies runs no query that could notice that another session has enabled row security.
+    // A transaction that has changed definitions plans with its own copy of the catalog, made from `base`. If another
+    // session has enabled row security since, this write has no policies, and nothing else would notice that.
     let identity = &session.privileges.identity;
     if let Some(table) = in_log.filter(|table| is_restricted(identity, table))
         && let Some(base) = session.privileges.base_of_draft()

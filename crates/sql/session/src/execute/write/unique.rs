@@ -3,6 +3,9 @@
 //!
 //! A value is taken if a stored row has it that the transaction has not written, or if a row of the transaction has it. The
 //! stored rows are at least as new as the snapshot, and the commit checks all records after the snapshot.
+//!
+//! The result is one [`Claims`] for each index: the hashes of the values that the new rows *claim*, and their holders.
+//! `table.deletions(rows)` is used here only to get the encoded primary keys of rows.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,7 +30,7 @@ use crate::execute::session_state::SessionState;
 use crate::read::interruptible_plan::interruptible;
 use crate::scan::relations::TopicScan;
 
-/// A lookup holds the lock of the table.
+/// The most values in one lookup. It holds the lock of the stored table, so it must be short.
 const LOOKUP_VALUES_MAX: usize = 1024;
 
 /// Finds the rows that have the values of the new `rows`.
@@ -84,7 +87,8 @@ pub(super) async fn claims_of_replacements<'a>(
     Ok(all)
 }
 
-/// Call it after the `records` were pushed.
+/// Stores the claims in the transaction, for its later rows and for the commit. Call it after the `records` were added
+/// to the transaction.
 pub(super) fn note_claims(shared: &EngineContext, at: &ReadAt, run: &Run, claims: &[Claims<'_>], records: &Encoded) {
     for Claims { index, values, .. } in claims {
         with_writes(shared, at, |writes| writes.claim(&run.plan.table, Arc::clone(&index.key) as _, values, records));
@@ -113,6 +117,8 @@ async fn indexed_holders(
     }
     let stored = concat_batches(schema, &found).map_err(to_sql_error)?;
 
+    // The index has only committed rows. So the rows that this transaction has written are looked up by their keys:
+    // those that the index has returned, and those that have claimed a wanted value.
     let keys = table.deletions(&stored)?;
     let (is_stored, mut own) = session.at.read_writes(&session.shared.shard, &table.definition, |writes| {
         let is_stored = Vec::from_iter(keys.hashes.iter().map(|key| !writes.has_written(topic, key)));
@@ -149,7 +155,7 @@ async fn stored_holders(
             Ok(view.latest_range(lsn, &range))
         });
         match found.await? {
-            // The table has begun a large step since it was readable.
+            // The table has begun to apply a large batch of changes since `reach` returned. Wait for it again.
             Err(SnapshotError::NotYet { .. }) => {}
             found => return Ok(found.ok().flatten()),
         }
@@ -177,7 +183,8 @@ async fn scanned_holders(
     }
 
     let context = session.context();
-    // The caller looks up the holders that it finds, and so notices their unfit values.
+    // A stored value that does not fit its column becomes a placeholder, instead of failing this scan. The caller looks
+    // up the holders again, and then notices such values.
     let rows = TopicScan::with_placeholders(rows);
     let plan = rows.scan(context.state(), None, &[], None).await.map_err(to_sql_error)?;
     let mut batches = execute_stream(interruptible(plan)?, context.task()).map_err(to_sql_error)?;

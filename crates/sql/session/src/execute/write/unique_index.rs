@@ -53,7 +53,8 @@ pub(super) async fn validate_unique_again(session: &mut SessionState, name: &str
     let mut unique = item.indexes();
     unique.retain(|_, index| index.is_unique());
 
-    // Only a producer can have written such a record, so all of them are older than the indexes.
+    // Only a Kafka producer can have written a record that the table rejects, and producers cannot write to a table
+    // with a unique index. So if the stored table has rejected nothing up to the snapshot, no new row can appear.
     let Some(stored) = session.shared.views.table(&item).filter(|_| !unique.is_empty()) else { return Ok(()) };
     if stored.reach(write_snapshot(session).await?.lsn).await.is_ok() && stored.counts().0.rejected == 0 {
         return Ok(());
@@ -79,6 +80,7 @@ pub(super) async fn validate_unique(
     while let Some(batch) = batches.try_next().await.map_err(to_sql_error)? {
         let rows = RecordBatch::try_new(Arc::clone(schema), table.stored_columns(&batch)?).map_err(to_sql_error)?;
         let values = key.hashes(&rows)?;
+        // Only the hashes of the primary keys are needed from these records.
         let records = table.deletions(&rows)?;
 
         let is_repeated = |row: &usize| values[*row].is_some_and(|value| !existing.insert(value, records.hashes[*row]));
@@ -88,6 +90,7 @@ pub(super) async fn validate_unique(
             return Err(SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with_detail(detail));
         }
         with_writes(&session.shared, &session.at, |writes| {
+            // Lets later writes of this transaction find the values of its uncommitted rows, which no index has.
             writes.claim(&table, Arc::clone(&key) as _, &values, &records)
         });
     }

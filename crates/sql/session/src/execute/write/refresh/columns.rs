@@ -3,6 +3,9 @@
 //!
 //! The columns keep the types that they had at `CREATE`. A migration can give the query other types. Each value is then
 //! converted, and the refresh fails if one of them would change.
+//!
+//! Besides its SQL type, a column has a *comparison*, if its values do not compare like plain text: for example an
+//! enum, which sorts in the order of its labels.
 
 use datafusion::arrow::array::{ArrayRef, RecordBatch};
 use datafusion::arrow::datatypes::{Field, Schema};

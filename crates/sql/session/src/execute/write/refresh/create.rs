@@ -3,6 +3,9 @@
 //!
 //! Such a view is not maintained incrementally. It is stored like a table with a topic of its own, and each refresh
 //! writes the difference to that topic.
+//!
+//! In the catalog, it has the kind `Table`. A `ResultTable` has its columns and the name of its topic, and the `Scope`
+//! records what the names in its query meant when it was created.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,14 +45,14 @@ struct BoundQuery {
     columns: Vec<ResultColumn>,
 }
 
-/// `view` must have its time zone.
+/// Creates or replaces the view. The caller must have added the session's time zone to the options of `view`.
 pub(crate) async fn create_scheduled_view(session: &mut SessionState, view: &CreateView) -> Result<Answer, SqlError> {
     check_options(view)?;
     let BoundQuery { scope, uses, columns } = bind(session, view).map_err(|error| match view.select_offset {
         Some(offset) => error.moved_by(offset),
         None => SqlError { position: None, ..error },
     })?;
-    // A printed statement has no `WITH NO DATA`.
+    // This prints the statement again, which omits `WITH NO DATA` from the stored text.
     let statement = view.with_options(&BTreeMap::new())?;
     let name = view.name.clone();
     let kind = DefinitionKind::Table;
@@ -70,6 +73,7 @@ pub(crate) async fn create_scheduled_view(session: &mut SessionState, view: &Cre
             value: Some(value),
             must_exist: Vec::new(),
         };
+        // The topic belongs to this view, and Kafka producers may not write to it.
         let properties = vec![set(OWN_TOPIC_KEY, topic.id.0.to_string()), set(SQL_ONLY_TOPIC_KEY, result.topic)];
         extend_last_change(session, properties)?;
         with_writes(&session.shared, &session.at, |writes| writes.create_topic(topic));
