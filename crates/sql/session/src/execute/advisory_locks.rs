@@ -37,7 +37,8 @@ pub(super) async fn make_calls(
     let row = batches.iter().find(|batch| batch.num_rows() == 1).filter(|_| calls.len() == columns.len());
     let row = row.ok_or_else(misplaced_lock_call)?;
 
-    // A transaction that begins with a lock must see what the previous holder has written while it waited.
+    // This query has fixed the snapshot of the transaction. But a transaction that begins with a lock must see what the
+    // previous holder writes during the wait. So its next query takes a new snapshot, unless AS OF has chosen one.
     if !had_snapshot && !session.transaction.reads_history {
         session.transaction.snapshot = None;
     }

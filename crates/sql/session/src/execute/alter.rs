@@ -1,6 +1,9 @@
 //! Executes `ALTER TABLE`, `ALTER VIEW` and `ALTER MATERIALIZED VIEW`. It finds the relation, and turns a rename or new
 //! options into a change of its definition. New indexes continue in `index.rs`, and changes of columns and constraints
 //! in `write/alter_table.rs`.
+//!
+//! A *scheduled* view is a materialized view with the option `refresh`. It is stored as a table, so its `kind` differs
+//! from the `shown_kind` that statements name. `SET (append_only = false)` lets a table without a key lose rows.
 
 use daybook_command::DefinitionKind;
 use daybook_query::SqlError;

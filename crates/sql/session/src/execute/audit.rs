@@ -61,6 +61,7 @@ pub(super) fn audited_changes(session: &SessionState, command: Command) -> Vec<A
             vec![AuditedChange::with_detail("revoke", name, format!("{} FROM {grantee}", listed(&privileges)))]
         }
         DefinitionChange::SetProperty { key, .. }
+            // These two properties are the server's own marks on the topic of a table.
             if key == OWN_TOPIC_KEY || key == daybook_handle::SQL_ONLY_TOPIC_KEY =>
         {
             vec![]

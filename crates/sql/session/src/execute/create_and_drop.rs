@@ -3,6 +3,10 @@
 //! A new definition is first checked here: a view's query is planned, which also finds the definitions that it depends
 //! on. Its text and these dependencies then become a change, which `pending.rs` proposes to the log or keeps for
 //! `COMMIT`. A table that gets a topic of its own is created in `write/create_table.rs`.
+//!
+//! A *scheduled* view is a materialized view with the option `refresh`. It is stored as a table, so its `kind` differs
+//! from the `shown_kind` that statements name. A *keyed* table stores the last row of each key, and keeps it even if
+//! retention removes its record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -150,6 +154,7 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
 
     // The statement is stored with the zone, so that it has the same meaning in every session and on every member.
     let mut zoned = in_time_zone(&session.settings, view)?;
+    // In these two cases, the client expects a new view, but the existing one is replaced to keep its readers.
     if keeps_sinks_of_dropped(session, view) || is_forgotten_by_dbt(session, view) {
         zoned.or_replace = true;
         authorize_statement(&session.privileges, &session.definitions(), &Kind::CreateView(zoned.clone()))?;
@@ -187,7 +192,8 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
         check_types(&checked.schema, &query, &context)
             .map_err(|error| moved(suggest_schedule(session, view, error)))?;
         refuse_stored_result(&names.uses().restricted)?;
-        // An existing view can keep its state. If it does not, the commit makes this check.
+        // A query that reads all versions of a table's rows is refused if compaction has removed some. An existing view
+        // may keep its state, and then does not read them again. Otherwise its commit makes this check.
         if !session.settings.partial_history() && names.definitions.get(&view.name).is_none() {
             refuse_compacted_versions(&session.shared.shard, &checked.inputs)?;
         }
@@ -196,6 +202,7 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
     } else {
         (None, check_select(session, &view.select).map_err(moved)?.definitions)
     };
+    // The scope records what each name in the query means now, so that a later rename does not change the view.
     let scope = session.context().with_names(names).bind_query(&view.select).map_err(moved)?;
     let text = &stored_text(view.text(), &scope);
     let stored = checked.map_or_else(|| text.clone(), |checked| checked.text(text));
@@ -371,7 +378,8 @@ pub(crate) async fn drop_definitions(session: &mut SessionState, drop: &Drop) ->
     if drop.names.len() == 1 || session.transaction.state != TransactionState::Idle {
         return drop_each(session, drop).await;
     }
-    // In a transaction, `drop_each` does not wait, so it cannot be cancelled.
+    // An open transaction collects the changes for one commit. `drop_each` then never waits, so the statement cannot be
+    // cancelled before the state is restored.
     session.transaction.state = TransactionState::Open;
     let answer = drop_each(session, drop).await;
     session.transaction.state = TransactionState::Idle;

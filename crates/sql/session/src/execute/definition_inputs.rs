@@ -3,6 +3,9 @@
 //! A materialized view is planned and computed in the background, by code that checks no rights. So before its
 //! definition is stored, its query is planned once with the rights of the session. A transaction remembers these inputs
 //! and checks them again, because a right can be revoked before the commit.
+//!
+//! A materialized view with the option `topic` also writes its changes to that topic, its *changelog*. The author then
+//! needs the right to write there too.
 
 use daybook_handle::DefinitionKind;
 use daybook_query::{CreateView, SqlError};

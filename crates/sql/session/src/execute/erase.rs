@@ -2,6 +2,9 @@
 //! file finds their keys or offsets, and passes only those to the node, which carries out the erasure.
 //!
 //! Invariant: the condition stays in this session. The node, the log and the audit topic get nothing of it.
+//!
+//! The search also covers deleted rows and the earlier versions of rows, which a table can retain as its *history*. If
+//! only that history matches (`has_versions`), there is no record to erase, and [`NO_RECORD`] is sent in its place.
 
 mod condition;
 

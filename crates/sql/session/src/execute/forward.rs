@@ -64,7 +64,7 @@ pub(crate) struct RemoteStatement<'a> {
     pub text: String,
     pub parameters: &'a [ScalarValue],
     pub wanted: RequestedPosition,
-    /// See [`Forwarded::earlier`].
+    /// Set if the query may omit recent changes of sources: the LSN and the changes that it must still include.
     pub earlier: Option<(Lsn, SeenChanges)>,
 }
 
@@ -91,6 +91,7 @@ pub(crate) fn remote_inputs(
     planned: &Planned,
     query: &QueryStatement,
 ) -> Result<Option<Vec<Arc<CatalogItem>>>, SqlError> {
+    // The usual case: this member keeps every input, and none is moving.
     if planned.handles().all(ViewHandle::is_settled) {
         return Ok(None);
     }
@@ -101,6 +102,7 @@ pub(crate) fn remote_inputs(
     if absent.is_empty() && !planned.reads_elsewhere() {
         return Ok(None);
     }
+    // An input is absent, or is moving away. The query is forwarded unless something ties it to this member.
     let Some(obstacle) = obstacle(&session.shared, &session.transaction, &session.at, planned, query) else {
         return Ok(Some(planned.stored_inputs().cloned().collect()));
     };
@@ -264,8 +266,9 @@ async fn forward(
 
 /// The position at which another member reads, and the entry that it must have applied before it plans the query.
 ///
-/// Members that have lost their leader can have stopped at different entries. A stale read must then still work, so it
-/// waits only for the definitions, which include the row policies.
+/// Members that have lost their leader can have stopped at different entries. A *stale* read, which accepts the data
+/// that a member already has, must then still work, so it waits only for the definitions, which include the row
+/// policies.
 fn position_for_read(
     shared: &EngineContext,
     settings: &Settings,

@@ -32,7 +32,8 @@ pub(super) async fn create_index(
     index: IndexDefinition,
     if_not_exists: bool,
 ) -> Result<Answer, SqlError> {
-    // Tools such as pandas create indexes on the tables that they write.
+    // Tools such as pandas create indexes on the tables that they write. They must not fail, so an index that such a
+    // table cannot have is skipped with a notice.
     let is_unstored = !relation.is_stored_table() || is_temporary(&relation.name);
     if relation.own_topic().is_some() && is_unstored && !index.is_unique() {
         let message = "a temporary table, or one without a primary key, has no other index";
@@ -53,7 +54,8 @@ pub(super) async fn create_index(
     Ok(done(TAG))
 }
 
-/// Sets or removes the option `members` of an index.
+/// Sets or removes the option `members` of an index. Its value is a label that the operator gives to members of the
+/// cluster. Only the members with that label then build the index.
 pub(crate) async fn place_index(
     session: &mut SessionState,
     index: &str,

@@ -28,7 +28,7 @@ use crate::context::transaction_state::TransactionState;
 #[derive(Debug)]
 pub(crate) struct Transaction {
     pub state: TransactionState,
-    /// The cut that all statements read, fixed by the first read.
+    /// The LSN at which all statements read, with the offsets that the partitions had then. The first read fixes it.
     pub snapshot: Option<Cut>,
     /// Whether AS OF chose the snapshot.
     pub reads_history: bool,
@@ -44,7 +44,8 @@ pub(crate) struct Transaction {
     pub is_implicit: bool,
     /// Whether it has run a query. After that, it can no longer leave the mode READ ONLY.
     pub has_run_query: bool,
-    /// Whether an implicit transaction has had a statement with the effect `Adds`, or `Changes`.
+    /// Whether an implicit transaction has had a statement that only creates something new. `has_changed` is for
+    /// statements that change what exists.
     pub has_added: bool,
     pub has_changed: bool,
     /// The changes of rules, users and roles in an implicit transaction, which run after its commit.
@@ -57,9 +58,12 @@ pub(crate) struct Transaction {
     pub table_rights: Vec<(Privilege, String)>,
     /// The tables of the log that it has written, as they were when their constraints were checked.
     pub written_tables: Vec<self::written_table::WrittenTable>,
+    /// Its changes of definitions, one for each statement.
     pub pending: Vec<Pending>,
-    /// What its tables and views read. No administrator can see or drop them yet, so each statement checks this again.
+    /// The inputs of the tables and views that it has defined. No administrator can see or drop these definitions yet,
+    /// so each statement checks the rights for the inputs again.
     pub inputs: Vec<Readable>,
+    /// The topics that the running write has read, so that an erasure of personal data can find the copies.
     pub reads: StatementReads,
     /// Set if its only statement runs again after conflicts, and has priority over other writers.
     pub reservation: Option<daybook_table::write::Reservation>,

@@ -5,6 +5,9 @@
 //!
 //! Invariant: the entry that creates a definition for a user also sets its owner. Only that owner, its members and
 //! administrators change what the definition reads or writes.
+//!
+//! A definition without an owner belongs to the server. A *draft* is a transaction's private copy of the catalog. A
+//! sink with a query has a hidden materialized view, which must always have the same owner as the sink.
 
 use std::sync::Arc;
 
@@ -123,6 +126,8 @@ pub(super) fn check_new_text(
 /// could also drop the definition and create it again becomes its owner by the returned change.
 fn claim(privileges: &Privileges, old: &CatalogItem) -> Result<Option<DefinitionChange>, SqlError> {
     let identity = &privileges.identity;
+    // A table with its own topic reads nothing else, so it does not use the rights of its owner. A view that is
+    // refreshed on a schedule has its own topic too, but runs a query.
     let uses_rights = (old.is_scheduled() || !privileges.shared.has_own_topic(old))
         && old.kind != DefinitionKind::Policy
         && !daybook_text::is_temporary(&old.name);
@@ -144,7 +149,8 @@ pub(crate) fn must_be_owner(privileges: &Privileges, definition: &CatalogItem) -
         .with_hint("its owner or an administrator can give it to one of your roles with ALTER … OWNER TO")
 }
 
-/// The rights of the session were checked before. But in the background, an owner has no token and no address.
+/// Fails if the owner of `new` lacks a right that it needs. The rights of the session were checked before, but they can
+/// be greater: in the background, an owner has no JWT with groups, and no client address that a rule allows.
 fn check_owner_rights(privileges: &Privileges, new: &Arc<CatalogItem>, all: &Arc<SqlCatalog>) -> Result<(), SqlError> {
     let Some(loss) = own_loss(&privileges.shared, new, all) else { return Ok(()) };
     let message = format!("permission denied: {} could not run: {}", described(new), loss.reason(new, false));

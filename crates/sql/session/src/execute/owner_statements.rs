@@ -1,6 +1,9 @@
 //! `ALTER … OWNER TO`, `REASSIGN OWNED` and `DROP OWNED`, with the conditions of PostgreSQL.
 //!
 //! A definition runs with the rights of its owner, so a user can give one only to a role as which it may act.
+//!
+//! The owner `None` is the server. A definition *stops* while its owner lacks a right on one of its inputs, and
+//! `own_loss` finds such a right. A node is *open* while it has no users.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

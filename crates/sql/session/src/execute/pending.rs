@@ -78,7 +78,8 @@ pub(super) async fn change_definition(session: &mut SessionState, change: Change
         return commit_alone(session, change).await;
     }
 
-    // A draft checks owners and default privileges against the definitions that its commit expects.
+    // Default privileges, and a right to drop that comes only from ownership, depend on other definitions. Only the
+    // commit of a draft fails if those change meanwhile, so such a statement is not proposed directly.
     let needs_draft = match &change {
         Change::Create(create) => !default_grants_of(session, create).is_empty(),
         Change::Drop(drop) => !session.privileges.identity.allows(Operation::Delete, Resource::view(&drop.name)),
@@ -92,6 +93,7 @@ pub(super) async fn change_definition(session: &mut SessionState, change: Change
     let applied = match change {
         Change::Create(create) => {
             check_new_definition(&session.privileges, &session.definitions(), &create)?;
+            // The catalog in which the names of the statement were resolved.
             let base = session.request.resolved_with.upgrade().unwrap_or_else(|| session.definitions());
             let expected = basis_of(&create, &base);
             let changes = with_owners(&session.privileges, vec![DefinitionChange::Create(create)]);
@@ -116,7 +118,8 @@ fn conditional(
     expected: BTreeMap<String, Lsn>,
     changes: Vec<DefinitionChange>,
 ) -> ChangeDefinitions {
-    // Two definitions can have the same last change, and can have exchanged their names.
+    // `expected` has the LSN of the last change of each definition. Two definitions can have the same LSN, and can have
+    // exchanged their names, so the ids are compared too. Unfinished replacements (`future_name`) are exempt.
     let is_checked = |found: &&Arc<CatalogItem>| found.future_name().is_none();
     let known = expected.keys().filter_map(|name| base.get(name)).filter(is_checked);
     let conditions = known.map(|found| DefinitionChange::ExpectId { name: found.name.clone(), id: found.id });
@@ -212,7 +215,8 @@ fn follow_sequences(transaction: &Transaction, at: &ReadAt, change: &Change, aft
     }
 }
 
-/// Adds the counters that only the transaction has to its changes. Returns those of temporary tables, if it has any.
+/// Adds the counters of identity columns that only the transaction has to its changes. Returns those of temporary
+/// tables, if it has any.
 pub(super) fn defer_counters(session: &mut SessionState) -> Result<Option<Vec<Counter>>, SqlError> {
     let definitions = session.definitions();
     let Some((changes, temporary)) = session.at.sequences.lock().at_commit(&definitions) else { return Ok(None) };
@@ -291,6 +295,7 @@ async fn write_changes(
         refuse_loss(session, &replacements).await?;
     } else if !replacements.is_empty() {
         let building = building.insert(build_replacements(session, replacements).await?);
+        // A sink that appends the rows of a replaced view must be between two batches at the switch.
         stop_appends(session, &draft, building).await?;
         expected = validate::validate(session, &pending, &draft)?;
         expected.extend(building.expected());
@@ -315,6 +320,7 @@ async fn write_changes(
     session.saw(lsn).await;
 
     outcome.map_err(|error| refusal(&error))?;
+    // Dropping `building` would remove the replacements that it still lists, but these are now the views.
     if let Some(building) = &mut building {
         building.replacements.clear();
     }
@@ -322,8 +328,8 @@ async fn write_changes(
     Ok(())
 }
 
-/// The definitions whose change by another session would give a new definition a wrong meaning, each with its last change: its
-/// schema, and the statements that a materialized view copies into its binding.
+/// The definitions whose change by another session would give a new definition a wrong meaning, each with its last
+/// change: its schema, and the plain views and functions whose statements a materialized view stores with its own.
 fn basis_of(create: &CreateDefinition, resolved_with: &SqlCatalog) -> BTreeMap<String, Lsn> {
     let schema = resolved_with.get(&format!("{}.", resolved_with.split_name(&create.name).0));
     let inputs = create.uses.iter().filter_map(|used| resolved_with.get(used));

@@ -13,7 +13,8 @@ use crate::context::engine_context::EngineContext;
 use crate::context::settings::Settings;
 use crate::execute::session_state::SessionState;
 
-/// Waits for the stage in `daybook.ack`. Returns `None` if the command is not committed yet.
+/// Proposes `command`, and waits for the *stage* in `daybook.ack`, which says how far a write must have come. Returns
+/// `None` if the command is not committed yet.
 pub(super) async fn propose_until_stage<C, T: Send + 'static>(
     session: &mut SessionState,
     command: C,

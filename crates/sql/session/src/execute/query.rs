@@ -16,6 +16,15 @@
 //! log, and if it uses `now()` with `AS OF`.
 //!
 //! Finally, the errors and notices of the running query lose the details that its user may not see.
+//!
+//! A *position* is an LSN of the log. A *token* names the LSN of a write that the client wants to see. With the token
+//! `sources`, a query first waits until its sources have copied what their databases have committed. `kind` is the
+//! parsed statement, and identifies its plan in the cache. `session.at` is the state that the session shares with the
+//! scans and functions inside its plans.
+//!
+//! Sources affect a query in two more ways. While a table or a view processes a large change of a source, the query may
+//! omit that change and read at an earlier LSN (`read/earlier_lsn.rs`). And after a migration in the source's database,
+//! a column can lack its values for a while. `values_from` is then `None`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -361,6 +370,7 @@ async fn rows_at(
             limit_planning(position_query(session, &context, &planned, parameters, wanted, earliest), timeout).await;
     }
 
+    // `GONE` means that a view no longer has the requested past state.
     let is_rebuild = query_at.as_ref().is_err_and(|error| error.sqlstate == GONE) && session.settings.rebuild();
     if is_rebuild {
         let names = Arc::new(session.names().rebuilt());
@@ -454,6 +464,8 @@ pub(super) fn short_rows_now(
     Some(rows)
 }
 
+/// Adds the notices that say that the result can lack rows or be out of date, for example because a table has
+/// *rejected* records that do not fit it.
 pub(super) fn report_rejected(session: &SessionState, planned: &Planned) {
     for (name, view) in &planned.uses.views {
         if view.has_erased_rows() {
@@ -471,7 +483,8 @@ pub(super) fn report_rejected(session: &SessionState, planned: &Planned) {
     }
 }
 
-/// Prepares the query for a position where everything it reads can be read. For `earliest`, see [`Reader`].
+/// Prepares the query for a position where everything it reads can be read. If `earliest` is set, the query may omit
+/// recent changes of sources, but must include that LSN.
 pub(super) async fn position_query(
     session: &mut SessionState,
     context: &QueryContext,

@@ -4,6 +4,11 @@
 //! A materialized view keeps its result when retention removes the records that it has read. For example, a view can
 //! have the totals of five years over a topic that keeps one week. It is then the only copy of that data, and a new
 //! view would silently have only the last week. The same holds for the rows of a stored table.
+//!
+//! A `Replacement` is the new version of a materialized view, and `discards` names the view whose state it does not
+//! keep. A sink with a query has a hidden view, which is checked too. A view has *failing rows* if its query raises an
+//! error for some input rows, and is *stalled* if it cannot continue at all. A sink that only appends would never get
+//! those rows from a new view.
 
 use std::sync::Arc;
 
@@ -134,6 +139,8 @@ fn refuse_dropped_rows(shared: &EngineContext, table: &CatalogItem) -> Result<()
     let shard = &shared.shard;
     let name = &table.table()?.topic;
     let topic = shard.catalog().topic(name).filter(|_| table.own_topic().is_none()).map(|topic| topic.id);
+    // `trimmed` is the LSN at which the topic last lost old records. The table never had those that were lost before
+    // it.
     if topic.is_none_or(|topic| shard.topic_history(topic).trimmed <= table.created) {
         return Ok(());
     }

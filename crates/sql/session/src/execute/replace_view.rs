@@ -4,6 +4,13 @@
 //! *replacement*: a hidden view with the new query, under a temporary name. This file waits until all members that are
 //! in sync have built it. `pending.rs` then proposes one entry that switches the name to the new state. If the
 //! statement fails or is cancelled, the replacement is dropped, and the old view is unchanged.
+//!
+//! The `Draft` is the transaction's private copy of the catalog. A view `is_elsewhere` if only other members keep it,
+//! and its progress is then known from their reports.
+//!
+//! Sinks need more care. One that upserts gets the difference between the old and the new result, which is called a
+//! *handover*. One that appends cannot correct what it has sent, so [`stop_appends`] makes the switch happen between
+//! two of its batches. A *sink of events* appends to event streams, and stops before a row for which its query fails.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -93,7 +100,8 @@ pub(super) async fn stop_appends(
         sink.is_some_and(|sink| sink.appends_events()) && views.is_stalled_or_failing(view)
     };
 
-    // The new view then knows which of its rows follow the position of the sink.
+    // First, each sink must deliver everything up to now. The new view then knows which of its rows follow the position
+    // of the sink.
     for (sink, view) in &sinks {
         let control = sink_control(shared)?;
         let stopped = async {
@@ -111,6 +119,8 @@ pub(super) async fn stop_appends(
     }
 
     let deadline = Instant::now() + DELIVERY_WAIT_MAX;
+    // Then an entry announces the switch to all members, and we wait until the sinks are between two batches. The
+    // announcement expires, so that the sinks continue if this statement never finishes.
     let until = TimestampMs(shard.now().0 + 2 * DELIVERY_WAIT_MAX.as_millis() as i64);
     let changes = Vec::from_iter(sinks.iter().filter_map(|(_, view)| Some(replacement_of(view)?.announcement(until))));
     if changes.is_empty() {

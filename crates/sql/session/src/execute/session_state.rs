@@ -39,6 +39,8 @@ pub(crate) struct SessionState {
     pub settings_at_end: Option<Box<SettingsAtEnd>>,
     pub transaction: Transaction,
     pub request: RequestState,
+    /// What the scans and functions inside plans share with the session: the position at which they read, the
+    /// uncommitted writes, and the queue of notices.
     pub at: Arc<ReadAt>,
     pub plans: Plans,
     /// The cache of shared plans. The session of a client uses that of the engine.
@@ -47,8 +49,10 @@ pub(crate) struct SessionState {
     pub locks: AdvisoryLocks,
     /// The LSN of the last result.
     pub last_lsn: Option<Lsn>,
-    /// If a query reads before an earlier write or result of the session, its token must still include that LSN.
+    /// The lowest LSN for `daybook.last_token`. A query that omits recent changes of sources can read before an earlier
+    /// write or result of the session, and the token must still include those.
     pub token_lsn_min: Lsn,
+    /// What the session has seen of sources, so that no later query goes back before that.
     pub reads: SessionReads,
 }
 
@@ -96,7 +100,8 @@ impl SessionState {
         }
     }
 
-    /// The shard for the changes of this session. It refuses them if the session has lost its advisory locks.
+    /// The handle through which this session proposes its changes to the log. It refuses them if the session has lost
+    /// its advisory locks.
     pub fn writing_shard(&self) -> ShardClient {
         self.shared.shard.holding(self.locks.holder())
     }
@@ -207,7 +212,8 @@ impl SessionState {
             && self.transaction.snapshot.is_none()
             && (self.transaction.is_in_block() || !is_as_of)
         {
-            // The cut of a statement that reads no topic has no offsets, but later statements can need them.
+            // A *cut* is an LSN with the end offsets of the partitions. That of a statement which reads no topic has no
+            // offsets, but later statements can need them.
             self.transaction.snapshot = self.shared.shard.cut_at(cut.lsn).or_else(|| Some(cut.clone()));
             self.transaction.reads_history = is_as_of;
         }

@@ -1,6 +1,13 @@
 //! Executes `SET`, `SHOW`, `RESET`, `DISCARD` and `DEALLOCATE`. As in PostgreSQL, a rollback undoes the changes of
 //! settings, and `SET LOCAL` ends with its transaction. So a transaction that changes a setting also keeps the values
 //! that apply after its end.
+//!
+//! Some settings need more than their value:
+//!
+//! - `daybook.token` names a write that later queries must see, and is checked when it is set. Its special value
+//!   `sources` makes them wait for the sources instead.
+//! - `daybook.lsn` and `daybook.last_token` show the position of the session's last result.
+//! - `role` changes the rights of the session, and `transaction_read_only` the mode of the open transaction.
 
 use daybook_query::SqlError;
 use daybook_statement::{Modes, ROLE, SettingStatement};
@@ -169,12 +176,13 @@ fn show_all(session: &SessionState) -> Answer {
     Answer::Rows { schema, rows, tag: RowsTag::Show }
 }
 
-/// Checks a new value of the setting `role`, and keeps its identity for `follow_role`.
+/// Checks a new value of the setting `role`, and stores the identity of that role in `client.roles`. The session takes
+/// its rights from there whenever the setting changes, also by a rollback.
 fn prepare_role(shared: &EngineContext, client: &mut ClientConnection, role: &str) -> Result<(), SqlError> {
     let own = &client.backend.identity;
     let access = &shared.access;
     let is_known = access.state().knows(role);
-    // On an open node, a client chooses its name freely.
+    // On an *open* node, which has no users, a client chooses its name freely. An unknown role then changes nothing.
     if role == "none" || role == own.name() || (access.is_open() && !is_known) {
         client.roles.remove(role);
         return Ok(());

@@ -6,6 +6,9 @@
 //!
 //! If that plan is missing or gives no result, the query continues as it is written. So every error that depends on the
 //! text, on a value or on a right comes from the session's own plan.
+//!
+//! Only *short* plans are shared: those that read a few rows by keys or indexes, and need no physical plan of
+//! DataFusion. `shaped.written()` parses the query as the client has written it, which a known shape otherwise avoids.
 
 use std::sync::Arc;
 
@@ -160,7 +163,8 @@ impl<'a> Candidate<'a> {
 
     /// Makes a shared plan, if the plan of `query` as it is `written` is short.
     fn share(&self, session: &mut SessionState, query: &QueryStatement, written: &Planned) -> Option<Arc<SharedPlan>> {
-        // A refresh in the open transaction can have made a scheduled view readable for that session alone.
+        // A *scheduled* view is computed only by refreshes. A refresh in the open transaction can have made it readable
+        // for that session alone. An input that is moving to other members or is stopping prevents sharing too.
         let is_scheduled = |name: &String| self.definitions.get(name).is_some_and(|item| item.is_scheduled());
         let is_shareable = written.operators.is_short()
             && written.locking.is_none()

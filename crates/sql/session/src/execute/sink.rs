@@ -5,6 +5,11 @@
 //! the work. A sink with a query has a hidden materialized view that computes it.
 //!
 //! A sink and that view are created in one entry, and dropped in one entry.
+//!
+//! A row that the target refuses is *parked*, and the sink continues with other keys. `RETRY` sends parked rows again,
+//! and `SKIP` discards them. `FINISH` ends a move to the target: it waits until everything is delivered, passes the
+//! counters of identity columns on, and pauses the sink. A *connection* is a named object with the target's address and
+//! credentials.
 
 pub(crate) mod create;
 pub(crate) mod results;
@@ -77,6 +82,7 @@ pub(crate) async fn execute_sink(
             let (stored, old) = defined_sink(&session.definitions(), name)?;
             let has_new_options = matches!(alteration, SinkAlteration::Set(_) | SinkAlteration::Reset(_));
             let new = altered_sink(&session.shared, &session.definitions(), &old, alteration)?;
+            // The server pauses sinks when a standby takes over. RESUME ends that pause too.
             let resume = stored.end_of_promotion_pause().filter(|_| matches!(alteration, SinkAlteration::Resume));
             Ok(with_notices("ALTER SINK", &alter_sink(session, &stored, &new, has_new_options, resume).await?))
         }
@@ -121,6 +127,7 @@ fn altered_sink(
     old: &SinkDefinition,
     alteration: &SinkAlteration,
 ) -> Result<SinkDefinition, SqlError> {
+    // The hidden view of a sink that appends keeps only the rows that are not delivered yet.
     let has_outbox = old.requires_appends() && definitions.get(&old.view_name()).is_some();
     if has_outbox && matches!(alteration, SinkAlteration::Reload) {
         return Err(SqlError::unsupported(format!(
@@ -231,7 +238,7 @@ fn check_sink(session: &mut SessionState, sink: &SinkDefinition) -> Result<Vec<S
     let connection = authorize_address(&session.privileges, &session.definitions(), sink)?;
     for secret in sink.secrets() {
         privileges.authorize(Operation::Read, Resource::secret(&secret))?;
-        // It would avoid a rule that denies the relative name.
+        // With an absolute path, a user could avoid a rule that denies the relative name of the same file.
         if secret.starts_with('/') {
             let allowed = privileges.identity.authorize_administrator("naming a secret by an absolute path");
             allowed.map_err(|denied| permission_denied(&denied))?;

@@ -3,6 +3,10 @@
 //! A source copies the data of another system, called *upstream*, and keeps the copy current. A statement checks the
 //! options against that system, and stores the source as a definition in the log. The source itself runs in the node
 //! process, so this file reaches it through a control interface, and polls it where a statement must wait.
+//!
+//! A source either captures the tables of a database, or is a *mirror*, which copies topics or event streams. To
+//! *promote* a mirror is to end its copying, after which clients can write to its topics. `control.examine` is the
+//! check against the upstream system, and returns warnings. A *mask* is an option that hides the values of a column.
 
 pub(crate) mod counters;
 pub(crate) mod lookup;
@@ -185,6 +189,7 @@ async fn alter_source(session: &mut SessionState, name: &str, alteration: &Alter
     let text = source.stored_text(session.shared.options.secret_keys())?;
     let alter = AlterDefinition { kind: DefinitionKind::Source, name: name.to_owned(), text, uses };
     let mut changes = vec![DefinitionChange::Alter(alter)];
+    // The server pauses sources when a standby takes over. These statements end that pause too.
     if matches!(alteration, Alteration::Resume | Alteration::Promote { .. }) {
         changes.extend(session.definitions().get(name).and_then(|stored| stored.end_of_promotion_pause()));
     }

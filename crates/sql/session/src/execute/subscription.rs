@@ -231,6 +231,8 @@ impl Restart {
         let redact = |error| SqlError { position: None, ..self.privileges.redact(error, &[]) };
         let subscribe = subscribe_of(&kind)?;
         let given = subscribe.types_of(&self.parameters);
+        // After a migration in a source's database, a column that a policy or a view reads can still lack its values.
+        // Other restarts must not wait for the permit while this one waits for those.
         if plan_query(&mut session, &kind, &subscribe.query, &given).map_err(redact)?.values_from().is_none() {
             drop(permit.take());
             plan_with_values(&mut session, &kind, &subscribe.query, &given).await.map_err(redact)?;

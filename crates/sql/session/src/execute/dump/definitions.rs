@@ -3,6 +3,11 @@
 //! Most definitions are printed from their stored statements. This file adds what is stored beside them, such as
 //! indexes, comments and the positions of sequences. It also removes what has no meaning on another server, such as
 //! ids.
+//!
+//! `Dump` (in `dump.rs`) collects the script. With `is_project`, it writes files for `daybook apply` instead, which
+//! have no secrets, no positions of sequences and no changes of topics. A *captured* table is the copy that a source
+//! keeps of an *upstream* table in another database. A *mirror* is a source that copies topics, and it is *promoted*
+//! when that has ended for good. Captured tables know their source by its `first_name`, which a rename does not change.
 
 use std::collections::BTreeSet;
 
@@ -58,7 +63,8 @@ impl Dump<'_> {
             }
             DefinitionKind::View | DefinitionKind::MaterializedView if self.omits_invalid(item) => return Ok(false),
             DefinitionKind::Policy if self.lacks_relation_of(item) => return Ok(false),
-            // Its inputs are still empty or incomplete. The schedule computes it as soon as it can.
+            // This is a view with the option `refresh`. During a restore, its inputs are still empty or incomplete. The
+            // schedule computes it as soon as it can.
             _ if item.is_scheduled() => format!("{} WITH NO DATA", self.definitions.shown(item, kinds)),
             _ => self.definitions.shown(item, kinds),
         };
@@ -106,7 +112,8 @@ impl Dump<'_> {
         Ok(())
     }
 
-    /// A sink with an owner starts only when it has the rights of that owner. Returns false if it is omitted.
+    /// Adds a sink. One with an owner is created paused and resumed after `OWNER TO`, so that it never runs with the
+    /// rights of the administrator who restores the dump. Returns false if it is omitted.
     pub(super) fn sink(&mut self, item: &CatalogItem) -> Result<bool, SqlError> {
         if self.omits_invalid(item) {
             return Ok(false);
@@ -255,6 +262,7 @@ impl Dump<'_> {
         format!("CREATE TABLE {}{types} FROM SOURCE {source} TABLE {}", self.name_of(item), table.upstream)
     }
 
+    /// The source with the names that its upstream tables have now, because they can have been renamed there.
     fn with_present_tables(&self, source: &DatabaseSource) -> Result<SourceDefinition, SqlError> {
         // A source that does not run can have no tables in its status.
         let status = self.session.shared.sources.as_ref().and_then(|sources| sources.status(&source.name));
@@ -268,7 +276,8 @@ impl Dump<'_> {
         let kinds = &self.session.shared.options.source_kinds;
         let mut sources = self.definitions.of_kind(DefinitionKind::Source).filter_map(|item| item.source(kinds).ok());
         let source = sources.find(|source| source.first_name() == table.source && !table.is_missing)?;
-        // The progress can be large, and only a renamed table needs it.
+        // `database_source` also reads the stored progress of the source, which has the renames of upstream tables.
+        // That can be large, so the options alone are tried first.
         let takes = |database: DatabaseSource| database.takes(&table.upstream);
         let is_captured =
             DatabaseSource::of(source).is_ok_and(takes) || self.session.shared.database_source(source).is_ok_and(takes);

@@ -1,4 +1,5 @@
-//! `SHOW DUMP AS PROJECT`: the definitions as the files of a project.
+//! `SHOW DUMP AS PROJECT`: the definitions as the files of a *project*, a folder of `CREATE` statements that `daybook
+//! apply` deploys. The result is one script, which the client splits into files.
 //!
 //! A line `-- file: PATH` begins or continues a file. The name of a definition cannot produce such a line, because every
 //! other comment begins with other words, and a statement begins with a keyword.
@@ -53,7 +54,8 @@ impl Dump<'_> {
         all.iter().filter(|(_, item)| item.captured().is_some()).try_for_each(|(_, table)| self.stand_in(table))
     }
 
-    /// An ordinary table with the columns of a captured one, into which a test can insert rows.
+    /// An ordinary table with the columns of a captured one (which a source copies from another database), into which a
+    /// test can insert rows.
     fn stand_in(&mut self, item: &CatalogItem) -> Result<(), SqlError> {
         let (schema, _) = self.definitions.split_name(&item.name);
         if schema != PUBLIC {

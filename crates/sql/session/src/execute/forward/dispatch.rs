@@ -2,6 +2,10 @@
 //!
 //! A statement is forwarded if this member does not store one of its tables or views. The candidates are the members
 //! that store all of them. A member that has recently failed is the last choice.
+//!
+//! A `Location` lists the members that should store a relation (`wanted`), those on which it can be read now
+//! (`readable`), and those that are `least_behind`. A member *declines* a statement if it does not have all inputs at
+//! that moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,9 +44,10 @@ struct Rank {
     is_not_readable: bool,
     is_in_other_region: bool,
     is_behind: bool,
-    /// Serving members exist to take the load of queries from the others.
+    /// Serving members neither vote nor lead. They exist to take the load of queries from the others.
     is_not_serving: bool,
     open_calls: usize,
+    /// When the member was last chosen, so that equal members take turns.
     last_turn: usize,
 }
 

@@ -1,5 +1,9 @@
 //! `GRANT` and `REVOKE` on existing objects, as in `GRANT SELECT ON orders TO ann`. The grant is stored with the
 //! definition of the object, so it follows a rename, ends with a `DROP`, and can be rolled back with its transaction.
+//!
+//! The same statement can also concern *access rules*, which are Kafka's ACLs and apply to names. It can name
+//! operations that only rules have (`objects.operations`). And a rule can allow the same as a privilege, so `REVOKE`
+//! also removes such a rule if the user may do that. Otherwise a notice says that the rule still applies.
 
 use std::sync::Arc;
 

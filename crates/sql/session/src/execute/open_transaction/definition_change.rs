@@ -25,7 +25,7 @@ pub(crate) enum Change {
         name: String,
         definition: String,
     },
-    /// See `Draft::alter_table`.
+    /// Gives a table a new `CREATE TABLE` statement. With `rebuilds_views`, its materialized views are built again.
     AlterTable {
         name: String,
         statement: String,
@@ -44,9 +44,11 @@ pub(crate) enum Change {
         name: String,
         index: String,
     },
+    /// An append-only table has lost all its rows, so its materialized views must be built again.
     Truncate {
         name: String,
     },
+    /// Lets an append-only table lose rows, before its first `UPDATE` or `DELETE`.
     AllowRemovals {
         name: String,
     },
@@ -62,7 +64,8 @@ pub(crate) struct Pending {
     pub annotations: Vec<DefinitionChange>,
     /// The transaction's copy of the catalog, with this change and all earlier ones.
     pub draft: Draft,
-    /// The setting at the time of the statement, because `SET LOCAL` ends before the changes are written.
+    /// Whether `daybook.allow_data_loss` was on. It is the value at the time of the statement, because `SET LOCAL` ends
+    /// before the changes are written.
     pub allows_data_loss: bool,
     /// Whether `daybook.partial_history` was on for the statement.
     pub allows_partial_history: bool,

@@ -44,6 +44,8 @@ pub(crate) fn take_pending(
     taken
 }
 
+/// Makes the session use the last draft: `basis` is the catalog in which checks of rights find owners and grants, and
+/// `uncommitted` is the one in which plans find names.
 pub(super) fn publish_pending(privileges: &Privileges, transaction: &Transaction, at: &ReadAt) {
     *privileges.basis.lock() =
         transaction.pending.last().map_or(Basis::Committed, |last| Basis::Draft(last.draft.clone()));

@@ -6,6 +6,9 @@
 //!
 //! So the commits of a member that affect the same dependents take turns. Each first repeats its changes on the current
 //! definitions, like a rebase in git. Apply still refuses a commit whose definitions have changed after that.
+//!
+//! Each [`Pending`] is the change of one statement, with the *draft* after it: the transaction's private copy of the
+//! catalog. The `base` of a draft is the catalog from which it was copied.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,6 +22,7 @@ use crate::context::commit_turns::Turn;
 use crate::context::engine_context::EngineContext;
 use crate::execute::open_transaction::definition_change::{Change, Pending};
 
+/// Waits for the turn of this commit, which the caller keeps until it has ended, and repeats the changes if needed.
 /// Returns `pending` as it is if its changes could have another meaning now. Its commit then reports the conflict.
 pub(super) async fn rebased_changes(shared: &EngineContext, pending: Vec<Pending>) -> (Vec<Pending>, Option<Turn>) {
     let Some(base) = pending.first().map(|first| Arc::clone(first.draft.base())) else { return (pending, None) };
@@ -91,7 +95,8 @@ impl Change {
             let schema = format!("{}.", base.split_name(name).0);
             base.get(name) == current.get(name) && base.get(&schema) == current.get(&schema)
         };
-        // A replacement that is being built is not a dependent yet.
+        // A view with a `future_name` is a hidden one that is being built to replace another. It does not count as a
+        // dependent yet.
         let has_same_statement = |name: String| match (base.get(&name), current.get(&name)) {
             (_, Some(new)) if new.future_name().is_some() => true,
             (Some(old), Some(new)) => old.id == new.id && old.statement() == new.statement(),

@@ -3,6 +3,9 @@
 //! Each statement was checked when it ran. But before `COMMIT`, other sessions can revoke a right, or create a view
 //! that depends on something that this transaction drops. The check also returns the definitions that the changes rely
 //! on, so that apply can refuse the commit if one of them changes at the last moment.
+//!
+//! `pending` has what each statement has asked for. The *draft* is the transaction's private copy of the catalog, and
+//! its `changes` also include what follows for dependent views. Each change is tried on a copy of the current catalog.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,6 +78,7 @@ pub(super) fn validate(
 
 /// Rights can have been revoked since the statements ran.
 fn authorize_changes(session: &SessionState, pending: &[Pending]) -> Result<(), SqlError> {
+    // Each statement is checked with the owners and grants (the `Basis`) of the draft before it.
     let mut before = session.privileges.of_session_user().committed();
     let mut vacated = Vec::new();
 
@@ -83,7 +87,7 @@ fn authorize_changes(session: &SessionState, pending: &[Pending]) -> Result<(), 
         let privileges = std::mem::replace(&mut before, after);
         let authorize = |operation, name: &str| privileges.authorize(operation, Resource::view(name));
         if let Change::Rename { name, to } = change {
-            // A connector is renamed outside of a transaction, so its statement has just been authorized.
+            // A source or a sink is renamed outside of a transaction, so its statement has just been authorized.
             let kind = draft.definitions().get(to).map(|renamed| renamed.kind);
             if matches!(kind, Some(DefinitionKind::Sink | DefinitionKind::Source)) {
                 continue;
@@ -111,7 +115,8 @@ fn authorize_changes(session: &SessionState, pending: &[Pending]) -> Result<(), 
             }
             Change::Create(CreateDefinition { name, .. }) | Change::Rename { to: name, .. } => {
                 authorize(Operation::Create, name)?;
-                // The views of other users then read the new definition.
+                // If a relation takes a name that an earlier rename has vacated, it also takes over the views that have
+                // read that name, even those of other users. So this needs the right to alter the former relation.
                 for (_, at_rename) in vacated.iter().filter(|(former, _)| *former == name) {
                     at_rename.authorize(Operation::Alter, Resource::view(name))?;
                 }

@@ -20,7 +20,8 @@ pub(crate) const COLUMNS: [&str; 5] = ["action", "kind", "name", "detail", "loss
 /// One row of that result.
 #[derive(Clone)]
 pub(crate) struct ListedChange {
-    /// `create`, `replace`, `alter`, `drop`, `rebuild` or `adopt`.
+    /// `create`, `replace`, `alter`, `drop`, `rebuild` or `adopt`. To adopt is to manage a definition that already
+    /// existed.
     pub action: &'static str,
     pub kind: String,
     pub name: String,
@@ -74,7 +75,8 @@ fn is_same((before, old): (&SqlCatalog, &CatalogItem), (after, new): (&SqlCatalo
         && old.indexes() == new.indexes()
 }
 
-/// Adds to `changes` which views the finished `draft` builds, and what it would lose.
+/// Adds to `changes` which materialized views the finished `draft` (the private copy of the catalog) builds, and which
+/// data it would lose because the log no longer has the input.
 pub(crate) async fn add_builds_and_losses(
     session: &mut SessionState,
     draft: &Draft,
@@ -84,6 +86,8 @@ pub(crate) async fn add_builds_and_losses(
     let after = draft.definitions();
 
     for view in after.inputs_first().iter().filter(|view| view.binding().is_some()) {
+        // Only materialized views have a binding. One with an `origin` keeps its stored state, and one with a
+        // `future_name` is the hidden replacement of another view.
         if Binding::of(view).origin.is_some() || view.future_name().is_some() {
             continue;
         }

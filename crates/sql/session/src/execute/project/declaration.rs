@@ -53,6 +53,7 @@ pub(crate) enum Rank {
     Schema,
     Connection,
     Source,
+    /// A table that a source fills: `CREATE TABLE … FROM SOURCE`.
     CapturedTable,
     /// Tables, and the functions that tables call.
     Table,
@@ -98,7 +99,8 @@ pub(crate) fn located(error: SqlError, statement: &Statement) -> SqlError {
     SqlError { position: Some(position.unwrap_or(1) + statement.offset), ..error }
 }
 
-/// Parses a statement that the project implies. Its errors are reported at the statement `origin`.
+/// Parses a statement that we generate for a project, such as the `ALTER TABLE` for a unique constraint. Its errors are
+/// reported at the statement `origin`.
 pub(crate) fn implied(text: &str, origin: Option<&Statement>) -> Result<Statement, SqlError> {
     let mut parsed = Statement::split(text, &[]).map_err(|error| SqlError { position: None, ..error })?;
     Ok(Statement { offset: origin.map_or(0, |origin| origin.offset), ..parsed.remove(0) })
@@ -161,7 +163,9 @@ impl Declaration {
         Ok(declaration)
     }
 
-    /// The stored names that it can refer to. Only the relations of a view are known exactly before it is planned.
+    /// The indexes of the `declared` definitions that it can refer to. A *stored name* is `orders` in the schema
+    /// `public`, and `sales.orders` elsewhere. That of a function ends in `()`. Only the relations of a view are known
+    /// exactly before it is planned.
     fn mentions(&self, declared: &BTreeMap<&str, usize>) -> Vec<usize> {
         let (relations, has_any_relation) = match &*self.statement.kind {
             Kind::CreateView(view) => (view.select.tree().map(relation_names).unwrap_or_default(), false),

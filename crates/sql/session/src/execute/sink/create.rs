@@ -2,6 +2,10 @@
 //!
 //! The statement checks only rights and options. The commit connects to the target, because that creates tables and columns
 //! there, which a rollback could not remove.
+//!
+//! A sink sends a table, a view or a query to another system, its *target*. If its query needs state, it gets a hidden
+//! materialized view, which is created and replaced with it. Otherwise it converts the records of one topic directly
+//! (`bound.topic`). To *bind* a sink is to store what its names mean now, so that later renames do not change it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,7 +70,8 @@ pub(super) async fn create_sink(session: &mut SessionState, sink: &SinkDefinitio
     Ok(warnings)
 }
 
-/// The sink keeps its id, and so its position and its parked rows. Returns warnings.
+/// Replaces a sink. It keeps its id, and so its position and its *parked* rows, which the target has refused. Returns
+/// warnings.
 pub(super) async fn replace_sink(session: &mut SessionState, given: &SinkDefinition) -> Result<Vec<String>, SqlError> {
     let definitions = session.definitions();
     let (stored, old) = defined_sink(&definitions, &given.name)?;
@@ -165,7 +170,8 @@ fn changed_sinks<'d>(pending: &[Pending], definitions: &'d SqlCatalog) -> Vec<&'
     changed.filter(|item| item.kind == DefinitionKind::Sink).collect()
 }
 
-/// Checks the rights of the user. With `has_new_input`, a query over events omits those that are hidden now.
+/// Checks the rights of the user, and binds the sink. With `has_new_input`, a query over events omits those of the
+/// streams that are deleted or truncated now.
 fn bind_sink(session: &mut SessionState, sink: &SinkDefinition, has_new_input: bool) -> Result<BoundSink, SqlError> {
     let mut sink = with_bound_options(session, sink);
     let mut uses = check_sink(session, &sink)?;
@@ -194,7 +200,8 @@ fn view_of_sink(session: &SessionState, views: &Views, sink: &SinkDefinition) ->
     let view = CreateView::materialized(&name, &StoredQuery::new(&select).with_scope(sink.scope.clone()))?;
 
     let checked = session.shared.views.check_for_sink(&view, session.definitions(), sink.requires_appends())?;
-    // An existing view can keep its state. If it does not, the commit makes this check.
+    // A query that reads all versions of a table's rows is refused if compaction has removed some. An existing view may
+    // keep its state, and then does not read them again. Otherwise its commit makes this check.
     if !session.settings.partial_history() && session.definitions().get(&name).is_none() {
         refuse_compacted_versions(&session.shared.shard, &checked.inputs)?;
     }

@@ -6,6 +6,10 @@
 //!
 //! Both parts read the topic by the columns that the database has shown to the source, and not by the definition of the SQL
 //! table. So a column that returns the values of another one is a difference.
+//!
+//! A *captured* table is a table of PostgreSQL or MySQL whose changes the source writes to a topic. With `REPAIR`, the
+//! source *publishes* the differing rows to that topic, and a SQL table that differs from its topic is built again. A
+//! `TableVersion` identifies the list of columns that the database had at the comparison.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -230,6 +234,8 @@ fn as_in_database(
     Ok(expected)
 }
 
+/// Compares the rows of `item` with its topic, read as `table`. The first pass computes checksums for ranges of keys.
+/// Only if some differ, a second pass compares the rows of those ranges.
 async fn compare_rows(
     session: &mut SessionState,
     item: &Arc<CatalogItem>,
@@ -272,7 +278,8 @@ async fn read_both_sides(
         flag.store(false, Ordering::Relaxed);
     }
 
-    // The replay has the same placeholders, and the report counts their rows as rejected.
+    // A value that does not fit its column becomes a placeholder, instead of failing the scan. The replay of the topic
+    // has the same placeholders, and the report counts their rows as rejected.
     let provider = TopicScan::with_placeholders(provider);
     let scan = provider.scan(context.state(), None, &[], None).await.map_err(to_sql_error)?;
     let mut batches = execute_stream(interruptible(scan)?, context.task()).map_err(to_sql_error)?;

@@ -5,6 +5,11 @@
 //! the sources behind its inputs.
 //!
 //! With the token, errors name only the relation in the statement, unless the user may see the status of sources.
+//!
+//! A source works in *rounds* for this: it asks its database where the log of changes ends, and has *caught up* when it
+//! has stored everything before that point. The answer (`CaughtUp`) has the LSN of that moment, and lists the
+//! `unfinished` tables: those that are still being copied, and those that an error has *stopped*. Sources run on the
+//! leader, so this member must then also apply that LSN.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,7 +42,8 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How often a statement checks whether a table or a view has processed the changes of a source.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A source that has caught up soon declares the values of migrated columns complete, unless their table is stopped.
+/// The longest wait for a relation that lacks the values of a column which has changed in the database. A source that
+/// has caught up soon declares these values complete, unless their table is stopped.
 const VALUES_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// By the name of a source: its topics that a statement reads, each with the relation in the statement that leads to it.
@@ -81,7 +87,8 @@ pub(crate) async fn wait_for_database(
     waited(&caught_up, session.shared.shard.token(caught_up.lsn).to_string())
 }
 
-/// Makes all later queries on this member include the changes of a source up to `lsn`.
+/// Makes all later queries on this member include the changes of a source up to `lsn`. Normally, a query may omit a
+/// large change of a source that its inputs are still processing.
 ///
 /// If a table or a view were still processing these changes, the queries of all other sessions would then wait for it. So
 /// this first waits for those relations, until `deadline` at most.

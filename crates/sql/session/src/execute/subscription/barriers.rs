@@ -2,6 +2,11 @@
 //!
 //! A view is built from one input after another. Until it has read the table of a `NOT EXISTS`, a policy with that condition
 //! allows every row. These rows are never sent, but an expression that runs out of memory for one value would reveal it.
+//!
+//! A subscription that cannot follow stored rows is computed by a temporary materialized view. A *barrier* is the plan
+//! node above a row policy or above a view with `security_barrier`. The subscriber's own expressions are above it, and
+//! may get only the rows that it passes. The danger exists if the plan below a barrier has a join, and can *retract*
+//! (take back) a row when more input arrives. For example, the negation of a subquery's mark column can do that.
 
 use datafusion::common::JoinType;
 use datafusion::common::tree_node::TreeNode;

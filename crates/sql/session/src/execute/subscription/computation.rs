@@ -3,6 +3,9 @@
 //! A change is a batch of rows with weights: +1 adds a row, and -1 removes it. If the query only filters and projects
 //! one relation, its expressions are applied to each change, and no state is needed. Joins and aggregates use a
 //! dataflow, as a materialized view does, but with its state in memory.
+//!
+//! A *dataflow* is a tree of operators, each of which computes the change of its output from that of its input. One
+//! *step* passes one set of changes through it. A `ZBatch` is a change.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -70,7 +73,8 @@ impl Computation {
         matches!(self, Self::Dataflow { has_state: true, .. })
     }
 
-    /// Finds the parts of a large transaction that the subscription need not keep in memory.
+    /// Returns a test of whether a change of the input can affect the result. The input uses it to discard the other
+    /// parts of a large transaction, which the subscription need not keep in memory.
     pub fn change_filter(&self) -> ChangeFilter {
         let Self::Rows(steps) = self else { return Box::new(|_| true) };
         let steps = steps.clone();

@@ -6,6 +6,9 @@
 //!
 //! The feed computes one batch or one step only when the previous events were taken, so a slow client does not make it
 //! grow. The rights are checked again before each event is returned.
+//!
+//! A *step* is the changes of all inputs up to one LSN (`inputs.rs`). The notices concern *captured* tables, which a
+//! source copies from another database, and *rejected* records, which a table omits because they do not fit it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -55,6 +58,7 @@ pub(super) struct Feed {
     reporting: Reporting,
     /// Receives the progress of views that are being built. That counts hidden rows too, so not every client gets it.
     build_notices: Notices,
+    /// Is notified while this member has no leader, and so would get no more changes.
     isolations: watch::Receiver<()>,
     next_tick: Option<Instant>,
     captured: CapturedInputs,
@@ -159,6 +163,7 @@ impl Feed {
     }
 
     fn tick(&mut self) {
+        // Subscriptions that select their rows by keys are those of which there can be thousands.
         let is_selective = self.result.source.inputs.iter().all(|input| input.keys.is_some());
         let is_frequent = self.reporting.has_periodic_progress
             || self.result.source.temporary.is_some()
@@ -243,6 +248,9 @@ impl LiveResult {
         }
 
         wait_for_inputs(&self.source, start.least, notices).await?;
+        // The inputs advance independently, and can be read only at recent LSNs. So take the LSN of the input that is
+        // furthest ahead, and wait for the others. If one has passed it meanwhile (`PASSED`), or is not readable there
+        // yet (`NOT_YET`), try again.
         for attempt in 1.. {
             let lsn = self.source.inputs.iter().map(|input| input.view.latest()).fold(start.least, Lsn::max);
             wait_for_inputs(&self.source, lsn, notices).await?;

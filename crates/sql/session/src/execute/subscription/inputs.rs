@@ -56,8 +56,9 @@ struct Input {
 }
 
 impl Inputs {
-    /// Subscribes to the changes after `at`. A subscription that cannot be reset passes its computation as `continued`,
-    /// and then also follows large transactions and migrations.
+    /// Subscribes to the changes after `at`. A *reset* makes a client discard its rows and receive them again. A
+    /// subscription whose client does not support that passes its computation as `continued`, and then also follows
+    /// large transactions and migrations.
     pub fn open(plans: &[InputPlan], at: Lsn, continued: Option<&Computation>) -> Self {
         let open = |plan: &InputPlan| {
             let mut subscription = plan.view.subscribe_to(at, plan.keys.as_ref().map(|keys| keys.constant.clone()));
@@ -145,6 +146,7 @@ impl Inputs {
             let keys = keys.changed_by(&changes, &plan.view.schema()).map_err(to_sql_error)?;
             if let Some(rows) = input.subscription.select(self.at, &keys).map_err(|error| snapshot_error(&error))? {
                 changes[plan.scan].extend(rows);
+                // The waiting changes were selected by the old keys. The input sends them again for the new ones.
                 input.pending.clear();
                 input.reached = None;
             }

@@ -7,6 +7,10 @@
 //!
 //! Invariant: omitting the other rows does not change the result. The query still applies all its conditions and policies
 //! to the selected rows, so a selection that is too large only costs time.
+//!
+//! The keys of a scan are a list of [`Term`]s, which are combined with OR. For example, `a = 1 AND b IN (2, 3)` gives
+//! the terms `a = 1, b = 2` and `a = 1, b = 3`. The columns need not be a primary key. Here, `view` is the stored rows
+//! of a table or a materialized view, and `can_look_up` says whether they have a key or an index on some columns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +30,8 @@ use crate::scan::index_scan::{is_ordered, keeps_order};
 
 /// Two conditions are not combined if that would make more terms.
 const TERMS_MAX: usize = 1024;
-/// The router encodes each changed row once for each set of columns.
+/// The most different sets of columns in the terms of one scan. To find the subscriptions that need a changed row, its
+/// relation encodes that row once for each such set.
 const COLUMN_SETS_MAX: usize = 8;
 
 /// The source of each scan in a plan, and the relation and the columns that it reads. Their index is the number of the
@@ -93,6 +98,9 @@ pub(super) fn input_plans(plan: &LogicalPlan, scans: &Scans) -> Option<Vec<Input
 
         let mut view = scans.0[scan].1.clone();
         let search = Search { scans, scan, known: &inputs, uses_all_joins: true };
+        // A *barrier* is the node above a row policy. If the relation has a row that cannot be computed, a subscription
+        // fails if its keys match that row. With a policy, only the policy's own columns may decide that. Otherwise a
+        // subscriber could guess the values of a hidden row, and see which guess fails.
         if let Some(policy) = search.path_in(plan).into_iter().flatten().find(|node| is_barrier(node)) {
             let columns = BTreeSet::from_iter(search.in_plan(policy).iter().flatten().flat_map(Term::columns));
             view = view.comparing_only(Vec::from_iter(columns));
@@ -229,11 +237,12 @@ impl Search<'_> {
                     let elements = constant(array)?.as_list_opt::<i32>()?.value(0);
                     self.one_of(value, (0..elements.len()).map(|at| elements.slice(at, 1)).collect(), input)
                 }
-                // It hides a list with a parameter or NULL from the optimizer.
+                // This internal function returns its argument. The planner uses it to hide a list with a parameter or
+                // NULL from the optimizer.
                 ("daybook_optional", [hidden]) => self.in_condition(hidden, input),
                 _ => None,
             },
-            // A policy that compares a missing claim leaves such a constant.
+            // A policy that compares a column with a missing claim of a JWT is simplified to NULL. No row passes it.
             Expr::Literal(value, _) if value.is_null() && self.is_only_scan_of(input) => Some(Vec::new()),
             // Within OR, a subquery is a join that adds a column.
             Expr::Column(_) => match origin(condition, input)? {

@@ -2,6 +2,11 @@
 //!
 //! A query over tables with keys and materialized views follows their stored rows. Any other query becomes a temporary
 //! view, which is built from the log and maintained while the subscription lasts.
+//!
+//! A client can continue an earlier subscription from a *position*, a text with an LSN. That is correct only if the new
+//! subscription has the same rows as the earlier one. So the position also has a fingerprint of the plan and its
+//! inputs, and the *timeline*, which changes when a backup is restored. If the position cannot be used, the client gets
+//! a *reset*: it discards its rows, and receives the current ones.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -64,7 +69,8 @@ pub(super) struct SubscriptionPlan {
     pub positions: Positions,
     pub sends_snapshot: bool,
     uses: Uses,
-    /// What its policies and its plain views read.
+    /// The columns of captured tables (copies that a source keeps) that its policies and its plain views read. After a
+    /// migration in the source's database, such a column has its values only from some LSN on.
     columns: [CapturedColumns; 2],
 }
 
@@ -121,7 +127,8 @@ pub(super) fn plan_subscription(
     };
     let uses = names.uses();
     for used in uses.definitions.iter().filter_map(|name| names.definitions.get(name)) {
-        // A move changes the text of a materialized view, but its rows change only with a new state.
+        // Placing a materialized view on other members changes its definition, but not its rows. Those change only if
+        // it is built again, which gives it a new `origin.state`.
         match used.binding().and_then(|_| Binding::of(used).origin) {
             Some(origin) => (used.id, origin.state).hash(&mut hasher),
             None => (used.id, used.altered).hash(&mut hasher),
@@ -178,6 +185,7 @@ impl SubscriptionPlan {
         Ok(Start { after, least, is_reset: position.is_some() && after.is_none() })
     }
 
+    /// The first LSN at which all of `columns` have their values. The subscription cannot begin earlier.
     fn values_from(&self) -> Lsn {
         self.columns.iter().filter_map(CapturedColumns::values_from).max().unwrap_or_default()
     }

@@ -32,10 +32,11 @@ pub(super) struct Guard {
     names: Vec<String>,
     /// The columns of stored rows that it reads itself, and not through a view: the name of the relation, and the index.
     columns: Vec<(String, usize)>,
+    /// What the query names. The user must be allowed to read it.
     reads: Vec<Readable>,
     view_inputs: Vec<Readable>,
-    /// Whether the subscription can start again. If so, any changed definition fails the check, and the new one is then
-    /// used.
+    /// Whether the client has asked for `RESUME`, so that the subscription can be planned and started again. If so, any
+    /// changed definition fails the check, and the new one is then used.
     is_resumable: bool,
     /// The state that has passed the last check.
     checked: (Weak<SqlCatalog>, Weak<AccessState>, Weak<Catalog>),
@@ -84,7 +85,8 @@ impl Guard {
                 Err(InputRefusal::PoliciesChanged) => {
                     return Err(outdated("the row policies for this subscription have changed".to_owned()));
                 }
-                // A dropped input also takes a right from an owner, and the errors below explain that better.
+                // A view has *stopped*, because its owner lacks a right on an input. That also happens if the input was
+                // dropped, which the errors below explain better. So this error is returned last.
                 Err(InputRefusal::Stopped(error)) => Err(error),
                 Ok(()) => Ok(()),
             };
@@ -143,12 +145,13 @@ impl Guard {
     /// The right to read a name must not continue to apply to a query that was dropped or replaced. A rename matters only if
     /// another definition takes the name, because the client then probably means that one.
     fn is_still_defined(&self, name: &str, current: &SqlCatalog) -> bool {
+        // An administrator may read everything, so the old plan can reveal nothing to it.
         let may_keep_plan = !self.is_resumable && self.privileges.identity.is_administrator();
         let Some(old) = self.of_session.get(name) else { return may_keep_plan };
         let Some(new) = current.by_id(old.id) else { return may_keep_plan };
         let is_taken = current.get(name).is_some_and(|holder| holder.id != old.id);
 
-        // The subscription follows a materialized view through its replacements.
+        // If a materialized view gets a new query, the subscription receives the difference as a change.
         let has_same_rows = old.kind == DefinitionKind::MaterializedView || old.text == new.text;
         let tables = old.table().ok().zip(current.get(&new.name).and_then(|new| new.table().ok()));
         let is_followed = tables.is_some_and(|(old, new)| self.follows_table(old, new));
@@ -178,8 +181,9 @@ impl Guard {
         }
     }
 
-    /// A subscription decodes an append-only table as it was planned. After a change of `NOT NULL`, it would take its rows
-    /// from other records than the table. Its plan can also contain the order of the labels of a captured enum.
+    /// A subscription decodes an append-only table as it was planned. After a change of `NOT NULL`, it would take its
+    /// rows from other records than the table. For a *captured* table, which a source copies from another database, the
+    /// plan can also contain how a column is compared, such as the order of the labels of an enum.
     fn has_changed_columns(&self, name: &str, current: &SqlCatalog) -> bool {
         let old = self.committed.get(name).filter(|old| old.kind == DefinitionKind::Table);
         let is_captured = old.is_some_and(|old| old.captured().is_some());
@@ -194,7 +198,7 @@ impl Guard {
                     && self.columns.contains(&(name.to_owned(), at))
             }
             Some(now) => now.nullable != column.nullable,
-            // A table over a producer's topic now has the records that it had omitted.
+            // The column was dropped. If it was NOT NULL, the records of Kafka producers that lack it now become rows.
             None => !column.nullable && !is_captured && old.own_topic.is_none(),
         };
         old.columns.iter().enumerate().any(has_changed)
