@@ -133,7 +133,8 @@ pub(crate) fn authorize_statement(
 impl Privileges {
     /// The usual errors list the dependent views, whose names the user may not be allowed to see.
     pub(crate) fn authorize_drop(&self, definitions: &SqlCatalog, name: &str, cascade: bool) -> Result<(), SqlError> {
-        // The name of a sink's rule is not that of a view.
+        // A `DROP` of a table or a view can name a sink by mistake. Unless the user owns that sink, the rules for views
+        // decide, as for a name that does not exist.
         match definitions.get(name).filter(|found| found.kind != DefinitionKind::Sink || self.identity.owns(found)) {
             Some(found) if self.permits_on(Operation::Delete, found) => {}
             Some(found) => return Err(self.denial(Operation::Delete, resource_of(found))),
@@ -175,7 +176,8 @@ fn authorize_javascript(privileges: &Privileges) -> Result<(), SqlError> {
     })
 }
 
-/// Fails if the statement would change or drop the view of a sink.
+/// Fails if the statement would change or drop the hidden view that computes the query of a sink. A replacement of such
+/// a view, which a failed statement has left, may be dropped.
 fn refuse_internal_target(definitions: &SqlCatalog, kind: &Kind) -> Result<(), SqlError> {
     match kind {
         Kind::Alter(alter) => refuse_view_of_sink(&alter.name),

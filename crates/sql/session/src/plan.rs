@@ -4,7 +4,8 @@
 //! `inputs` records it. `catalog` has the system relations, and `functions` the functions that depend on the session. These
 //! two and `names` are recursive: a query can name a system relation, which plans the views whose columns it lists.
 //!
-//! A short plan can serve all sessions: see `shared_plan`, its `session_values`, and the cache `shared_plans`.
+//! A *short* plan, which reads a few rows by keys or indexes, can serve all sessions: see `shared_plan`, its
+//! `session_values`, and the cache `shared_plans`.
 //!
 //! A plan cannot run until it has passed `checked`, which uses `applied_policies` and `captured_columns`.
 
@@ -71,9 +72,11 @@ pub(crate) struct Planned {
     pub topics: Arc<PlanTopics>,
     /// The catalog that the names in `uses` refer to.
     pub definitions: Arc<SqlCatalog>,
+    /// The tables behind it that a source copies from another database, for notices if they are out of date.
     pub captured: CapturedInputs,
     pub policies: AppliedPolicies,
-    /// What the queries of its views read.
+    /// The columns of such tables that its plain views read. A migration in that database can leave them without
+    /// values.
     pub columns_of_views: CapturedColumns,
     /// Whether the plan can be reused.
     pub keep: bool,
@@ -181,6 +184,7 @@ pub(crate) fn plan(
     let mut given = given.to_vec();
     give_position(query.as_of.as_ref(), &mut given);
     let mut parsed = (*query.query).clone();
+    // These four rewrites let the catalog queries of psql and drivers work.
     fill(&mut parsed);
     replace_table_oids(&mut parsed);
     complete_name_casts(&mut parsed);
@@ -214,6 +218,8 @@ pub(crate) fn plan(
     };
     let uses = names.uses();
     let reads_clock = !context.is_immutable(&plan);
+    // A plan that has a volatile function is not immutable either. So only a plan that is not kept can have one of the
+    // calls with side effects, whose places are checked below.
     let keep = !reads_clock && !uses.system && !uses.files;
     if !keep {
         refuse_misplaced_calls(&plan)?;
@@ -294,7 +300,8 @@ pub(crate) fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<
         types.resize(types.len().max(number), None);
         if types[number - 1].is_none() {
             types[number - 1].clone_from(field);
-            // A value keeps its own scale in the widest decimal. In a comparison, the column's type allows a lookup.
+            // A decimal parameter in a computation gets the widest decimal type, so that it is not rounded to the scale
+            // of a column. In a comparison, it keeps the column's type, which allows a lookup by key.
             if computed.contains(name) && field.as_ref().is_some_and(|field| field.data_type().is_decimal()) {
                 types[number - 1] = Some(Arc::new(Field::new("", DataType::Decimal128(38, 10), true)));
                 is_widened = true;

@@ -125,7 +125,8 @@ impl Answers {
                 continue;
             }
 
-            // The grants in `all` can have been revoked since. The basis of the session knows that.
+            // The grants in `all` can have been revoked since. `reader.of` looks them up as the session does, which
+            // takes later changes of other sessions into account.
             let owner = (!daybook_text::is_temporary(&each.name)).then(|| reader.of(shared.access.owner_of(each)));
             if let Some(right) = owner.and_then(|owner| missing::for_definition(&owner, each, all)) {
                 return Some(Arc::new(Loss { definition: Arc::clone(each), right }));

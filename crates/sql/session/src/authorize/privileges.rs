@@ -2,6 +2,11 @@
 //!
 //! A query needs READ on what it names, but not on the inputs of its views. Errors and notices can quote records, so they
 //! lose their details if the user may not read those inputs.
+//!
+//! Rights come from *access rules*, which are Kafka's ACLs and are checked by [`Identity`], and from the owners and
+//! grants of definitions (`privileges/definitions.rs`). The rules call every table, view and function a "view". A
+//! *subject* is a name in the schema registry, and a *category* is a group of event streams. A [`Readable`] names one
+//! input of a query.
 
 pub(crate) mod default_grants;
 mod definitions;
@@ -29,7 +34,8 @@ use crate::context::engine_context::EngineContext;
 use crate::context::internal_relations::final_name;
 
 pub(crate) const INSUFFICIENT_PRIVILEGE: &str = sqlstate::INSUFFICIENT_PRIVILEGE;
-/// The message contains the error that stopped a view.
+/// The SQLSTATE of reading a view that cannot compute its result. The message contains the view's error, which can
+/// quote a value.
 const STALLED: &str = sqlstate::SYSTEM_ERROR;
 
 /// A user of this engine. Clones are cheap.
@@ -37,7 +43,8 @@ const STALLED: &str = sqlstate::SYSTEM_ERROR;
 pub(crate) struct Privileges {
     pub identity: Identity,
     pub shared: Arc<EngineContext>,
-    /// The clones for one session share it.
+    /// The version of the catalog in which owners and grants are looked up, such as that of an open transaction. The
+    /// clones for one session share it.
     pub basis: Arc<Mutex<Basis>>,
 }
 

@@ -17,7 +17,8 @@ use crate::context::internal_relations::{is_internal, named_definition};
 /// The operations that a rule can allow on an existing definition.
 const OPERATIONS: [Operation; 4] = [Operation::Read, Operation::Alter, Operation::Delete, Operation::Describe];
 
-/// `kind` can be that of any relation for the others.
+/// Checks the rights to rename `name` to `to`. All kinds of relations have the same rules, so `kind` need not be exact
+/// for them.
 pub(crate) fn authorize_rename(
     privileges: &Privileges,
     definitions: &SqlCatalog,

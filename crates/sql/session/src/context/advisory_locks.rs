@@ -8,6 +8,8 @@
 //! Each command has the whole set and a version. So a command without an answer can be repeated, and a later one corrects
 //! the effect of a request that was cancelled.
 //!
+//! The log knows the session as a *holder*, with a random id. A holder expires unless it is renewed (`renewal.rs`).
+//!
 //! Invariant: while the holder exists in the log, it has at least the locks that are counted here.
 
 mod renewal;

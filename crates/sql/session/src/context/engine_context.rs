@@ -51,6 +51,7 @@ pub struct SqlParts {
 #[derive(SendSync)]
 pub(crate) struct EngineContext {
     pub shard: ShardClient,
+    /// Whether this node only follows the backups of another one in object storage, and so cannot write.
     pub follows_bucket: bool,
     pub role: crate::context::recent_role::RecentRole,
     pub access: Access,
@@ -59,6 +60,7 @@ pub(crate) struct EngineContext {
     pub sources: Option<Arc<dyn SourceControl>>,
     pub sinks: Option<Arc<dyn SinkControl>>,
     pub options: SqlOptions,
+    /// Computes how far each reader of a topic is from its two ends. Like `erasures`, the node sets it after the start.
     pub distances: OnceLock<Arc<dyn Distances>>,
     pub erasures: OnceLock<Arc<dyn crate::context::erase_control::EraseControl>>,
     /// Its own memory pool is not used: see [`Self::runtime_of`].
@@ -75,6 +77,7 @@ pub(crate) struct EngineContext {
 
     pub checks: crate::context::check_constraints::CheckCache,
     pub temporary_tables: Arc<crate::context::temporary::TemporaryTables>,
+    /// Lets the commits that affect the same dependent views run one after another.
     pub commit_turns: Arc<crate::context::commit_turns::CommitTurns>,
     next_process: AtomicI32,
 }
@@ -182,7 +185,8 @@ impl EngineContext {
         Ok(database.with_lineage(Lineage::of_progress(&self.shard.source_progress(source.name.clone()))))
     }
 
-    /// If the source of `sink` captures tables that have no SQL table: their names, and the remedy.
+    /// For a sink that sends all tables of a source. If that source copies tables of its database that have no SQL
+    /// table here, returns a warning with their names and the remedy.
     pub(crate) fn omitted_tables(&self, sink: &SinkDefinition) -> Option<String> {
         let SinkInput::Source(name) = &sink.input else { return None };
         let status = self.sources.as_ref()?.status(name)?;

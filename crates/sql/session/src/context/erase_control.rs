@@ -24,9 +24,13 @@ pub struct RecordsToErase {
     pub topic_id: TopicId,
     pub keys: Vec<Vec<u8>>,
     pub offsets: Vec<(PartitionIndex, Offset)>,
+    /// The views that are built again although a part of their input is gone.
     pub rebuild: Vec<String>,
+    /// The views that keep the erased data.
     pub keep: Vec<String>,
+    /// Whether the earlier backups in object storage are deleted as soon as possible.
     pub now: bool,
+    /// Whether the user states that the database from which a source copies the rows no longer has them.
     pub assume_deleted: bool,
     pub dry_run: bool,
 }

@@ -6,6 +6,8 @@
 //!
 //! Information flows back in the same way: scans report the records that they have omitted and the indexes that they
 //! have used, and functions such as `set_config` record their calls.
+//!
+//! The position is a *cut*: an LSN, with the end offsets that the partitions had then.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

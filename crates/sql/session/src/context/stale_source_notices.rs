@@ -23,7 +23,8 @@ use crate::context::engine_context::EngineContext;
 /// How long the status of a streaming source is used again. It lists all tables, and so costs more than a lookup by key.
 const STATUS_AGE_MAX: Duration = Duration::from_millis(100);
 
-/// A source that is less behind than this finds within a moment whether a changed column needs a comparison.
+/// After a column has changed in the database, the source may have to read the table again to get its values. A source
+/// that is less behind than this finds that out within a moment, so no notice is sent yet.
 const CURRENT_BEHIND_MS_MAX: u64 = 1000;
 
 /// The captured tables and the scheduled views behind each relation of a query.

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 /// The default of PostgreSQL's `pg_stat_statements.max`. The text of an entry has at most 4 KiB.
 const ENTRIES_MAX: usize = 5000;
 const END_USER_ENTRIES_MAX: usize = 1000;
-/// A full table removes the entries of a user divided by this, so that new entries have time to show their cost.
+/// A full table removes one in this many of a user's entries at once, so that new entries have time to show their cost.
 const EVICTION_DIVISOR: usize = 20;
 /// The groups of a JWT count as roles, and can be many.
 const ROLES_BYTES_MAX: usize = 256;
@@ -240,7 +240,8 @@ fn roles_of(end_user: &Identity) -> String {
     roles
 }
 
-/// No erasure reaches the log. So it gets neither the name of an end user, nor the message of an error, which can quote a value.
+/// Writes a slow statement to the server's log output. Personal data cannot be erased from there. So it gets neither
+/// the name of an end user, nor the message of an error, which can quote a value.
 fn log_slow(user: &str, execution: &Execution<'_>) {
     let is_end_user = execution.user.is_end_user();
     let error = match execution.outcome {

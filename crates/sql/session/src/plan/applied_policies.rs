@@ -22,7 +22,8 @@ pub(crate) struct AppliedPolicies {
     applied: Vec<PoliciesOfRelation>,
     /// Whether roles can have changed during the planning, so that the plan can have other policies than `applied`.
     is_uncertain: bool,
-    /// What the conditions of `applied` read.
+    /// The columns that the conditions of `applied` read in *captured* tables, which a source copies from another
+    /// database. A migration there can drop or replace such a column without any change of the policy.
     pub columns: CapturedColumns,
 }
 
@@ -72,6 +73,8 @@ fn applied(user: &Identity, definitions: &SqlCatalog, used: &[Arc<CatalogItem>])
         return Vec::new();
     }
 
+    // Inside a plain view, the policies for its owner apply. It is not known here which view reads which relation, so
+    // every owner is combined with every relation.
     let owners = current().filter(|view| view.kind == DefinitionKind::View).filter_map(|view| owner_of(view, user));
     let mut applied = Vec::new();
     for owner in owners.map(Some).chain([None]) {

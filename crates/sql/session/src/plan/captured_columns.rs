@@ -1,9 +1,10 @@
 //! Keeps a plain view or a row policy from reading a column whose values are missing because of a migration. It
 //! concerns *captured tables*, which a source copies from another database.
 //!
-//! A source can drop such a column after the plan was made. It can also give it a successor, whose values arrive later than
-//! its definition. In both cases the plan would read NULLs, and `USING (hidden IS NOT TRUE)` would allow every row. So a
-//! plan runs only while these columns are the same, and only at an LSN at which they have their values.
+//! A source can drop such a column after the plan was made. It can also give it a *successor*, a new column with the
+//! same name that is read in its place, and whose values arrive later than its definition. In both cases the plan would
+//! read NULLs, and `USING (hidden IS NOT TRUE)` would allow every row. So a plan runs only while these columns are the
+//! same, and only at an LSN at which they have their values.
 
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ pub(crate) struct CapturedColumns {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Values {
     Gone,
+    /// The column is defined, but the source has not delivered its values yet.
     Awaited,
     /// The values are in the column with this id, from this LSN on.
     Present(ColumnId, Lsn),

@@ -29,7 +29,7 @@ use crate::scan::short_plan::ShortPlan;
 /// The operators of a plan. The fields are private, so that no other module can run them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UncheckedPlan {
-    /// `None` in a shared plan.
+    /// `None` in a plan that all sessions share, which has only `short`.
     plan: Option<LogicalPlan>,
     /// Runs in its place if the query reads a few rows by keys or indexes.
     short: Option<Arc<ShortPlan>>,
@@ -148,7 +148,8 @@ impl Planned {
             .any(|old| later.by_id(old.id).is_none_or(|new| new.text != old.text))
     }
 
-    /// The first LSN at which the columns that its policies and views read have their values. `None` while some are awaited.
+    /// After a migration in a source's database, a column can lack its values for a while. Returns the first LSN at
+    /// which the columns that the plan's policies and views read have their values. `None` while some are awaited.
     pub fn values_from(&self) -> Option<Lsn> {
         Some(self.policies.columns.values_from()?.max(self.columns_of_views.values_from()?))
     }
@@ -167,10 +168,13 @@ impl Planned {
         if !self.uses.row_versions {
             return Ok(());
         }
+        // `row_versions` returns the past versions of rows, so the columns must always have had their values.
         let of_all_versions = self.policies.columns.check_at(Lsn(0), true);
         of_all_versions.map_err(|error| error.with_hint("use AS OF instead of row_versions"))
     }
 
+    /// A transaction that has changed definitions plans with its *draft*, a private copy of the catalog. Returns
+    /// whether another session has changed a policy, a view or a function of this plan since that copy was made.
     fn has_outdated_draft(&self, privileges: &Privileges) -> bool {
         let Some(base) = privileges.base_of_draft() else { return false };
         let committed = privileges.shared.definitions();

@@ -16,11 +16,13 @@ use crate::authorize::privileges::readable::Readable;
 /// The inputs of a plan.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Uses {
-    /// The definitions that the plan refers to directly.
+    /// The definitions that the plan refers to, also through plain views. The inputs of materialized views are omitted.
     pub definitions: Vec<String>,
+    /// The materialized views, with their names.
     pub views: Vec<(String, ViewHandle)>,
     /// The tables with keys whose rows are stored.
     pub tables: Vec<TableHandle>,
+    /// Whether it reads any table or topic, so that its position needs the offsets of partitions.
     pub topics: bool,
     /// Whether it reads records that are not those of `tables`.
     pub replays: bool,
@@ -40,6 +42,7 @@ pub(crate) struct Uses {
     pub restricted: Vec<String>,
     /// Whether one of those policies reads a relation or the clock.
     pub has_policy_inputs: bool,
+    /// The last input that the user was not allowed to read, for the error if planning fails.
     pub last_denied: Option<Readable>,
 }
 
@@ -77,6 +80,7 @@ impl PlanTopics {
         let mut visited = BTreeSet::new();
         while let Some(name) = ahead.pop() {
             let Some(item) = definitions.get(name).filter(|_| visited.insert(name)) else { continue };
+            // A view with the option `refresh` is stored as a table, and changes only when it is refreshed.
             if !item.is_scheduled() {
                 ahead.extend(&item.uses);
             }

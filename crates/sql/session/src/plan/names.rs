@@ -64,7 +64,8 @@ pub(crate) struct SessionNames {
     /// Whether materialized views resolve to their queries instead of their stored results.
     pub from_log: bool,
     pub is_inside_view: bool,
-    /// Whether the query is a stored one, whose scope has resolved its names, so that the session's search path does not apply.
+    /// Whether the query is a stored one, whose names were resolved when it was created, so that the session's search
+    /// path does not apply.
     is_qualified: bool,
     pub policy_context: PolicyContext,
     /// Set for a subscription, in whose whole query the parameters, the user and the settings are constants.
@@ -175,7 +176,8 @@ impl SessionNames {
         }
     }
 
-    /// Whether the user may read the reason why `view` is stalled, which can quote a value from its inputs.
+    /// Whether the user may read the reason why `view` is *stalled* (cannot continue), which can quote a value from its
+    /// inputs.
     pub fn sees_stall_reason(&self, view: &ViewHandle) -> bool {
         let privileges = self.privileges.committed();
         let reads_all = |inputs: Vec<Readable>| !inputs.is_empty() && privileges.first_denied(&inputs).is_none();
@@ -222,13 +224,15 @@ impl SessionNames {
     /// Resolves a table or a view for a query, and checks the right to read it. It does not apply row policies.
     pub fn defined(&self, definition: &CatalogItem) -> Result<Named, SqlError> {
         let readable = self.privileges.readable(definition);
+        // `DELETE FROM t` needs no right to read `t`. Its table is then recorded like the input of a view.
         if crate::context::written_rows::is_blind_target(&self.at, &definition.name) {
             Self { is_inside_view: true, ..self.clone() }.read(readable.clone())?;
         } else {
             self.read(readable.clone())?;
         }
 
-        // In a transaction, a view can have another name, or no state yet.
+        // The open transaction can have renamed a materialized view, or have created one that is not computed yet.
+        // `changed` is the running view that belongs to this definition. Without one, its query runs in its place.
         let is_changed = definition.altered == UNCOMMITTED;
         let is_renamed = || self.shared.definitions().get(&definition.name).is_none_or(|own| own.id != definition.id);
         let changed = (is_changed || is_renamed()).then(|| self.shared.views.view_of(definition)).flatten();
@@ -293,7 +297,8 @@ impl SessionNames {
         }
     }
 
-    /// Fails for a scheduled view that was created `WITH NO DATA`, until its first refresh.
+    /// Fails for a view with the option `refresh`, which is stored as a table, if it was created `WITH NO DATA`, until
+    /// its first refresh.
     fn refuse_unpopulated(&self, view: &CatalogItem) -> Result<(), SqlError> {
         let Some(result) = view.result_table().filter(|_| !self.policy_context.is_inspected) else { return Ok(()) };
         let is_written = self.at.writes.lock().as_ref().and_then(|writes| writes.uncommitted(&result.topic)).is_some();
@@ -360,6 +365,7 @@ impl SessionNames {
 
 impl Names for SessionNames {
     fn relation(&self, schema: Option<&str>, name: &str) -> Result<Option<Named>, SqlError> {
+        // This internal schema has the rows of the running write, for `RETURNING` and for the checks of policies.
         if schema == Some(WRITTEN_SCHEMA) {
             return match written_relation(&self.at, name) {
                 Some(rows) => Ok(Some(Named::Table(rows))),

@@ -78,7 +78,8 @@ impl SessionNames {
             return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message)
                 .with_hint("let the subquery read a view whose owner gets all rows"));
         }
-        // Within a view, the reader needs no rights for the conditions. So they must stop like the view itself.
+        // Within a view, the reader needs no rights for what the conditions read. Instead, the policies are listed as
+        // inputs, so that the query is refused if the owner of their relation has lost such a right.
         if self.is_inside_view {
             self.note(|uses| policies.iter().for_each(|policy| uses.add_definition(&policy.name)));
         }
@@ -116,7 +117,8 @@ impl SessionNames {
     /// The resolver for the query of `view`.
     pub(crate) fn inside(&self, view: &CatalogItem) -> Self {
         let outer = &self.policy_context;
-        // Nothing stops a temporary view when its user loses an input, so each query checks the rights.
+        // A permanent view is refused once its owner loses the right on an input. That check does not cover temporary
+        // views, so they are treated like views with `security_invoker`.
         if view.view().is_ok_and(|view| view.has_invoker_rights) || daybook_text::is_temporary(&view.name) {
             let mut inside = self.with_view_rights(outer.is_unchecked);
             inside.policy_context.owner.clone_from(&outer.invoker);
@@ -181,6 +183,8 @@ impl SessionNames {
         }
     }
 
+    /// Records that the query depends on a relation with row security. Its errors, and its past rows unless
+    /// `allows_history`, are then shown only to a user who gets all rows of that relation.
     fn note_all_rows(&self, name: &str, allows_history: bool) {
         let input = Readable::AllRows { name: name.to_owned(), allows_history };
         self.note(|uses| {

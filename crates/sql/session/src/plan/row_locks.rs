@@ -18,7 +18,8 @@ use daybook_text::is_temporary;
 use crate::plan::names::SessionNames;
 use crate::plan::{Planned, plan};
 
-/// See [`daybook_query::RowLocks`].
+/// The queries that a statement with locking clauses runs. `outer` gives its result. `inner` has the subqueries with
+/// locking clauses of their own, which also run separately to find their keys.
 #[derive(Debug)]
 pub(crate) struct LockingQueries {
     pub outer: LockingQuery,
@@ -96,7 +97,8 @@ fn lockable_table(
         return Err(refused("has no primary key", "lock a row of a table that has one"));
     }
 
-    // Apply compares the bytes of keys.
+    // The commit finds conflicts by comparing the bytes of keys, so it would miss a key that is written in another
+    // format.
     let mut others = names.definitions.tables().filter(|other| other.topic == definition.topic);
     if others.any(|other| other.replaces_by_key() && other.key_format != definition.key_format) {
         return Err(refused("shares its topic with a table that has another KEY FORMAT", "drop that table"));

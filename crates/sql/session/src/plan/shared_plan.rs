@@ -43,7 +43,7 @@ pub(crate) struct SharedPlan {
     /// It has no operators if the query is short only with its constants. That saves later attempts to share it.
     pub planned: Planned,
     given: Vec<Option<DataType>>,
-    /// See [`Settings::of_planning`].
+    /// The values of `TimeZone`, `search_path` and `row_security`, which decide what the query means.
     settings: [String; 3],
     /// The schema that `$user` means in the search path.
     user_schema: Option<String>,

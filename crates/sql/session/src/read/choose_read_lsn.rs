@@ -14,6 +14,11 @@
 //! - With `AS OF`, it reads the past. The log remembers the offsets for only some of the old LSNs. If the requested one
 //!   is not among them, the statement reads at the nearest earlier one, and a notice says so. Stored tables and views
 //!   need no offsets, so they are exact while they retain their changes.
+//!
+//! `Uses` describes the inputs of the plan: `views` are its materialized views, `tables` its stored tables (those with
+//! a key), and `stored()` both. `topics` is true if it reads any table or topic, and `replays` if it must read records
+//! of the log, because they are not those of a stored table. A *token* names the LSN of a write that the client wants
+//! to see.
 
 use std::time::Duration;
 
@@ -72,8 +77,8 @@ pub(crate) fn token_lsn(shard: &ShardClient, token: &str) -> Result<Lsn, SqlErro
     })
 }
 
-/// Chooses the position for a statement that reads `uses`. Attempt 0 uses the LSN that all views have already reached.
-/// Later attempts use the highest LSN of any view, because the LSNs in between may be unavailable.
+/// Chooses the position for a statement that reads `uses`. For `AtLeast`, attempt 0 uses the LSN that all views have
+/// already reached. Later attempts use the highest LSN of any view, because the LSNs in between may be unavailable.
 pub(crate) async fn find(
     shard: &ShardClient,
     uses: &Uses,
@@ -84,7 +89,7 @@ pub(crate) async fn find(
     match wanted {
         RequestedPosition::Exactly(lsn) => {
             reach(shard, uses, lsn, wait_limit).await?;
-            // Views know every LSN in their own history.
+            // Only topics need offsets. A view can be read at any LSN of the changes that it retains.
             if uses.topics { past(shard, uses, PastPosition::Lsn(lsn), wait_limit).await } else { at(shard, uses, lsn) }
         }
         RequestedPosition::Time(time) => {

@@ -8,6 +8,10 @@
 //!
 //! The table finishes before its views. A session that then read the table at LSN 101 would have to wait for the views. So
 //! if it has recently read such a view, it continues to read the table at the LSN of that view.
+//!
+//! A *captured* table is one that a source copies from another database, and a *migration* is a change of its columns
+//! there. A table or a view processes the log in *steps*. *Bulk work* is a large step, or the repair of a whole
+//! captured table. A *cut* is an LSN with the offsets that the partitions had then.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -57,6 +61,7 @@ pub(crate) struct EarlierRead<'a> {
     pub wanted: Lsn,
     /// It never reads before this LSN.
     pub lsn_min: Lsn,
+    /// The oldest change that it omits may have at most this age (`daybook.source_lag_ms_max`).
     pub lag_max: Duration,
 }
 
@@ -139,7 +144,8 @@ impl EarlierRead<'_> {
         Ok(())
     }
 
-    /// The end of the log can already have the next large transaction, so this is the position of the inputs.
+    /// The newest LSN that all inputs have, if that is at least the wanted one. The end of the log is not used, because
+    /// it can already have the next large transaction.
     fn current_cut(&self) -> Option<Cut> {
         let shard = &self.shared.shard;
         let lsn = last_common(self.planned.uses.stored(), shard.applied()).filter(|lsn| *lsn >= self.wanted)?;
@@ -191,6 +197,7 @@ impl EarlierRead<'_> {
             }
 
             let captured = topics.captured.get(name).filter(|_| shard.capturing_source(name.clone()).is_some());
+            // Clients can have written to any other topic, so none of its changes may be omitted.
             let required = if captured.is_some() { of_sources.of_topic(name) } else { Seen::up_to(self.wanted) };
             let next = shard.cuts_after(lsn, vec![topic], 1)?.pop();
             let lacks_records = next.as_ref().is_some_and(|cut| cut.lsn <= required.records);

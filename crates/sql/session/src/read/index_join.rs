@@ -43,7 +43,7 @@ pub(crate) async fn with_index_joins(mut plan: LogicalPlan, context: &QueryConte
     let mut paths = Vec::new();
     find_joins(&plan, &mut Vec::new(), &mut paths);
 
-    // A change concerns only the joins below it, which come earlier.
+    // Changing a join invalidates only the paths of the joins below it, and those come earlier in the list.
     for path in paths.into_iter().take(JOINS_MAX) {
         let LogicalPlan::Join(join) = path.iter().fold(&plan, |node, at| node.inputs()[*at]) else { continue };
         for sides in [Sides::OuterIsLeft, Sides::OuterIsRight] {
@@ -56,7 +56,8 @@ pub(crate) async fn with_index_joins(mut plan: LogicalPlan, context: &QueryConte
     Ok(plan)
 }
 
-/// The copies of an extension must stay equal, so the joins within one are omitted.
+/// Lists the joins with equalities, inner ones first. An extension node, such as a subplan that is computed once for
+/// several readers, can occur several times. Its copies must stay equal, so the joins within it are omitted.
 fn find_joins(plan: &LogicalPlan, path: &mut Path, found: &mut Vec<Path>) {
     if matches!(plan, LogicalPlan::Extension(_) | LogicalPlan::RecursiveQuery(_)) {
         return;
@@ -92,6 +93,8 @@ async fn with_lookups(join: &Join, sides: Sides, context: &QueryContext) -> Opti
 
     let scan = first_scan(inner).filter(|_| sides.needs_only_partners(join))?;
     let inner_rows = usize::try_from(stored_rows(scan)?.0.row_count()).ok().filter(|rows| *rows >= INNER_ROWS_MIN)?;
+    // Before the outer side is run, a trial with NULL as the keys shows whether the scan could use more parts of a key
+    // or an index than it does now.
     let trial = restricted(vec![vec![lit(ScalarValue::Null)]; inner_keys.len()])?;
     if equal_parts(first_scan(&trial)?, context) <= equal_parts(scan, context)
         || !is_cheap(outer, context)

@@ -136,6 +136,7 @@ impl Marker<'_> {
     }
 
     fn marked_handle(&mut self, view: ViewHandle, scan: &TableScan, above: &[Ancestor]) -> ViewHandle {
+        // The first test runs no subquery. Only if the scan would still fail with it, the second one requests those.
         let view = Marker { context: self.context, at: None, subplans: Vec::new() }.handle(view, scan, above);
         if self.at.is_some_and(|at| view.fails_at(at)) { self.handle(view, scan, above) } else { view }
     }
@@ -205,6 +206,8 @@ impl Marker<'_> {
             let condition = self.has_partner(join, sides).and_then(|condition| self.compile(&condition, schema));
             steps.push(NodeEffect::Condition(condition, Arc::clone(schema.inner())));
         }
+        // The list of partners does not prove that the row passes this join. An undecided condition records that, so
+        // that the test does not continue above a barrier.
         if join.join_type != LeftSemi || !is_one_equality {
             steps.push(NodeEffect::Condition(None, Arc::clone(schema.inner())));
         }

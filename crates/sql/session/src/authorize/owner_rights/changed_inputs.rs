@@ -1,8 +1,10 @@
 //! Keeps a materialized view or a sink from gaining or losing an input for which an owner lacks the right.
 //!
-//! A stopped view is still maintained, so it has rows that its owner may not read. Suppose that Eve loses SELECT on `pay`,
-//! and then replaces her view of `pay` by one of her own table. The view would no longer be stopped, but the salaries would
-//! still be in its history, in the views that read it, and in the changes that its sinks and subscribers have not received.
+//! A view is *stopped* while its owner lacks a right on an input, and the missing right is called a *loss*. Reading the
+//! view then fails. But it is still maintained, so it has rows that its owner may not read. Suppose that Eve loses
+//! SELECT on `pay`, and then replaces her view of `pay` by one of her own table. The view would no longer be stopped,
+//! but the salaries would still be in its history, in the views that read it, and in the changes that its sinks and
+//! subscribers have not received.
 //!
 //! Invariant: a view continues only when the missing right is granted, or when it gets an owner who has that right. So the
 //! current rights decide about all rows that a view has ever had. Dropping it is always possible, and removes these rows.

@@ -23,7 +23,8 @@ use crate::context::internal_relations::is_replacement;
 const ADMINISTRATOR: &str = "the rights of an administrator";
 
 pub(super) fn for_definition(owner: &Privileges, definition: &CatalogItem, all: &Arc<SqlCatalog>) -> Option<String> {
-    // Nothing reads a replacement, and an erasure must be able to build one.
+    // A *replacement* is a hidden view that is being built to take the place of another. Nothing reads it, and the
+    // erasure of personal data must be able to build one whatever the rights are.
     if is_replacement(definition) {
         return None;
     }
@@ -168,6 +169,7 @@ fn for_output(owner: &Privileges, topic: &str, format: Option<&String>) -> Optio
         return Some(format!("{operation} on topic \"{topic}\""));
     }
 
+    // A format without schemas needs no further right.
     schema_type_of_option(format?).ok().flatten()?;
     let chosen = existing.and_then(|topic| topic.settings.value_schema.subject.as_deref());
     let is_denied =

@@ -202,6 +202,7 @@ impl Privileges {
         // An earlier statement of the transaction can have used a definition that it has dropped or renamed since.
         let Some(own) = draft.definitions().get(name) else { return committed.get(name).cloned() };
 
+        // The transaction's version counts unless another session has changed the definition since the draft began.
         let current = committed.by_id(own.id);
         if own.created == UNCOMMITTED || draft.base().by_id(own.id) == current {
             return Some(Arc::clone(own));
@@ -261,7 +262,7 @@ impl Privileges {
         }
     }
 
-    /// Ignores the rules.
+    /// Whether ownership or a grant allows `operation`. It ignores the access rules.
     pub(super) fn grants(&self, operation: Operation, definition: &CatalogItem) -> bool {
         let owns_schema = || {
             (definition.kind.is_relation() || definition.kind == DefinitionKind::Function)

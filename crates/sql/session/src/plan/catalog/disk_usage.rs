@@ -2,6 +2,10 @@
 //!
 //! The sizes that the components report omit preallocated files, garbage and files that nothing owns any more. Those are what
 //! an operator with a full disk looks for, so this measures the files. Each of them is counted exactly once.
+//!
+//! The directory has one folder for each *shard*, which is a replicated log with its state. In it, `index` is a
+//! key-value store for state other than records, `tier` is the cache of object storage, and `reserve` is a file that
+//! keeps space free for the next checkpoint.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
@@ -104,8 +108,8 @@ impl Measurement<'_> {
         }
     }
 
-    /// The rows, the indexes and the held changes of a relation share its files. Only their sizes before compression are
-    /// known, so they get the same proportions of the files.
+    /// The rows, the indexes and the *held* changes (those that a sink or a view has not read yet) of a relation share
+    /// its files. Only their sizes before compression are known, so they get the same proportions of the files.
     fn add_relation(&mut self, relation: &ViewHandle, directory: &Path) {
         let name = relation.name();
         let definition = self.shared.definitions().get(&name).cloned();

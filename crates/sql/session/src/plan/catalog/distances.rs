@@ -4,6 +4,10 @@
 //! They are `daybook.readers`, `reader_partitions`, `consumer_groups`, `stuck`, `contracts` and `frequent_keys`. The
 //! node measures these *distances* periodically. This file turns its latest sample into rows, without the topics and
 //! readers that the user may not see.
+//!
+//! A *reader* is a consumer group, a table, a view or a sink. Its distance has two sides: the lag behind the newest
+//! record, and the time until an unread record is removed. `stuck` lists the problems that need an operator. A
+//! *contract* is a requirement in the configs of a topic, such as that consumers can replay one day.
 
 use std::sync::Arc;
 

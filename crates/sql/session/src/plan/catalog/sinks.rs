@@ -43,7 +43,8 @@ pub(super) fn sinks(names: &SessionNames) -> SystemTable {
     })
 }
 
-/// Why a source or a sink is paused. `daybook cluster resume` resumes those for which this is `promotion`.
+/// Why a source or a sink is paused: by a user, or by the *promotion* of a standby that has taken over. `daybook
+/// cluster resume` resumes those for which this is `promotion`.
 pub(super) fn paused_by(stored: &CatalogItem, is_paused_by_user: bool) -> ScalarValue {
     let cause = if is_paused_by_user { Some("user") } else { stored.is_paused_by_promotion().then_some("promotion") };
     ScalarValue::Utf8(cause.map(str::to_owned))
@@ -122,7 +123,9 @@ fn row_of(
     ]
 }
 
-/// If the query of appends fails over a row, that row is parked with columns that a view may not show.
+/// Whether the user may see the errors and the parked rows of `sink`. If the sink reads records directly and its query
+/// fails for one, the input row is parked, with columns that a view may not show. The user must then also be allowed to
+/// read the inputs.
 pub(super) fn sees_values(names: &SessionNames, sink: &SinkDefinition) -> bool {
     let privileges = names.privileges.committed();
     let reads_inputs = |select: StoredQuery| {

@@ -127,7 +127,8 @@ pub(super) fn tables(privileges: &Privileges) -> SystemTable {
     })
 }
 
-/// Reports for each topic the SQL table that rejects the most rows.
+/// A table *rejects* the rows that do not fit its definition. Several SQL tables can read one topic, so this reports
+/// for each topic the one that rejects the most.
 fn count_rejected(shared: &EngineContext, rows: &mut [Row], is_cancelled: &dyn Fn() -> bool) -> Result<(), SqlError> {
     let definitions = shared.definitions();
     let applied = shared.shard.applied();

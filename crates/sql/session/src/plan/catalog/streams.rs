@@ -161,7 +161,8 @@ impl Pages {
                 continue;
             };
             let last = last.clone();
-            // A tombstone gives its stream an empty metadata stream.
+            // The stream `$$x` has the metadata of `x`. Deleting `x` permanently (a *tombstone*) creates that stream
+            // without events, and it is not listed then.
             let listed = streams.iter().filter(|(stream, state)| state.last.is_some() || !stream.starts_with(b"$$"));
             let rows = listed.map(|(stream, state)| row(&name, stream, state)).collect();
             return Ok(Some((batch(&self.schema, rows)?, last)));

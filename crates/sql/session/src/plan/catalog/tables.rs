@@ -3,6 +3,10 @@
 //!
 //! Invariant: each figure depends on all records of the topic. So a user whose rows a policy restricts gets none, and a table
 //! whose owner has lost the right to its topic has none.
+//!
+//! A table with a key is *stored*: it keeps its rows on disk, and runs like a materialized view. Other tables read
+//! their topic, and have few figures. The *column cache* has copies of rows in Parquet files. `stop_reason` is set if
+//! the owner lacks a right, and the lag comes from the node's periodic `sample` of all readers.
 
 use std::collections::HashMap;
 use std::ops::Range;

@@ -67,7 +67,8 @@ fn row(view: &str, id: usize, part: &CostPart) -> Row {
     let description = without_marks(&part.description());
     let mut row = vec![texts(view), shown_id(Some(id)), shown_id(part.parent), texts(part.kind), texts(description)];
 
-    // A repeat has no figures, so that sums are right.
+    // An operator that several others read is listed below each of them. Only its first row has figures, so that sums
+    // are right.
     let is_first = part.same_as.is_none();
     let operator = part.operator.as_ref().filter(|_| is_first);
     let counts = operator.map(|own| [own.rows_in, own.rows_out, own.state_rows, own.state_bytes].map(Some));

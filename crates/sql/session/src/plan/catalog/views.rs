@@ -3,6 +3,10 @@
 //!
 //! The rows come from the status of the running views. Sizes and error messages can reveal rows, so they are omitted
 //! for a user who may not read all inputs.
+//!
+//! A table *rejects* a record that does not fit its columns. A *failing row* is one for which the query of a view
+//! raises an error. A view is *stalled* if it cannot continue, *stopped* while its owner lacks a right on an input, and
+//! *elsewhere* if only other members keep it. It is *rebuildable* while the log still has all its input.
 
 use std::collections::HashMap;
 use std::ops::Range;

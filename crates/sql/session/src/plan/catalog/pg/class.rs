@@ -87,6 +87,7 @@ pub(super) fn pg_class(names: &SessionNames) -> SystemTable {
     })
 }
 
+/// The row of an index is that of its relation, with other values at these positions of the columns of `pg_class`.
 fn index_class_row(relation: &RelationInfo, index: &IndexInfo, oid: i32, oids: &Oids, roles: &Roles) -> Row {
     let mut row = class_row(relation, oids, roles);
     let columns = i16::try_from(index.definition.parts.len()).unwrap_or(i16::MAX);
