@@ -29,7 +29,8 @@ const DEPTH_MAX: usize = 12;
 /// Expressions that all calls of a query may add. Nested calls can double their number at each level.
 const PARTS_MAX: usize = 50_000;
 
-/// The user-defined functions that remain in a query after its expansion.
+/// The user-defined functions that remain in a query after its expansion: aggregates (*folds*), and functions in
+/// JavaScript (*scripts*).
 pub(crate) struct Called {
     pub folds: Vec<Fold>,
     pub scripts: Vec<ScriptFunction>,
@@ -104,6 +105,7 @@ impl<'a> Expansion<'a> {
 
     fn replace_call(&mut self, expr: &mut Expr) -> Result<(), SqlError> {
         let Expr::Function(call) = expr else { return Ok(()) };
+        // In a row policy, for example, a call such as `current_user` is replaced by its value.
         if let Some(constant) = self.names.constant(call)? {
             *expr = constant;
             return Ok(());
@@ -140,7 +142,7 @@ impl<'a> Expansion<'a> {
             Body::Script(body) => self.script_value(function, body, arguments)?,
         };
 
-        // A comparison with `now()` costs a view less if it has no cast around it.
+        // A materialized view maintains a comparison with `now()` more cheaply if it has no cast around it.
         if matches!(function.returns, DataType::Bool | DataType::Boolean) && is_comparison(&value) {
             return Ok(Expr::Nested(Box::new(value)));
         }
@@ -183,7 +185,8 @@ impl<'a> Expansion<'a> {
                 .with_hint("compute inner calls in a subquery in FROM"))
         })?;
 
-        // An unused argument can be the aggregate that makes the query return one row, or name an unknown column.
+        // An unused argument must stay in the query, because it can be the aggregate that makes the query return one
+        // row, or name an unknown column. So the body becomes `CASE WHEN true OR argument IS NULL THEN body END`.
         for (argument, _) in arguments.into_iter().zip(is_used).filter(|(_, is_used)| !is_used) {
             let condition = filled("true OR value IS NULL", argument)?;
             body = filled("CASE WHEN true THEN value END", body)?;

@@ -25,7 +25,8 @@ pub(super) fn comparable(operands: &mut [Operand<'_>]) -> Result<()> {
     times::unify(operands)?;
     json::comparable(operands)?;
     if let Some(kinds) = number_types(operands)? {
-        // The optimizer and the scans recognize comparisons of plain columns.
+        // The optimizer and the scans recognize comparisons of plain columns, so integers and Arrow decimals are not
+        // converted among themselves. `digits` is `None` for all other types, such as floats and our `numeric`.
         let to = for_operator(&kinds);
         if digits(&to).is_none()
             || to.is_decimal() && operands.iter().any(|(value, schema)| digits(&type_of(value, schema)).is_none())

@@ -2,6 +2,10 @@
 //!
 //! The optimizer turns `x IN (a, b) AND x IN (c, d)` into false, and treats `x = a OR x = b` as such a list. That is
 //! correct only if the items are constants other than NULL, and a NULL result has the same effect as false.
+//!
+//! So the typing pass wraps each list in a call of `daybook_optional`, which returns its argument, but which the
+//! optimizer cannot look into: `x IN (1, NULL)` becomes `daybook_optional(x IN (1, NULL))`. In `WHERE`, the call is
+//! removed again where that is safe.
 
 use std::mem::take;
 

@@ -3,8 +3,6 @@
 //!
 //! An exact number is an Arrow decimal if all its values have the same *scale* (number of decimal places). Otherwise it
 //! is a [`NUMERIC`], our own encoding in which each value has its own scale.
-//!
-//! An exact number is an Arrow decimal if all its values have the same scale, and a [`NUMERIC`] otherwise.
 
 use datafusion::arrow::datatypes::DECIMAL128_MAX_PRECISION;
 use datafusion::arrow::datatypes::DataType::{self, *};

@@ -3,6 +3,10 @@
 //! Such a value is stored as text that is padded with spaces to its length. PostgreSQL ignores the padding in
 //! comparisons and in most functions, so `'a'::char(3) = 'a'` is true. This file removes it from those operands, and
 //! refuses the expressions whose result would wrongly keep it.
+//!
+//! The *typing pass* (`typing.rs`) rebuilds DataFusion's plan with PostgreSQL's types. It recognizes a `char(n)` by the
+//! entry `PADDED_KEY` in the metadata of its field, which has the length. For example, with `code char(3)`, `code = 'a
+//! '` becomes `rtrim(code) = rtrim('a ')`.
 
 use datafusion::arrow::datatypes::Field;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};

@@ -1,5 +1,10 @@
 //! Refuses operands that PostgreSQL rejects, or to which it gives another meaning. DataFusion would convert them to
 //! text, or treat an array of several dimensions as a list of lists.
+//!
+//! For example, `lower(5)` is an error in PostgreSQL, whereas DataFusion would return `'5'`. The typing pass
+//! (`typing.rs`), which rebuilds a plan with PostgreSQL's types, calls [`expression`] for each expression and [`node`]
+//! for each plan node. A [`Type`] is the PostgreSQL type of a value. Some forms that PostgreSQL accepts are refused
+//! too, because DataFusion would compute a wrong result for them.
 
 use std::iter::once;
 

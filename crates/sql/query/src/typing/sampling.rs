@@ -1,6 +1,9 @@
 //! Makes a condition such as `random() < 0.1` choose each row of a join separately, as a sample needs.
 //!
 //! Such a condition reads no column, so the optimizer would move it to one side of the join.
+//!
+//! To prevent that, the random value is computed as a column in a projection above the join, and the filter compares
+//! that column. Another projection then removes it.
 
 use std::sync::Arc;
 

@@ -3,6 +3,10 @@
 //!
 //! DataFusion's planner has already converted the branches, but by its own rules, which can lose digits or a time zone.
 //! So its casts are removed, and the type is chosen again as PostgreSQL would choose it.
+//!
+//! These are methods of the typing pass (`typing.rs`). `is_strict` says whether it refuses what PostgreSQL rejects. A
+//! value is *open* if it is a string constant, NULL or a parameter, which takes the type of the other branches. `uuid`,
+//! JSON and specially compared text, such as an enum, are all Arrow strings, so each has a step of its own.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -184,7 +188,9 @@ fn type_nulls(column: &mut [Operand<'_>]) -> Result<()> {
     Ok(())
 }
 
-/// Removes the planner's conversion to a common number or time type. The query's own casts are inside a call of [`OPTIONAL`].
+/// Removes the planner's conversion to a common number or time type. The query's own casts are inside a call of
+/// [`OPTIONAL`], which returns its argument and only serves to tell them apart. `STAND_IN` is the decimal type that
+/// means `numeric` without a precision.
 fn as_written(value: Expr, schema: &DFSchema) -> Expr {
     let is_number = |kind: &DataType| class(element(kind)).is_some();
     let is_time = |kind: &DataType| element(kind).is_temporal();

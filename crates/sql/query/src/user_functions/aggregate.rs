@@ -26,6 +26,7 @@ use crate::parse::create_function::{Body, CreateFunction, Rows, invalid};
 use crate::walk::ast::visit_own_expressions;
 use crate::{Named, Names, QueryContext, SqlError, parse_query, to_sql_error};
 
+/// One projection of the plan of the step function: its output columns, and their expressions.
 type Stage = (SchemaRef, Vec<Arc<dyn PhysicalExpr>>);
 
 /// Resolves every name to a table with the text columns `c0`, `c1` and so on.
@@ -82,6 +83,9 @@ fn sort_keys(given: &mut Function) -> Option<&mut Vec<OrderByExpr>> {
 }
 
 impl Expansion<'_> {
+    /// Compiles the aggregate's `step` function (`SFUNC`) to expressions over text columns: `c0` is the state, and the
+    /// others are the arguments. `is_running` is set for a call with `OVER`. The fold's `definition` has the text of
+    /// all expanded bodies, so that a changed function gives a view another plan.
     pub(super) fn plan_fold(
         &mut self,
         function: &CreateFunction,

@@ -59,6 +59,8 @@ impl CreateFunction {
             && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
         let written = if is_plain { name.to_owned() } else { quote_identifier(name) };
 
+        // No list has all built-in names, because many calls are rewritten before planning. So calls of the name are
+        // planned without any user's functions, and each must fail as unknown.
         let is_unknown = |count| {
             let planned = built_in.plan(&format!("SELECT {written}({}) FROM t", vec!["c0"; count].join(", ")));
             planned.is_err_and(|error| error.message == format!("function \"{name}\" does not exist"))

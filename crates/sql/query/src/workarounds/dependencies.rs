@@ -9,6 +9,9 @@
 //! GROUP BY k, x ORDER BY k, x DESC
 //! -- 1|3; 1|2; 1|1
 //! ```
+//!
+//! The fault is avoided twice. For the planner, `GROUP BY k` becomes `GROUP BY k, 'daybook_extra_key'`, and our later
+//! typing pass removes that constant. For the optimizer, [`WholeKeysOnly`] removes the dependencies from the plan.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -7,6 +7,9 @@
 //! SELECT x FROM (VALUES (0), (1), (3)) v(x) WHERE x > 0 AND ln(x) > 1
 //! -- 3
 //! ```
+//!
+//! Such a condition is called a *guard*. Excluded rows pass NULL to the function, so it cannot fail for them. Names
+//! such as `divided` and `plus` are the functions that our typing pass puts in the place of SQL's operators.
 
 use std::cell::Cell;
 
@@ -119,6 +122,7 @@ fn guard(expr: Expr, outer: &[Expr], schema: &DFSchema) -> Result<Transformed<Ex
     }))?;
     guarded.transform_data(|mut expr| {
         // PostgreSQL computes a call on parameters before it reads rows. It must stay a constant, so that an index can use it.
+        // `CAPTURED_INPUT` is the cast of a text to a type of a source's database, such as an enum.
         let is_input = matches!(&expr, Expr::ScalarFunction(call) if call.name() == CAPTURED_INPUT);
         if is_fallible(&expr, schema) && !expr.any_column_refs() && (is_input || has(&expr, &is_parameter)) {
             guards.retain(|guard| !guard.any_column_refs());

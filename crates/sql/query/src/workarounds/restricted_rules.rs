@@ -19,8 +19,9 @@ pub(crate) fn unless(skips: fn(&LogicalPlan) -> bool, rule: Rule) -> Rule {
     Arc::new(Restricted { rule, skips })
 }
 
-/// Calls can become equal when constants are folded. They would be moved into a projection, which cannot compute them.
-/// That projection is below all adjacent windows, so it cannot read the result of one either.
+/// For `common_sub_expression_eliminate`. Window calls can become equal when constants are folded. They would be moved
+/// into a projection, which cannot compute them. That projection is below all adjacent windows, so it cannot read the
+/// result of one either.
 ///
 /// ```sql
 /// SELECT sum(a + 2) OVER (), sum(a + (1 + 1)) OVER () FROM (VALUES (1)) v(a)
@@ -38,7 +39,8 @@ pub(crate) fn has_dependent_window_calls(plan: &LogicalPlan) -> bool {
     })
 }
 
-/// A cast has the name of its operand. `at` and `at::date` would be moved into a projection, which needs different names.
+/// For `eliminate_group_by_constant`. A cast has the name of its operand. `at` and `at::date` would be moved into a
+/// projection, which needs different names.
 ///
 /// ```sql
 /// SELECT at::date, count(*) FROM (VALUES (timestamp '2024-01-01 10:00')) v(at) GROUP BY at, at::date
@@ -50,7 +52,8 @@ pub(crate) fn repeats_a_key_name(plan: &LogicalPlan) -> bool {
     !aggregate.group_expr.iter().all(|key| names.insert(key.schema_name().to_string()))
 }
 
-/// As in PostgreSQL, no condition is moved below `OFFSET 0`. Row policies and views with `security_barrier` depend on this.
+/// For `eliminate_limit`. As in PostgreSQL, no condition is moved below `OFFSET 0`. Row policies and views with
+/// `security_barrier` depend on this.
 ///
 /// ```sql
 /// SELECT a FROM (SELECT a FROM (VALUES (0), (2)) v(a) WHERE a IN (SELECT 2) OFFSET 0) s WHERE 4 / a = 2
@@ -67,7 +70,8 @@ pub fn is_barrier(plan: &LogicalPlan) -> bool {
     matches!((limit.get_skip_type(), limit.get_fetch_type()), (Ok(SkipType::Literal(0)), Ok(FetchType::Literal(None))))
 }
 
-/// A join treats NULL alike in all its keys, so one on IS NOT DISTINCT FROM must not get further keys.
+/// For `extract_equijoin_predicate`. A join treats NULL alike in all its keys, so one on IS NOT DISTINCT FROM must not
+/// get further keys.
 ///
 /// ```sql
 /// SELECT count(*) FROM (VALUES (1, 1), (2, NULL)) a(x, p)
@@ -78,7 +82,7 @@ pub(crate) fn joins_nulls(plan: &LogicalPlan) -> bool {
     matches!(plan, LogicalPlan::Join(join) if join.null_equality == NullEquality::NullEqualsNull)
 }
 
-/// Reordering inner joins would give all of them the same treatment of NULL.
+/// For `eliminate_cross_join`. Reordering inner joins would give all of them the same treatment of NULL.
 ///
 /// ```sql
 /// SELECT count(*) FROM (VALUES (1), (NULL)) a(x)
@@ -91,8 +95,9 @@ pub(crate) fn has_inner_join_of_nulls(plan: &LogicalPlan) -> bool {
     })
 }
 
-/// A total has a row even without input, so not even a condition without columns can be moved below it. The same
-/// holds for shared rows, which other parts of the plan also read.
+/// For `push_down_filter`. A *total* (an aggregate without `GROUP BY`) has a row even without input, so not even a
+/// condition without columns can be moved below it. The same holds for an extension node with *shared* rows, which are
+/// computed once and which other parts of the plan also read.
 ///
 /// ```sql
 /// SELECT * FROM (SELECT count(*) c FROM generate_series(1, 2)) s WHERE c = 1 AND c = 2 UNION ALL SELECT 7
@@ -101,6 +106,7 @@ pub(crate) fn has_inner_join_of_nulls(plan: &LogicalPlan) -> bool {
 pub(crate) fn must_stay_above(plan: &LogicalPlan) -> bool {
     let LogicalPlan::Filter(filter) = plan else { return false };
     match &*filter.input {
+        // This filter comes from `EMIT ON WINDOW CLOSE`, and no condition may be moved through it.
         _ if crate::time::emit::is_filter(plan) => true,
         // A view would store each row until it expires, instead of each group.
         LogicalPlan::Aggregate(_) if crate::time::clock::is_in(&filter.predicate) => true,
@@ -110,7 +116,8 @@ pub(crate) fn must_stay_above(plan: &LogicalPlan) -> bool {
     }
 }
 
-/// A sum beside a DISTINCT aggregate would be computed as a sum of sums, which has a larger precision.
+/// For `single_distinct_aggregation_to_group_by`. A sum beside a DISTINCT aggregate would be computed as a sum of sums,
+/// which has a larger precision.
 ///
 /// ```sql
 /// SELECT sum(n) > 1.25, coalesce(sum(n), 0), count(DISTINCT k) FROM (VALUES (1, 1.50::numeric(10, 2))) v(k, n)
