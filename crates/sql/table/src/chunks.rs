@@ -21,6 +21,10 @@
 //!
 //! `build` writes the chunks in the background. `scan/parts.rs` uses them for queries, and `rows` for views and sinks.
 //!
+//! A read is at a *cut*, which has the end of each partition and its open transactions at one LSN. A `StoredForm` says
+//! what this member has removed from a partition: `start` is its first offset, compaction can have removed records
+//! below `compacted_to`, and `rewrites` lists the rewritten segments. That list is complete only from `known_from` on.
+//!
 //! Invariants:
 //!
 //! - Every transaction with records in a chunk had ended when it was written, so its rows are the same for every
@@ -70,6 +74,7 @@ pub struct TopicChunks {
     topic: TopicId,
     shard: ShardClient,
     scanned: ScannedRanges,
+    /// For tests: a read first writes the missing chunks itself.
     is_immediate: bool,
 }
 
@@ -132,7 +137,9 @@ impl TopicChunks {
             return None;
         }
 
-        // The decoders can differ between releases. The settings decide whether erased records count as missed.
+        // `version` is a hash of all that the rows depend on. It includes the release, whose decoders can differ, and
+        // the timeline, because offsets are used again after a restore. The two settings decide whether erased records
+        // count as missed.
         let mut version = DefaultHasher::new();
         (env!("CARGO_PKG_VERSION"), shard.timelines().current(), topic.id).hash(&mut version);
         (topic.settings.cleanup_compact || topic.settings.streams).hash(&mut version);

@@ -74,12 +74,15 @@ fn has_same_key_bytes(earlier: &Column, column: &Column) -> bool {
     column.data_type.is_integer() || width.is_some() && width == earlier.data_type.primitive_width()
 }
 
+/// Whether the existing rows have a valid value in the new column `at`: its `MISSING` value, or NULL if it allows that.
 fn has_older_value(table: &TableDefinition, at: usize) -> bool {
     table.value_of_older_rows(at).is_some_and(|value| table.columns[at].nullable || value.is_valid(0))
 }
 
-/// Whether the values of a dropped `column` can be discarded without writing the table again. Without a primary key,
-/// dropping it can make two rows equal. In a topic of producers, a later column can read its field again.
+/// Whether the values of a dropped `column` can be discarded without writing the table again. That needs a primary key,
+/// because two rows could otherwise become equal. The table must also own its topic, or be *captured*, which means that
+/// a source copies it from another database. In any other topic, a later column can read the field again, and the
+/// stored row can have the only copy of its value.
 fn can_forget(column: &Column, table: &TableDefinition) -> bool {
     let is_ours = table.own_topic.is_some() || matches!(column.origin, ColumnOrigin::Captured(_));
     is_ours && !table.primary_key.is_empty() && has_own_field(column, table)

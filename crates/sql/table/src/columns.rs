@@ -42,7 +42,7 @@ pub(crate) enum Cell<'a> {
     /// A number in text form.
     Number(&'a str),
     Text(Cow<'a, str>),
-    /// An object or array: its slot in a JSON text.
+    /// An object or array: a JSON text, and the *slot* that has the kind and the position of the value in it.
     Nested(&'a str, Slot),
     Bytes(&'a [u8]),
     Integer(i64),
@@ -50,6 +50,7 @@ pub(crate) enum Cell<'a> {
     Millis(i64),
     /// Microseconds since 1970, or of the day.
     Micros(i64),
+    /// A number or a time that was decoded from Avro or Protobuf, and so has no text.
     Typed(Typed),
 }
 
@@ -217,7 +218,8 @@ impl Builder {
         })
     }
 
-    /// Like [`Self::push`], for a value of a change event, which must equal the value in its database.
+    /// Like [`Self::push`], for a value of a Debezium change event. The result must equal the value in the original
+    /// database, so a decimal is never rounded. A string for a JSON column contains the JSON text.
     pub fn push_captured(&mut self, cell: &Cell<'_>) -> Result<(), Mismatch> {
         let pushed = match (&mut *self, cell) {
             (_, Cell::Typed(value)) => return self.push_typed(*value, Self::push_captured),

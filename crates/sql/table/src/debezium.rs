@@ -20,7 +20,7 @@ const OPERATION: usize = 0;
 const BEFORE: usize = 1;
 const AFTER: usize = 2;
 const SCHEMA: usize = 3;
-/// Filled if the new row has a field with which a longer path begins.
+/// Filled if the new row has a field with which the path of a column begins, such as `customer` for `$.customer.name`.
 const PARENT: usize = 4;
 /// The slot of the field `payload`, in which Kafka Connect wraps the event.
 const PAYLOAD: usize = 5;
@@ -40,6 +40,8 @@ pub(crate) struct Debezium {
 }
 
 /// The strings that stand for a large value which an update did not change.
+/// PostgreSQL does not log such a TOAST value, so Debezium writes a *placeholder* such as
+/// `__debezium_unavailable_value`.
 #[derive(Debug)]
 pub(crate) struct Placeholders(Vec<String>);
 
@@ -102,6 +104,7 @@ impl Debezium {
     }
 
     /// Whether the records have no field for a column, because their schema version lacks it.
+    /// A *schema version* lists the columns that the original table had when a record was written.
     pub fn lacks(&self, column: usize) -> bool {
         self.are_absent[column]
     }

@@ -6,6 +6,16 @@
 //! changes.
 //!
 //! The work is done in `table.rs` for tables, and in `events.rs` for the events of event topics.
+//!
+//! # Terms
+//!
+//! - A *captured* table is one that a source copies from PostgreSQL or MySQL. Its columns have ids that survive a
+//!   rename, and its records are change events in Debezium's format.
+//! - The *identity* of a record decides which row it changes. It is usually the encoded primary key, so the record keys
+//!   `7` and `{"id":7}` have the same one.
+//! - A *placeholder* stands in a row for a value that does not fit its column, or that an update has omitted.
+//! - A record is *late* if its time is before the watermark of its table. The table omits it.
+//! - A *chunk* is here the records of one partition that one read of the log has returned.
 
 use std::collections::BTreeMap;
 
@@ -31,8 +41,10 @@ const REJECTED_BYTES_MAX: usize = 1024;
 /// Limits a rejection reason, which may quote input.
 const REASON_BYTES_MAX: usize = 512;
 
-/// Decodes records into rows, per partition in the order in which they become visible. The decoder has state, which the
-/// caller must store in order to resume later.
+/// Decodes records into rows. It must get the records of each partition in the order in which they become visible.
+///
+/// A decoder of events has state: it looks up each event in an index, and remembers where the next lookup begins. A
+/// caller that wants to resume later stores that with [`Self::encode`]. A decoder of a table stores nothing.
 #[derive(Debug)]
 pub struct Decoder(Kind);
 
@@ -57,7 +69,7 @@ pub struct Decoded {
 /// A change to one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Identifies the key within the relation. Can be a slice of a whole batch of records.
+    /// The identity of the changed row. Can be a slice of a whole batch of records.
     pub key: Bytes,
     /// The index of the new row in `Decoded::rows`, or `None` for a deletion.
     pub row: Option<usize>,
@@ -105,6 +117,7 @@ impl Decoder {
         table
     }
 
+    /// Makes a decoder of a table reject late records. `lateness` finds the watermark that applies to each.
     pub(crate) fn with_lateness(mut self, lateness: Option<Lateness>) -> Self {
         if let Kind::Table(table) = &mut self.0 {
             table.lateness = lateness;
@@ -116,7 +129,8 @@ impl Decoder {
         Self(Kind::Events(Box::new(EventsDecoder::new(shard))))
     }
 
-    /// Makes a decoder of events omit those in `hidden`.
+    /// Makes a decoder of events omit those in `hidden`. These are the events of deleted or truncated streams whose
+    /// records are still in the topic.
     #[must_use]
     pub fn omitting(mut self, hidden: Option<HiddenEvents>) -> Self {
         if let Kind::Events(events) = &mut self.0 {
@@ -125,8 +139,9 @@ impl Decoder {
         self
     }
 
-    /// Identifies a captured row by the bytes of its key, which stay the same when its columns get other types. This is
-    /// for a view that keeps its own copy of a table.
+    /// For a captured table, uses the bytes of a record's key as its identity, instead of the encoded primary key.
+    /// Those bytes stay the same when the columns of the key get other types. This is for a view that keeps its own
+    /// copy of the table.
     #[must_use]
     pub fn with_key_bytes(mut self) -> Self {
         if let Kind::Table(table) = &mut self.0 {
@@ -135,8 +150,9 @@ impl Decoder {
         self
     }
 
-    /// For a view that was bound to columns of a captured topic which were replaced since. From a record that lacks such
-    /// a column, the decoder reads the first of its `successors` that the record has.
+    /// For a view that reads a column of a captured table which was dropped after the view was created. A later column
+    /// that has taken its name is its *successor*, and the view continues with that. From a record that lacks the
+    /// dropped column, the decoder reads the first of its `successors` that the record has.
     #[must_use]
     pub fn with_successors(mut self, successors: BTreeMap<ColumnId, Vec<ColumnId>>) -> Self {
         if let Kind::Table(table) = &mut self.0 {
@@ -152,7 +168,8 @@ impl Decoder {
         Ok(decoder.identities_of_keys(keys, partition).map_err(|error| SqlError::internal(error.to_string()))?)
     }
 
-    /// Like [`Self::decode`], and rejects the invalid and the late records of the chunk.
+    /// Like [`Self::decode`], but it also rejects late records, reports the batches that the read could not parse, and
+    /// sets [`Change::lsn`].
     pub fn decode_chunk(&mut self, chunk: &DecodedRecords, partition: PartitionId) -> Result<Decoded, RelationError> {
         if let Kind::Table(table) = &mut self.0
             && let Some(lateness) = &mut table.lateness

@@ -42,9 +42,10 @@ pub struct TableDefinition {
     pub watermark: Option<Watermark>,
     /// The entry that created the table; 0 if it is not in the log.
     pub created: Lsn,
-    /// For a table that was created append-only and is now stored, the entry that changed it. Otherwise 0.
+    /// For a table that was created append-only, the log entry that gave it the envelope `CHANGES`. Otherwise 0.
     pub converted: Lsn,
-    /// If set, the relation has a row for each late record of the table.
+    /// If set, this describes `late_rows(table)`, which has the rows that the table omits because they are before its
+    /// watermark.
     pub is_late_rows: bool,
     /// `IF NOT EXISTS`.
     pub if_not_exists: bool,
@@ -66,6 +67,7 @@ pub struct Column {
     pub data_type: DataType,
     /// The PostgreSQL type, if the Arrow type does not determine it.
     pub pg_type: Option<&'static str>,
+    /// Set for text that does not compare like plain text, such as `char(n)` or an enum of a captured database.
     pub comparison: Option<Comparison>,
     pub is_varchar: bool,
     /// The sort order that the clause `COLLATE` declares.
@@ -128,6 +130,8 @@ pub enum ColumnOrigin {
     /// In the value, at whichever of the paths occurs last. For a field that producers have renamed.
     AnyValue(Vec<JsonPath>),
     /// In the value, under the name that the record's schema version has for this column of the topic.
+    /// The table is *captured*: a source copies it from another database. Each record names a schema version, which
+    /// lists the id and the name that each column had then. So old records stay readable after a rename.
     Captured(ColumnId),
     /// In the key: the whole of it, or at the path if it has fields.
     Key(Option<JsonPath>),
@@ -195,7 +199,8 @@ impl TableDefinition {
         self.columns.iter().find(|column| column.name == name)
     }
 
-    /// The column with this id, or its successor. `None` if it was dropped, and has no successor.
+    /// The column with this id, or else its successor: the one that has this id among its `predecessors`. `None` if the
+    /// column was dropped, and has no successor.
     pub fn column_for(&self, id: ColumnId) -> Option<&Column> {
         self.columns.iter().find(|column| column.id == id || column.predecessors.contains(&id))
     }
@@ -306,8 +311,8 @@ impl TableDefinition {
         self.envelope == Envelope::Changes
     }
 
-    /// The LSN since which a table with keys is stored. It keeps the rows of the records that its topic loses after
-    /// that.
+    /// The LSN since which a table with keys is *stored*: its current rows are kept on disk, apart from the topic. It
+    /// keeps the rows of the records that its topic loses after that.
     pub fn stored_since(&self) -> Lsn {
         self.created.max(self.converted)
     }

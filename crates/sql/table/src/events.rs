@@ -115,6 +115,8 @@ impl EventsDecoder {
         'walk: while at < records.len() {
             let block = self.shard.partition_events(partition, position, (records.len() - at).max(STREAM_BLOCK));
             let Some((block, end)) = block.map_err(index_failed)? else { break };
+            // If the first wanted record is far ahead, as when a scan begins in the middle of a partition, search for
+            // its position instead of reading all entries before it.
             if let Some(known) = block.last()
                 && count(&(known.offset..records[at].offset)) > SEARCH_EVENTS_MIN
                 && !std::mem::replace(&mut has_searched, true)
@@ -180,6 +182,7 @@ impl EventsDecoder {
 }
 
 /// Reads the events of one stream through the index, in blocks. The rows are those that a scan at `cut` finds.
+/// A cut has the end of each partition at one LSN.
 pub(crate) fn of_stream(
     shard: &ShardClient,
     cut: &Cut,

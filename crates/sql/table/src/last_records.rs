@@ -110,7 +110,8 @@ type Copied = (Vec<ZBatch>, Vec<Rejected>);
 
 /// Keeps the last records of each key of a table, and computes how new records change its rows.
 pub struct LastRecords {
-    /// At least the records that are visible at this cut have been applied. The owner of this value advances the cut.
+    /// At least the records that are visible at this cut have been applied. A cut has the end of each partition at one
+    /// LSN. The owner of this value advances it.
     pub position: Cut,
     /// All deletions that [`Self::forget`] has removed are visible at this LSN. So a transaction with an earlier
     /// snapshot cannot conclude that a key without records had no row. The owner of this value advances the LSN.
@@ -124,9 +125,11 @@ pub struct LastRecords {
     rows: LastRows,
     packing: Packing,
     primary_key: Option<PrimaryKeyFormat>,
+    /// The counts and lists of invalid records.
     omitted: Omitted,
     /// The record keys of deleted rows, for erasures. `None` unless the table is on disk and has a primary key.
     former_keys: Option<FormerKeys>,
+    /// Counts the rows whose primary key is not what the key of their record says, to find duplicate primary keys.
     strays: StrayRows,
     keys_of_rows: Option<KeysOfRows>,
     /// The changes since [`Self::take_outranked`] that did not replace their row, because the key has a newer version
@@ -338,6 +341,7 @@ impl LastRecords {
     }
 
     /// Applies the records that `old` has for the next of its `keys`, as `erasures` leave them. `None` after the last key.
+    /// The owner calls it to write a table again from its stored records, after a migration or an erasure.
     pub fn copy_keys(
         &mut self,
         old: &Self,

@@ -327,7 +327,8 @@ impl Body {
                 types::read_unit(cursor, &mut column)?;
             } else if column.locale.is_none() && cursor.accept(&["COLLATE"]) {
                 types::read_collation(cursor, &mut column)?;
-                // A new type replaces the collation that follows the earlier one.
+                // If `COLLATE` directly follows the type, it counts as a part of the type, so that `ALTER COLUMN …
+                // TYPE` replaces both.
                 if start == options_start && column.comparison.is_none() {
                     type_bytes = bytes_since(cursor, type_start);
                 }
@@ -446,7 +447,10 @@ fn read_origin(cursor: &mut TokenCursor<'_>) -> Result<Option<ColumnOrigin>, Sql
     Ok(Some(origin))
 }
 
-/// Reads what follows `FROM COLUMN`. The ids in the table and in the topic differ only if the table has had another topic.
+/// Reads what follows `FROM COLUMN`. That clause is for a *captured* table, which a source copies from another
+/// database. It names the column by its id in the topic, which survives a rename. `ID` is its id in the table, which
+/// differs only if the table has had another topic. `REPLACES` lists the dropped columns whose readers now read this
+/// one.
 fn read_captured(cursor: &mut TokenCursor<'_>, column: &mut Column) -> Result<ColumnOrigin, SqlError> {
     let in_topic = column_id(cursor)?;
     column.id = if cursor.accept(&["ID"]) { column_id(cursor)? } else { in_topic };

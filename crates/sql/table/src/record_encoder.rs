@@ -86,8 +86,8 @@ impl RecordEncoder {
         Self::of_fields(shard, topic, schema_type, &shapes_of(columns), false).await
     }
 
-    /// Like [`Self::of_rows`], for the changes of a captured table. Its database has already changed the columns, so only
-    /// a compatibility level that was set for the subject itself can refuse a new version.
+    /// Like [`Self::of_rows`], for a table that a source copies from another database. That database has already
+    /// changed the columns, so only a compatibility level that was set for the subject itself can refuse a new version.
     pub async fn of_shapes(
         shard: &ShardClient,
         topic: &str,
@@ -162,13 +162,16 @@ pub fn schema_text(schema_type: SchemaType, topic: &str, columns: &Fields, previ
     derive_schema(schema_type, topic, &shapes_of(columns), previous.as_ref()).text
 }
 
+/// The topic for which an encoder is made, and the fields of its rows. A *shape* is a type, independent of any format.
 struct Target<'a> {
     shard: &'a ShardClient,
     topic: &'a str,
     fields: &'a [NamedShape],
     /// Whether a derived schema must have exactly these fields. A table over another topic may omit some.
     owns_schema: bool,
+    /// Whether errors must not name the fields of a subject other than the default one.
     hides_other_subjects: bool,
+    /// Whether the registry's default compatibility level is ignored. See [`RecordEncoder::of_shapes`].
     follows_database: bool,
     may_register: MayRegister<'a>,
 }
@@ -244,6 +247,7 @@ impl Target<'_> {
     }
 }
 
+/// Fails if the topic accepts only keys, or values, with a registered schema.
 fn allow_unregistered(shard: &ShardClient, topic: &str, part: Part) -> Result<(), SqlError> {
     let SchemaSettings { part: name, validates: true, .. } = part.settings(shard, topic) else {
         return Ok(());

@@ -201,7 +201,8 @@ fn edits<'a>(
             edits.push((path, new));
         }
 
-        // Without a missing value, a missing field is NULL already.
+        // The record lacks the field. That already reads as NULL, unless the column has a *missing value*, which is its
+        // value in the records from before it was added.
         if edits.len() == count && (json.is_some() || column.missing_value.is_some()) {
             let new = json.as_deref().unwrap_or("null");
             edits.extend(paths.first().map(|path| (path, Some(new.to_owned()))));

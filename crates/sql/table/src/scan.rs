@@ -100,7 +100,7 @@ impl RelationTable {
         }
     }
 
-    /// Reads these chunks instead of their records.
+    /// Reads these files of the column cache instead of decoding their records.
     pub fn with_chunks(self, chunks: BTreeMap<TopicId, TopicChunks>) -> Self {
         Self { chunks, ..self }
     }
@@ -120,13 +120,14 @@ impl RelationTable {
         Self { report, ..self }
     }
 
-    /// Makes the replay of a table with keys fail only for the unfit rows that `test` accepts.
+    /// A row is *unfit* if one of its values does not fit its column, and a query of that column then fails. This makes
+    /// a replay fail only for the unfit rows that `test` accepts.
     pub fn needing(self, test: Option<NeedsRows>) -> Self {
         Self { needed: NeededRows(test), ..self }
     }
 
-    /// Omits the events that are hidden at the cut. `$maxAge` counts from the time of the cut if `is_past`, and otherwise
-    /// from now.
+    /// Omits the events whose streams were deleted or truncated at the cut. `$maxAge` counts from the time of the cut
+    /// if `is_past`, and otherwise from now.
     pub fn without_hidden_events(self, is_past: bool) -> Result<Self, DataFusionError> {
         let Relation::Events { .. } = *self.relation else { return Ok(self) };
         // The scan reports a missing topic.
@@ -236,8 +237,9 @@ impl RelationTable {
         scan.plan()
     }
 
-    /// Fails if an erasure after the cut has removed the history of one of `topics`. Such a changelog has its rows only
-    /// at later offsets, so the scan would silently miss them.
+    /// Fails if an erasure after the cut has removed the history of one of `topics`. That happens to a *changelog*, the
+    /// topic to which a view writes its changes. It then has its rows only at later offsets, so the scan would silently
+    /// miss them.
     fn check_history(&self, topics: &[TopicId]) -> Result<(), DataFusionError> {
         let erasures = self.shard.erasures();
         let lsn = self.cut.lsn;

@@ -131,7 +131,8 @@ fn has_registered_keys(table: &TableDefinition, shard: &ShardClient) -> bool {
         && shard.schema(SchemaKey::Latest(subject())).is_some()
 }
 
-/// Compaction takes Debezium's placeholder from the config of the topic, so the table must have the same one.
+/// Debezium writes a *placeholder* instead of a large value that an update has not changed. Compaction takes that text
+/// from the config of the topic, so the table must have the same one.
 fn with_placeholder(written: &CreateTable, shard: &ShardClient) -> Result<CreateTable, SqlError> {
     let table = &written.definition;
     let catalog = shard.catalog();

@@ -83,7 +83,10 @@ pub(crate) struct TableDecoder {
     key_reader: Option<Reader>,
     schema_headers: SchemaHeaders,
     envelope: Enveloped,
+    /// The texts that Debezium writes instead of an unchanged large value.
     placeholders: Placeholders,
+    /// Set for a *captured* table, which a source copies from another database. It finds the names that the columns had
+    /// when each record was written.
     schema_versions: Option<Box<SchemaVersions>>,
     /// `None` if the keys of records identify no rows, or if their bytes do.
     pub key_decoder: Option<KeyDecoder>,
@@ -96,6 +99,7 @@ pub(crate) struct TableDecoder {
     /// While this is set, the decoder notes in it where each column is in each value. A stored table needs that to pack
     /// the records.
     pub located: Option<Box<LocatedValues>>,
+    /// Set for a table with a watermark. A row is *late* if its time is before the watermark.
     pub lateness: Option<Lateness>,
     /// Whether an invalid record of a key gives a row with placeholders.
     keeps_unfit_rows: bool,
@@ -103,6 +107,7 @@ pub(crate) struct TableDecoder {
     is_late_rows: bool,
     /// Whether the output is the rows that change events have replaced or deleted, instead of their new rows.
     is_earlier_rows: bool,
+    /// If set, the output has one row for each change, as `FOR SYSTEM_TIME AS OF` needs it.
     versions: Option<Box<VersionRows>>,
 }
 
@@ -253,7 +258,8 @@ impl TableDecoder {
                 }
             }
         }
-        // The versions of a captured row keep their key when its columns get other types.
+        // The versions of a captured row must keep their key when its columns get other types. So the bytes of the
+        // record's key identify them, instead of the decoded primary key.
         let uses_bytes = definition.versions.is_some() && definition.has_captured_key();
         let decodes_keys = matches!(definition.envelope, Envelope::Upsert | Envelope::Debezium) && !uses_bytes;
         Ok(Self {
@@ -380,6 +386,7 @@ impl TableDecoder {
     }
 
     /// Appends one value to every column, using null for invalid values. Returns those columns with the reasons.
+    /// `first` is the slot of the first column. It is 0, except for the old row of a change event.
     fn build(
         &mut self,
         record: &Record,

@@ -59,8 +59,10 @@ impl TypeChange {
         }
     }
 
-    /// Whether the change only lets a table with keys read more of the values that its producers write. That repairs its
-    /// unfit rows, so it must be possible while the column cannot be read, and while views and sinks depend on it.
+    /// Whether the change only lets a table with keys read more of the values that its producers write. For example, a
+    /// producer has written 5000000000 for an `int` column, which makes the readers of that value fail. A change to
+    /// `bigint` repairs that. So it must be possible while the column cannot be read, and while views and sinks depend
+    /// on it.
     pub fn follows_producers(table: &TableDefinition, at: usize, new: &Column) -> bool {
         let old = &table.columns[at];
         let is_text = new.data_type == DataType::Utf8 && new.pg_type.is_none();
@@ -104,7 +106,8 @@ fn is_convertible(old: &Column, new: &Column) -> bool {
         || becomes_text && (is_number(old) || old.pg_type == Some("uuid"))
 }
 
-/// Otherwise the registry could refuse the schema that the next write needs.
+/// Whether Avro and Protobuf accept the new type as a compatible change. If not, the registry could refuse the schema
+/// that the next write needs.
 fn has_compatible_schema(old: &Column, new: &Column) -> bool {
     let old = shape_of_column(old);
     let new = shape_of_column(new);

@@ -23,7 +23,8 @@ pub(crate) struct Lateness {
     pub column: usize,
     id: WatermarkId,
     shard: ShardClient,
-    /// Ascending offsets in the current chunk, each with the time before which the rows from there on are late.
+    /// Ascending offsets among the records that are being decoded, each with the time before which the rows from there
+    /// on are late.
     limits: Vec<(Offset, Option<i64>)>,
 }
 
@@ -47,8 +48,9 @@ impl Lateness {
             &chunk.records[first_of(batch)..first_of(batch + 1)]
         };
 
-        // The records of a merged batch became visible at different times. The watermark only advances, so if it is equal
-        // at both ends of a batch, it is equal for all records. Otherwise each record is looked up.
+        // The log can merge small batches into one, whose records then became visible at different times. The watermark
+        // only advances, so if it is equal at both ends of a batch, it is equal for all records. Otherwise each record
+        // is looked up.
         let ends = chunk.batches.iter().enumerate().flat_map(|(batch, &(base, transaction))| {
             [(base, transaction), (records_of(batch).last().map_or(base, |last| last.offset), transaction)]
         });
@@ -103,7 +105,9 @@ impl TableDefinition {
 }
 
 impl Relation {
-    /// Describes which rows of the relation are final.
+    /// Describes which rows of the relation are *final*, so that no later record can change them. A relation is
+    /// `growing` if it only gets new rows, and `changing` if rows can also be updated or deleted. With an event time,
+    /// it also gets no new rows before its watermark.
     pub fn finality(&self) -> Finality {
         let (Self::Table { definition, .. }, Some((column, key))) = (self, self.watermark()) else {
             let growing = Finality::growing(format!("{self} has no watermark"));

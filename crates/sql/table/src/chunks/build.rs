@@ -7,6 +7,10 @@
 //!
 //! The newest records rarely fill a chunk. If the partition has just filled one in this round, its producer is fast, so
 //! they wait for the next round and are written only once. Otherwise they get a small chunk now, which is merged later.
+//!
+//! A round works at one *cut*, which has the end of each partition and its open Kafka transactions at one LSN. Chunks
+//! are written only below `stable_end`, the offset before which all transactions have ended. Each chunk stores a
+//! `Covered`, which describes its records, so that a reader can tell whether the chunk is still valid.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -40,6 +44,7 @@ struct Round {
     left: Vec<PartitionId>,
     /// The partitions whose newest records have filled a chunk.
     filled: BTreeSet<PartitionId>,
+    /// Whether some work was left for another round, which must therefore follow.
     has_postponed: bool,
 }
 
@@ -49,6 +54,7 @@ struct Target<'a> {
     id: PartitionId,
     cut: &'a PartitionCut,
     lsn: Lsn,
+    /// What was removed from the partition: its start, how far it is compacted, and which segments were rewritten.
     form: StoredForm,
 }
 
@@ -101,7 +107,7 @@ impl Round {
         };
         let current = chunks.current(id, &form, &chunks.set.chunks());
 
-        // The log can no longer be read at this cut.
+        // Compaction has passed this cut since the round began, so the log can no longer be read as of it.
         if form.compacted_to > stable_end(cut) {
             self.has_postponed = true;
             return Ok(false);
@@ -129,7 +135,10 @@ impl Round {
 }
 
 impl Target<'_> {
-    /// The first offsets that should get a chunk.
+    /// The first offsets that should get a chunk. `current` has the valid chunks of the partition.
+    ///
+    /// The records before `local_from` are only in object storage. They are not downloaded just for the cache, so they
+    /// get a chunk only if a query has recently read them. `scanned` lists those ranges.
     fn first_missing(&self, current: &[LogChunk]) -> Option<Range<Offset>> {
         let TopicChunks { set, shard, scanned, .. } = self.chunks;
         let end = stable_end(self.cut);

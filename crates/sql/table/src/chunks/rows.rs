@@ -40,6 +40,8 @@ pub struct ChunkReader {
 
 impl TopicChunks {
     /// Divides the offsets from `start` up to `cut` into consecutive ranges, each with its rows if a chunk has them.
+    /// `cut` says where the partition ended at the reader's LSN, and which transactions were open. No chunk is used
+    /// from the first of these on.
     pub fn ranges(
         &self,
         partition: PartitionId,
@@ -51,7 +53,8 @@ impl TopicChunks {
             return vec![(start..cut.end, None)];
         };
 
-        // The reader finds the trimmed offsets in the log, and reports them.
+        // Retention has removed the offsets before `form.start`. They get a range without a chunk, so that the reader
+        // tries the log, and reports them as missed.
         let kept = form.start.clamp(start.min(cut.end), cut.end);
         let chunks = self.usable(partition, cut, &form);
         let pieces =
@@ -67,6 +70,7 @@ impl ChunkRows {
     /// Starts to read the rows. The rows get `schema`, which is that of the reader's relation. `None` if the chunk
     /// cannot be read.
     pub fn open(self, schema: &SchemaRef) -> Option<ChunkReader> {
+        // The range is inclusive, because a chunk has one more column, with the offset of each row.
         let batches = self.chunk.0.read(&Vec::from_iter(0..=schema.fields().len())).ok()?;
         Some(ChunkReader { chunk: self.chunk, batches, ahead: None, left: self.offsets, schema: Arc::clone(schema) })
     }

@@ -97,8 +97,9 @@ impl ColumnCache {
         self.0.as_ref().map_or(&*OFF, |inner| &*inner.options)
     }
 
-    /// The set of `identity.relation`, which is empty at first. If its chunks have another identity or other types, they
-    /// are deleted. This needs no disk access otherwise, so call it for each scan.
+    /// The set of `identity.relation`, which is empty at first. An identity names all that the rows depend on, such as
+    /// the definition of the columns and the last erasure that they reflect. If the existing chunks have another
+    /// identity or other types, they are deleted. This needs no disk access otherwise, so call it for each scan.
     ///
     /// `None` if the cache is off, if a column has a type that it cannot store, or if one of the topics has an erasure
     /// after `identity.erased_to`.
@@ -131,8 +132,9 @@ impl ColumnCache {
         Some(set)
     }
 
-    /// Gives the chunks of `relation` the schema `new`, if they have the schema `old`. No file changes, so a restart
-    /// deletes these chunks. `sources` has an element for each new column.
+    /// Keeps the chunks of `relation` across a migration: gives them the schema `new`, if they have the schema `old`.
+    /// `sources` says for each column of `new` where its values come from. No file changes, so after a restart the
+    /// files have the wrong types, and are deleted.
     pub fn adapt(&self, relation: &CachedRelation, [old, new]: [SchemaRef; 2], sources: &[ColumnSource]) {
         assert_eq!(sources.len(), new.fields().len(), "each column has a source");
         let Some(inner) = &self.0 else { return };
@@ -261,6 +263,7 @@ impl CacheInner {
         Ok(())
     }
 
+    /// Each file stores this hash. A file with another one is deleted when the cache is opened.
     fn origin(&self) -> u64 {
         xxh3_64(self.options.origin.as_bytes())
     }

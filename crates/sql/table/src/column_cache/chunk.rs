@@ -6,6 +6,10 @@
 //!
 //! A chunk survives a migration that adds or widens columns. It then has a [`ColumnSource`] for each present column,
 //! and converts the columns of its file while it is read.
+//!
+//! A chunk belongs to a *set*, which has all chunks of one relation. Its *summary* is always in memory, and has the
+//! statistics, the position and the checksum of each column. The *stored* types are those that the columns have in
+//! Parquet.
 
 use std::any::Any;
 use std::collections::BTreeMap;

@@ -156,6 +156,7 @@ impl ChunkScan<'_> {
         let (mut parts, skipped): (Vec<_>, Vec<_>) = self.parts.into_iter().partition(is_needed);
         if let Some(set) = set {
             set.note_scan();
+            // Only tests set this option.
             if set.0.options.is_immediate {
                 verify_skipped(&skipped, self.filters, &self.schema)?;
             }
@@ -205,6 +206,8 @@ impl ChunkScan<'_> {
     }
 }
 
+// A stored table changes after its chunks were written. The rows that it has got since are the *additional* rows of a
+// part. The summary of the chunk says nothing about them, so they must be read even if the chunk is skipped.
 impl Part for WithoutChunk {
     fn chunk(&self) -> Option<&Chunk> {
         None

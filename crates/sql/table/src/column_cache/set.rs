@@ -80,6 +80,7 @@ struct SetState {
     is_deleted: bool,
 }
 
+/// The columns of the relation, and the same columns with the names and types that they have in the Parquet files.
 #[derive(Clone)]
 pub(crate) struct Layout {
     pub schema: SchemaRef,
@@ -116,7 +117,8 @@ impl ChunkSet {
     /// one chunk, because all sets take turns. A set has one work at a time: a request replaces the earlier one after
     /// the current call. Requests are ignored for some time after a failure, such as a full cache.
     ///
-    /// With `is_immediate` the caller does the work, so request before calling [`Self::chunks`], and hold no lock.
+    /// With the option `is_immediate`, which only tests set, the calling thread does the work. So request before
+    /// calling [`Self::chunks`], and hold no lock.
     pub fn request(&self, mut work: impl FnMut(&ChunkSet) -> Result<WorkStatus, CacheError> + Send + 'static) {
         if self.0.options.is_immediate {
             let _working = self.0.immediate_work.lock();

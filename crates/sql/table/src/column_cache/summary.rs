@@ -3,6 +3,8 @@
 //!
 //! The writer computes the summary and appends it to the file (`docs/formats/column-cache.md`). It also stays in
 //! memory, so that a scan can skip chunks, and the planner can estimate rows, without reading any file.
+//!
+//! The minimum and maximum are *keys*: values in a form that sorts as SQL does. Some types, such as arrays, have none.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -47,7 +47,7 @@ impl HiddenEvents {
         (!cuts.is_empty()).then(|| Self { shard: shard.clone(), cuts: Arc::new(cuts), limited: Arc::default() })
     }
 
-    /// The cut of the topic, if the record at `offset` is before it.
+    /// The cut of the topic, if the record at `offset` was written before it. Only such records can be hidden.
     pub fn cut_after(&self, partition: PartitionId, offset: Offset) -> Option<&HidingCut> {
         self.cuts.get(&partition.topic).filter(|cut| cut.includes(partition.index.0, offset))
     }

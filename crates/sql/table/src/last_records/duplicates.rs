@@ -56,14 +56,17 @@ impl RowOrigin {
 }
 
 impl LastRecords {
-    /// Call it after the records of a part are stored. `rows` has first the rows that have gone, and then those that have come.
+    /// Updates the counts of stray rows, and lists each new duplicate among the rejected records, which makes its
+    /// readers fail. Call it after the new records are stored. `rows` has first the rows that have gone, and then those
+    /// that have come.
     pub(super) fn mark_duplicates(
         &mut self,
         rows: &RecordBatch,
         gone: &[RowOrigin],
         come: &[RowOrigin],
     ) -> Result<(), DataflowError> {
-        // A database guarantees its key. Its rows are stray only until the table has followed a migration.
+        // A *captured* table is a copy from another database, which guarantees that its primary key is unique. Its rows
+        // are stray only until the table has followed a migration, so they are not checked.
         let has_strays = self.packing.counts.stray > 0 || gone.iter().any(|origin| origin.is_stray);
         if !has_strays || self.stored_decoder.of_table().is_captured() {
             return Ok(());
@@ -87,6 +90,7 @@ impl LastRecords {
             let before = self.strays.get(&hash)?;
             let count = before.count.checked_add_signed(change).ok_or(DataflowError::Malformed)?;
 
+            // One stray row is a duplicate only if a record also has this primary key as its own key.
             let is_duplicate = count > 1 || (count == 1 && self.has_own_row(key)?);
             let duplicate = is_duplicate.then(|| before.duplicate.unwrap_or(position));
             match (before.duplicate, duplicate) {
@@ -123,7 +127,7 @@ impl LastRecords {
             .collect()
     }
 
-    /// Whether the records whose identity is `primary_key` make a row with that primary key.
+    /// Whether the records whose decoded key is `primary_key` make a row with that primary key.
     fn has_own_row(&self, primary_key: &[u8]) -> Result<bool, DataflowError> {
         let current = self.rows.versions(primary_key)?.pop().and_then(|version| version.row);
         let records = current.map(KeyRecords::decode).transpose()?;

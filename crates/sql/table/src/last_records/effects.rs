@@ -34,7 +34,7 @@ use crate::table::TableDecoder;
 /// that stays needs a field of its own, so only a producer that invents names can reach the limit.
 const RECORDS_OF_KEY_MAX: usize = 256;
 
-/// How a part has changed the records that determine the row of one key.
+/// How one run of changes has replaced the records that determine the row of one key.
 pub(super) struct Replacement {
     pub key: Bytes,
     /// The records that the key had before the first of the collected changes.
@@ -48,6 +48,7 @@ pub(super) struct Effects<'e> {
     /// The new records. The field `row` of a change is an index into this slice.
     records: &'e [Record],
     topic: TopicId,
+    /// Finds the stored row of a key. A stored record is *packed*: it lacks the values that its row has.
     packing: &'e Packing,
     decoder: &'e mut TableDecoder,
     old_rows: KeyReader,
@@ -127,6 +128,8 @@ impl<'e> Effects<'e> {
     fn keep_earlier(&mut self, new: &mut KeyRecords, previous: &[u8]) -> Result<(), DataflowError> {
         let partition = PartitionId { topic: self.topic, index: new.partition };
         let mut needed = new.records[0].omitted.clone();
+        // `needed` has the omitted values that a column reads. `lacking` has all omitted values, and is computed only
+        // if the previous records can have fields that no column reads.
         let has_unread_values = KeyRecords::is_marked_unread(previous);
         let mut lacking = if has_unread_values { self.lacking_in(new.last(), partition) } else { Lacking::Nothing };
         if needed.is_empty() && matches!(lacking, Lacking::Nothing) {
@@ -143,12 +146,14 @@ impl<'e> Effects<'e> {
             }
         }
 
+        // An earlier record that stays can be restored only with the row against which it was packed.
         if new.records.iter().any(|stored| stored.is_packed) {
             new.row = previous.row;
         }
         Ok(())
     }
 
+    /// The values that `record` omits. If one of our sources has written it ("captured"), it lists them itself.
     fn lacking_in(&mut self, record: &Record, partition: PartitionId) -> Lacking {
         if self.decoder.is_captured() {
             return record.omitted().map_or(Lacking::Nothing, |_| Lacking::Columns(omitted_ids(record)));

@@ -7,6 +7,11 @@
 //! The history of the table can also have rows of that person whose records are gone, because the row was deleted
 //! before the erasure. So whenever a row leaves the table, its record key is noted as a *former key*
 //! (`former_keys.rs`), by which a later erasure finds it.
+//!
+//! A *record key* is the bytes that a producer has written. A *stored key* is its decoded form, usually the encoded
+//! primary key, so `7` and `{"id":7}` have the same one. For each stored key, `self.rows` has one *version* for each
+//! partition: its last records there, or a deletion. The *history* is the earlier rows that the table retains for `AS
+//! OF` and for its readers.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +33,7 @@ use crate::error::RelationError;
 /// The records of a row that leaves the table.
 pub(super) struct Leaving {
     pub records: KeyRecords,
-    /// The index of the records that replace them, among the new records of their part.
+    /// The index of the records that replace them, among the new records that are applied together.
     pub successor: Option<usize>,
 }
 
@@ -75,9 +80,10 @@ impl LastRecords {
 
     /// Removes those of the stored `keys` whose records `erasures` remove. Returns the change of the rows, and their keys.
     ///
-    /// Returns `None` if only some records of a key are removed, or if a key that `is_selected` accepts has a later record.
-    /// Only an erasure that is repeated after a promotion leaves such a record, and the history then has the erased
-    /// versions of its row. The caller must then drop this value without a commit.
+    /// Returns `None` if the table must be written again instead. The caller must then drop this value without a
+    /// commit. That is the case if only some records of a key are removed, or if a key that `is_selected` accepts has a
+    /// record that the erasures leave. The latter happens only if an erasure is repeated after a standby was promoted,
+    /// and the history then still has the erased versions of that row.
     pub fn erase(
         &mut self,
         keys: &[Bytes],

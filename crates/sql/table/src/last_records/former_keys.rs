@@ -3,6 +3,9 @@
 //! A person is often deleted first and erased later. The history then has the rows of that person, but not their records.
 //! An erasure has only hashes of record keys, and a row does not show how a producer has spelled its key. So whenever a
 //! row loses its record key, that key is stored here with the primary key, until the history no longer has the row.
+//!
+//! The *history* is the earlier rows that a table retains for `AS OF` and for its readers. Changes of this list stay in
+//! memory until the next *checkpoint*, which writes the whole state of the table to disk as of one LSN.
 
 use std::collections::{BTreeMap, BTreeSet};
 

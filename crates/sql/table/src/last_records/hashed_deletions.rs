@@ -8,6 +8,9 @@
 //! table looks up its hash, and restores the deletions that it finds.
 //!
 //! Invariant: the deletions under a hash apply only while the key itself has no records and no deletions.
+//!
+//! `self.rows` has one *version* of a key for each partition: its last records there, or a deletion if its `row` is
+//! `None`.
 
 use daybook_dataflow::{DataflowError, RowVersion};
 use daybook_handle::ShardClient;
@@ -36,6 +39,7 @@ impl LastRecords {
             return Ok(false);
         }
 
+        // No erasure affects the records from this offset on, so later deletions keep their keys.
         let end = shard.erasures().end_of(partition).0;
         let is_plain = |key: &[u8]| !key.starts_with(PREFIX);
         for key in self.rows.take_deleted_keys(cursor.partition, (&mut cursor.within, end), &is_plain)? {
@@ -58,7 +62,8 @@ impl LastRecords {
         Ok(current)
     }
 
-    /// Takes over a deletion from the earlier state of the table.
+    /// Stores a deletion that was removed from this state, or that comes from the old state of a table that is written
+    /// again. If `is_erased`, it is stored under the hash of its key.
     pub(super) fn copy_deletion(
         &mut self,
         key: &[u8],

@@ -21,11 +21,14 @@ impl LastRecords {
         changes: &ColumnChanges,
         is_stopping: &dyn Fn() -> bool,
     ) -> Result<bool, RelationError> {
+        // Rejected records are the invalid ones that are still the last of their keys. Their rows are *unfit*: they
+        // have a placeholder for each value that does not fit.
         let has_rejected = self.omitted.rejected.count() > 0;
         if !changes.adds_columns() && !has_rejected {
             return Ok(true);
         }
-        // The description of an unfit row would lose its value in the widened column, and then cover healthy rows too.
+        // The table describes each unfit row by its values, so that only the queries which need that row fail. A
+        // description forgets the value of a column whose type has changed, and would then match valid rows too.
         if changes.widens_columns && has_rejected {
             return Ok(false);
         }
@@ -45,6 +48,8 @@ impl LastRecords {
         self.packing.unread.has_had_keys
     }
 
+    /// Decodes the records of these keys with the present columns. Returns whether that gives the stored rows, and the
+    /// same invalid values. A stored record lacks the values that its row has, so it is first unpacked.
     fn gives_stored_rows(&mut self, mut part: Vec<KeyVersions>) -> Result<bool, RelationError> {
         let stored = Vec::from_iter(part.iter().filter_map(KeyVersions::row));
         self.unpack(&mut part)?;

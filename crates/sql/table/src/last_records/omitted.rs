@@ -31,11 +31,12 @@ pub(super) struct Omitted {
     pub read: u64,
     /// The number of rows that a record of the same key in another partition has replaced or deleted.
     pub superseded: i64,
-    /// The last records of keys whose rows are missing or unfit.
+    /// The last records of keys whose rows are missing, or have a placeholder for a value that does not fit.
     pub rejected: RejectedRecords,
     /// The last records whose keys are not those that SQL gives to their rows.
+    /// SQL could neither find nor replace such a row, so it refuses to write the table while there is one.
     pub misplaced: MarkedRecords,
-    /// Whether some deletions were stored under the hashes of their keys.
+    /// Whether some deleted keys are stored only as hashes, because an erasure can concern them.
     pub has_hashed_deletions: bool,
     without_key: BTreeMap<PartitionIndex, WithoutKey>,
     table: Option<KvTable>,
@@ -94,7 +95,8 @@ impl Omitted {
         known.last = known.last.max(first);
     }
 
-    /// Forgets the records without a key if all of them are before `start`. Only a truncation makes up for lost ones.
+    /// Forgets the records without a key if all of them are before `start`. If records were lost before the table read
+    /// them, its rows can be wrong, so these count until a truncation removes all earlier rows.
     pub fn forget_before(&mut self, partition: PartitionIndex, start: Offset, is_truncation: bool) {
         let is_gone = |known: &WithoutKey| known.last < start && (is_truncation || !known.has_lost);
         self.without_key.retain(|index, known| *index != partition || !is_gone(known));

@@ -41,7 +41,7 @@ pub(super) struct Packing {
     dropped: Vec<ColumnGroup>,
     /// `None` if there is no result to share rows with.
     pub shared: Option<SharedRows>,
-    /// The keys with [`KeyRecords::has_unread_values`].
+    /// The keys whose records can have a value that no column reads. Only their rows can change by a migration.
     pub unread: KeyList,
     pub counts: RowCounts,
     /// The statements that have the dropped columns, and then the present one. `None` if they are committed.
@@ -58,6 +58,7 @@ pub(super) struct ColumnGroup {
 
 #[derive(Default, Codec)]
 pub(super) struct RowCounts {
+    /// The number of rows whose primary key is not what the key of their record says.
     pub stray: u64,
     /// Whether any row was ever shared.
     pub has_shared: bool,
@@ -126,8 +127,9 @@ impl Packing {
         Ok(())
     }
 
-    /// Packs `records` against one row of `cells`. Returns whether they can have fields that no column reads.
-    /// `located` must belong to their partition.
+    /// Packs `records` against one row of `cells`. Returns whether they can have fields that no column reads. `located`
+    /// has the byte ranges of the fields in the records that were just decoded, which saves a second scan of their
+    /// JSON. It must belong to the partition of `records`.
     pub fn pack(
         &mut self,
         records: &mut KeyRecords,

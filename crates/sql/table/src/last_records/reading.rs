@@ -29,7 +29,8 @@ pub(super) struct KeyVersions {
 }
 
 impl LastRecords {
-    /// The rows, in batches, without those of the keys that `newer` has changed.
+    /// The rows, in batches, without those of the keys that `newer` has changed. `newer` has the uncommitted records of
+    /// the reader's own transaction.
     pub fn into_rows(self, newer: Option<&Self>) -> impl Iterator<Item = Result<RecordBatch, RelationError>> {
         let mut keys = self.rows.keys();
         std::iter::from_fn(move || self.next_rows(&mut keys, newer).transpose())

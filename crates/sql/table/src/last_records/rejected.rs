@@ -62,7 +62,8 @@ struct Entry {
     reason: String,
     has_row: bool,
     unfit_columns: Vec<ColumnId>,
-    /// The values of the row, including its placeholders. Each column is identified by its tag (`unfit_rows.rs`).
+    /// The *description* of the row: its values, including its placeholders. Each column is identified by a *tag*,
+    /// which is made of its id and its type, and so does not change when a migration moves the column.
     values: AffectedRows,
 }
 

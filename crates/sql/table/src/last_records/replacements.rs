@@ -18,6 +18,9 @@
 //!
 //! Invariant: between two calls, only the records that determine the row of their key refer to a shared row. The
 //! records of the same key in other partitions have a copy.
+//!
+//! A key has *unread values* if its records can have a field that no column reads, or a value that does not fit.
+//! `packing.unread` lists these keys, because a migration must decode their records again.
 
 use std::sync::Arc;
 
@@ -119,7 +122,8 @@ impl LastRecords {
         Ok(())
     }
 
-    /// Notes which of the new records are rejected, and which have another key than SQL would write.
+    /// Notes which of the new records are rejected, and which have another key than SQL would write. `keys_of_rows`
+    /// computes the keys that SQL would write, and is `None` if SQL cannot write the table.
     fn mark_invalid(&mut self, new: &[NewRecords], decoded: &KeyRows) -> Result<(), RelationError> {
         let expected_keys =
             self.keys_of_rows.as_ref().filter(|_| !self.has_key_format()).map(|keys_of| keys_of(&decoded.rows));
@@ -156,6 +160,8 @@ impl LastRecords {
         let cells = self.packing.present.cells(rows.columns())?;
 
         let primary_keys = self.primary_keys_of(rows)?;
+        // All stray rows are noted first, because each forbids sharing the row with the same primary key, which can be
+        // earlier in this batch.
         let mut origins = Vec::new();
         let with_rows = new.iter_mut().zip(outcomes).filter(|(_, outcome)| outcome.has_row);
         for ((new, _), primary_key) in with_rows.zip(primary_keys.iter().flatten()) {

@@ -6,6 +6,9 @@
 //! [`Outcome`] of the key says why.
 //!
 //! `replacements.rs` calls this for new records, and `migration.rs` for stored ones.
+//!
+//! `KeyRecords` has what is stored for one key in one partition: its last record, and then the earlier ones that have
+//! omitted values. Stored records are *packed*, which means that they lack the values that their row has.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -60,6 +63,7 @@ impl LastRecords {
     ) -> Result<KeyRows, RelationError> {
         let mut elsewhere = Vec::with_capacity(keys.len());
         for (key, records) in &keys {
+            // Without `known`, the columns can have changed, so the stored list of omitted columns is not reliable.
             let can_inherit = known.is_none() || !records.records[0].omitted.is_empty();
             elsewhere.push(if can_inherit { self.in_other_partitions(key)? } else { Vec::new() });
         }
@@ -120,7 +124,7 @@ impl LastRecords {
         Ok(KeyRows { rows: rows.map_err(DataflowError::from)?, outcomes })
     }
 
-    /// The restored records that `key` has in the partitions that do not determine its row, since its last deletion.
+    /// The unpacked records that `key` has in the partitions that do not determine its row, since its last deletion.
     /// When a topic gets more partitions, a key moves, and its next update can omit a value that only these have.
     fn in_other_partitions(&self, key: &[u8]) -> Result<Vec<KeyRecords>, RelationError> {
         let earlier = self.rows.versions(key)?.into_iter().rev().skip(1).map_while(|version| version.row);
@@ -195,8 +199,9 @@ fn note_omitted(stored: &mut StoredRecord, decoded: &Decoded, columns: &[Column]
     }
 }
 
-/// The reason for a column that no stored record has, if the record says that it has a value. A record also lacks the
-/// columns that were added after it. A table that reads by name cannot distinguish these, and reports both.
+/// Why a column is unfit if no stored record has its value. `None` if the record can simply be older than the column.
+/// The record of a *captured* table, which one of our sources writes, lists the ids of the columns that it omits. A
+/// table that reads fields by name cannot match these ids, so it reports the column if the list has any.
 fn unavailable(record: &Record, Column { name, origin, nullable, missing_value, .. }: &Column) -> Option<String> {
     let omitted = omitted_ids(record);
     let has_value = if let ColumnOrigin::Captured(id) = origin { omitted.contains(id) } else { !omitted.is_empty() };

@@ -15,6 +15,7 @@ use crate::table::MissingValue;
 /// The log stores this many counters for a definition.
 const IDENTITY_COLUMNS_MAX: usize = 64;
 
+/// The *envelope* of a table is the rule by which a record changes its rows, such as `APPEND` or `UPSERT`.
 pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, SqlError> {
     if definition.columns.is_empty() {
         return Err(SqlError::syntax("a table must have a column"));
@@ -29,7 +30,8 @@ pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, 
     if definition.has_removals() {
         check_removable(&definition)?;
     }
-    // A write with SQL would have to convert such values and keys.
+    // `COMPARED AS` marks text that stands for a type of another database, such as an enum. A write with SQL would have
+    // to convert such values and keys, so only tables of change events, which SQL cannot write, may have it.
     let has_clause = |column: &Column| column.comparison.is_some() && !column.is_padded();
     if definition.envelope != Envelope::Debezium && definition.columns.iter().any(has_clause) {
         return Err(SqlError::unsupported("COMPARED AS needs a table with ENVELOPE DEBEZIUM"));
@@ -61,6 +63,8 @@ pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, 
     Ok(definition)
 }
 
+/// `FROM COLUMN id` reads a column of a table that a source copies, by its id. `predecessors` has the ids of the
+/// dropped columns that a column replaces. No id may occur twice.
 fn check_ids(definition: &TableDefinition) -> Result<(), SqlError> {
     let mut ids = BTreeSet::new();
     for column in &definition.columns {

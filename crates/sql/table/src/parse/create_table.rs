@@ -35,7 +35,8 @@ pub(super) struct Parts {
     pub topic: Option<String>,
     /// The options of the topic, which are between the parentheses of `WITH`.
     pub options: Option<String>,
-    /// The options `retain` and `members`.
+    /// The options `retain`, which says how long the table keeps its earlier rows, and `members`, which is the label of
+    /// the cluster members that store the table.
     pub row_options: BTreeMap<String, String>,
     /// The formats, each with the part of the record that it describes, and the envelope.
     pub clauses: Vec<(Option<Part>, String)>,
@@ -114,8 +115,9 @@ impl CreateTable {
         Self::of_elements(head, &Vec::from_iter(columns), clauses)
     }
 
-    /// The table that has the rows of a materialized view with the option `refresh`. `comparisons` has the encoded one
-    /// of each column. A statement cannot declare them for such a table, so the text lacks them.
+    /// The table that has the rows of a materialized view with the option `refresh`. `comparisons` says for each
+    /// column, in encoded form, how its text is compared, for example as an enum. A statement cannot declare that for
+    /// such a table, so it is only in the definition, and not in the text.
     pub fn of_scheduled_view<'a>(
         name: (&str, &str),
         topic: &str,
@@ -152,7 +154,8 @@ impl CreateTable {
         self.parts.envelope.is_some()
     }
 
-    /// The same table with `ENVELOPE CHANGES`.
+    /// The same table with `ENVELOPE CHANGES`, in which a record can also remove a row. A table without a key needs
+    /// that for `UPDATE` and `DELETE`.
     pub fn with_removals(&self) -> Result<Self, SqlError> {
         let mut parts = self.parts.clone();
         if let Some(at) = parts.envelope {
@@ -176,7 +179,8 @@ impl CreateTable {
         self.with_parts(&Parts { columns, ..self.parts.clone() })
     }
 
-    /// The table as it is shown: with the schemas of the functions that its defaults call, and so without a scope.
+    /// The table as it is shown to users. Its *scope* stores the schema in which each function of a default was found.
+    /// The result has these schemas in its text instead.
     pub fn spelled(&self) -> Result<Self, SqlError> {
         if self.definition.scope.is_empty() {
             return Ok(self.clone());
@@ -236,7 +240,7 @@ impl CreateTable {
         self.with_parts(&Parts { columns, ..self.parts.clone() })
     }
 
-    /// The table must have `ENVELOPE DEBEZIUM`.
+    /// Sets the text that Debezium writes instead of an unchanged large value. The table must have `ENVELOPE DEBEZIUM`.
     pub(crate) fn with_placeholder(&self, placeholder: &str) -> Result<Self, SqlError> {
         let mut parts = self.parts.clone();
         let at = parts.envelope.expect("this envelope is never implied");

@@ -71,6 +71,8 @@ impl CreateTable {
         Some(format!("ALTER COLUMN {} {action}", quote_identifier(&column.name)))
     }
 
+    /// Names a part in which the two tables differ, and which `ALTER TABLE` cannot change. A topic, a format or an
+    /// envelope that `wanted` does not name is not compared. Neither is `SCHEMA ID`, which the server adds by itself.
     fn fixed_difference(&self, wanted: &Self) -> Result<Option<String>, SqlError> {
         let old = &self.without_schema_ids()?.definition;
         let new = &wanted.definition;

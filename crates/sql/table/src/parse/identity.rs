@@ -70,7 +70,7 @@ impl Options {
             return Err(SqlError::unsupported("an identity column cannot have CYCLE").with_hint("use bigint"));
         }
 
-        // Each statement reserves exactly the values that it needs.
+        // `CACHE` is accepted and ignored, because each statement reserves exactly the values that it needs.
         let mut cache = None;
         let option = if cursor.accept(&["START", "WITH"]) || cursor.accept(&["START"]) {
             &mut self.start

@@ -12,7 +12,8 @@ use daybook_text::{SqlError, Token, TokenCursor, is_keyword};
 use super::create_table::Parts;
 use crate::definition::OwnTopic;
 
-/// The options that concern the stored rows of the table, and not its topic.
+/// The options that concern the stored rows of the table, and not its topic: how long it keeps earlier rows, and which
+/// members of the cluster store it.
 const ROW_OPTIONS: [&str; 2] = ["retain", "members"];
 /// The most partitions of a table's own topic. The commit of a transaction names each partition of its topics, and must
 /// stay small.
@@ -105,7 +106,7 @@ pub fn read_default(cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> {
             Token::LParen | Token::LBracket => depth += 1,
             Token::RParen | Token::RBracket => depth -= 1,
             _ if depth == 0 && end.is_some() && is_any(&AFTER_DEFAULT) => break,
-            // It would run with the rights of the user who inserts.
+            // A subquery would run with the rights of the user who inserts.
             _ if is_any(&["SELECT", "TABLE"]) || matches!(word.token, Token::Placeholder(_)) => {
                 return Err(
                     SqlError::unsupported("DEFAULT cannot have a subquery or a parameter").at(cursor.position())

@@ -24,7 +24,8 @@ use super::malformed;
 
 /// The header of NULL.
 pub(super) const NULL: u8 = 1;
-/// Begins a value of the type `uuid` that is not spelled as PostgreSQL prints it. A sink can look up such a key.
+/// Precedes the text of a `uuid` that is not spelled as PostgreSQL prints it. No row has such a value, but a sink can
+/// look up such a key. With 17 bytes, the result cannot be taken for the 16 bytes of a real `uuid`.
 const OTHER_TEXT: [u8; 17] = [0; 17];
 
 /// Byte strings in one buffer.

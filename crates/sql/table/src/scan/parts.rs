@@ -32,7 +32,7 @@ pub(super) const THREAD_ROWS_MIN: usize = 16 * 1024;
 /// What the parts of one scan share.
 pub(super) struct PartScan {
     pub table: RelationTable,
-    /// See [`crate::ScanReport::begin_scan`].
+    /// Distinguishes this scan from the other scans of the table in one statement, so that no record is counted twice.
     pub number: u64,
     pub threads: usize,
     /// Whether the scan can end before its last part. Otherwise the records of a skipped chunk count as read.
@@ -72,6 +72,9 @@ impl PartScan {
         parts
     }
 
+    /// The parts for one partition. `cut` has its end and its open transactions at the LSN of the query. No chunk is
+    /// used from the first of these transactions on. `form` says which records were removed, and `wanted` which offsets
+    /// and times the conditions of the query allow.
     fn parts_of(
         self: &Arc<Self>,
         partition: PartitionId,
@@ -91,7 +94,8 @@ impl PartScan {
             start = self.first_since(partition, since, start..cut.end, &chunks);
         }
 
-        // A chunk knows only how many of all its records were rejected.
+        // A chunk knows only how many of all its records were rejected, and not which. So a chunk with rejected records
+        // is used only as a whole.
         let pieces = wanted.offsets(partition.index, start..cut.end).into_iter().flat_map(|offsets| {
             divide(offsets, (&chunks, stable_end(cut)), |chunk, part| chunk.rejected == 0 || chunk.offsets == *part)
         });
@@ -177,7 +181,8 @@ impl LogPart {
         Ok(rows)
     }
 
-    /// For each row of the chunk, whether it is not a hidden event. `None` if none can be.
+    /// For each row of the chunk, whether it is visible. A chunk also has the *hidden* events, which are those of
+    /// deleted or truncated streams. `None` if no row can be hidden.
     fn visible_rows(&self) -> Result<Option<BooleanBuffer>, CacheError> {
         let topic = self.partition.topic;
         let hidden = self.scan.table.hidden.as_ref().filter(|hidden| hidden.can_be_in(topic));

@@ -76,7 +76,8 @@ pub(super) fn values_of(text: &str) -> Vec<(String, String)> {
     }
 }
 
-/// This can be generous, because texts such as `07` and `7` have different identities in a column of the type `text`.
+/// Whether two texts can mean the same value. It may accept too much: the caller compares only keys that belong to the
+/// same row, and in a `text` column, `07` and `7` do not.
 fn is_same_value(left: &str, right: &str) -> bool {
     let number = |text: &str| decimal128(text.trim_ascii(), 38, 18);
     left.eq_ignore_ascii_case(right)

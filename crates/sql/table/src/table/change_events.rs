@@ -7,6 +7,11 @@
 //!
 //! A row is identified by the key of the record, or else by its primary key. If there is neither, the whole row is its
 //! identity, and equal rows are called *copies*. An update then removes one copy of `before`, and adds `after`.
+//!
+//! The decoder has one *slot* for each column in `after` and in `before`, which has the position of its value in the
+//! JSON. `first` is the first slot of one of these two rows. `build` appends that row to the column builders, and
+//! `built` is its index there. `accept` decides whether it stays in the output. A row that is built only to compute its
+//! key gets `false` in `output.keep`.
 
 use bytes::Bytes;
 use daybook_record::Record;
@@ -43,6 +48,7 @@ impl TableDecoder {
             return Ok(());
         }
         let before = debezium.before(&self.value_slots);
+        // An erasure also searches the old rows of change events, with a decoder that returns only those.
         if self.is_earlier_rows {
             let Some(first) = before else { return Ok(()) };
             let invalid = self.build(record, partition, Some(&text), first);
@@ -50,6 +56,7 @@ impl TableDecoder {
         }
         let matches_no_column = debezium.matches_no_column(&self.value_slots);
         let is_copy = of_record.is_none() && keys.primary.is_none();
+        // A removal must be applied after the record that has added its copy. Only one partition gives that order.
         if is_copy && operation != Operation::Nothing && (partition.index.0 != 0 || keys.indexes.is_empty()) {
             return Err(
                 "the record has no key; the table needs a PRIMARY KEY, or all such records in partition 0".to_owned()
@@ -74,12 +81,15 @@ impl TableDecoder {
             let built = output.keep.len();
             let mut kept = if is_update && !is_copy { self.unchanged(&text, first) } else { Vec::new() };
             let mut invalid = self.build(record, partition, Some(&text), first);
+            // With `keeps_unfit_rows`, an invalid value gives a row with a placeholder, instead of no row.
             if self.keeps_unfit_rows && of_record.is_some() {
                 // An omitted value does not violate NOT NULL.
                 invalid.retain(|(column, _)| !kept.contains(column));
             }
 
             let is_valid = invalid.is_empty();
+            // If the new row is invalid, the old row of its primary key is deleted, so that no outdated values remain.
+            // `unknown_key` has the columns of the primary key that are invalid, and that keep their earlier values.
             let unknown_key = self.accept(record, partition, invalid, output).inspect_err(|reason| {
                 if of_record.is_none() && !is_copy && reason != LATE {
                     output.change(KeyFrom::BuiltRow(built), None, record.offset);

@@ -74,7 +74,8 @@ enum KeyFormats {
 struct PrimaryKeyReader {
     builders: Vec<Builder>,
     format: PrimaryKeyFormat,
-    /// The places where a key can have the columns, in the order in which they are tried.
+    /// The places where a key can have the columns, in the order in which they are tried. Each fills `slots` with the
+    /// positions of the values in the key.
     layouts: Vec<WantedPaths>,
     slots: Vec<Slot>,
     /// Whether a key without fields is the value of the only column.
@@ -82,6 +83,7 @@ struct PrimaryKeyReader {
     /// Whether quotes and spaces around such a key are not a part of the value.
     ignores_quotes: bool,
     has_change_events: bool,
+    /// Whether a source copies the table from another database. Its keys are JSON objects with exactly one spelling.
     is_captured: bool,
 }
 
@@ -300,8 +302,9 @@ impl KeyFormats {
         match reader.and_then(|reader| reader.open(key, partition, record.offset).ok()) {
             Some(opened) => opened,
             None if key.trim_ascii_start().starts_with(b"{") => (&Payload::Json, key),
-            // The tombstones of an erasure lack the header with the schema. Avro writes 25 as the byte "2", and that must
-            // not delete row 2, so such a key has no values.
+            // The key should have a schema id, but has none. That happens with the tombstones of an erasure, which lack
+            // the header with the schema. Avro writes 25 as the byte "2", and that must not delete row 2. So no values
+            // are read from such a key.
             None if needs_schema => (&Payload::Json, &[]),
             None => (&Payload::Whole, key),
         }

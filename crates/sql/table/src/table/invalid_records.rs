@@ -5,6 +5,9 @@
 //! *placeholder*. The rejection names its column, and `unfit_rows.rs` keeps readers from taking it for a value.
 //!
 //! Invariant: each placeholder is named in [`Rejected::unfit_columns`], or in the `kept` columns of its change.
+//!
+//! A column with a placeholder is *unfit*. The decoder has `keeps_unfit_rows` if its table allows such rows. A record
+//! is *late* if its time is before the watermark of the table. It is omitted, and does not replace the row of its key.
 
 use std::sync::Arc;
 
@@ -34,6 +37,7 @@ impl TableDecoder {
     ) -> Result<Vec<usize>, Mismatch> {
         let fatal = invalid.iter().find(|(column, _)| !self.allows_placeholder(*column, record));
         let mismatch = fatal.map(|(column, reason)| format!("column \"{}\": {reason}", self.columns[*column].name));
+        // The decoder for `late_rows()` does the opposite: it keeps only the late rows.
         let mismatch = mismatch.or_else(|| (self.is_late(record.offset) != self.is_late_rows).then(|| LATE.to_owned()));
         output.end_row(record, mismatch.is_none());
         if let Some(reason) = mismatch {
@@ -95,6 +99,7 @@ impl TableDecoder {
         has_row.then_some(unfit_columns)
     }
 
+    /// A column of the primary key can have a placeholder only if the key of the record still says which row is meant.
     fn allows_placeholder(&self, column: usize, record: &Record) -> bool {
         let column = &self.columns[column];
         if !self.keeps_unfit_rows {

@@ -23,7 +23,7 @@ pub fn is_removal(record: &Record) -> bool {
 }
 
 impl Rejected {
-    /// Whether the record removes a row, which its table has kept.
+    /// Whether the record was rejected because it removes a row from a table with another envelope.
     pub fn is_removal(&self) -> bool {
         self.reason == UNEXPECTED
     }
@@ -45,7 +45,8 @@ impl TableDecoder {
         let is_valid = self.build(record, partition, text.as_deref(), 0).is_empty();
         output.keep.push(false);
 
-        // The record that has added an invalid row was omitted.
+        // The row was built only to compute its key, which is all its values, so it is not a part of the output. If it
+        // is invalid, the record that added it was omitted too, and there is nothing to remove.
         if is_valid {
             output.change(KeyFrom::Copy { built, is_valid }, None, record.offset);
         }

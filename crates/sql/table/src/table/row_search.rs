@@ -49,12 +49,13 @@ pub struct FoundRecords {
 /// The state of one search.
 pub struct RowSearch<'a> {
     pub found: FoundRecords,
-    /// As in [`Change::key`].
+    /// The identities of the matching rows. An identity is the decoded key of a record, as in [`Change::key`].
     pub identities: BTreeSet<Bytes>,
     table: &'a TableDefinition,
     condition: &'a dyn RowCondition,
     decoder: TableDecoder,
-    /// For change events. After a compaction, only their field `before` can have an earlier version.
+    /// For a table of Debezium change events, decodes the old row in the field `before`. After a compaction, that can
+    /// be the only place with an earlier version of a row.
     earlier_decoder: Option<TableDecoder>,
     primary_key: Option<PrimaryKeyFormat>,
 }

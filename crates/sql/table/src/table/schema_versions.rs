@@ -6,6 +6,8 @@
 //! old records and `after.email` from the new ones.
 //!
 //! If a version lacks a column, its rows get the [`MissingValue`] of that column, or NULL.
+//!
+//! A table is *captured* if a source copies it from PostgreSQL or MySQL. Its records are Debezium change events.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,12 +30,13 @@ pub(super) struct SchemaVersions {
     /// The columns that are read from the value, in the order of their slots.
     columns: Vec<Column>,
     history: Arc<SchemaHistory>,
-    /// See [`crate::Decoder::with_successors`].
+    /// For each dropped column, the later columns that have taken its name. They are read if a version lacks it.
     successors: BTreeMap<ColumnId, Vec<ColumnId>>,
     /// The version whose paths the decoder has now.
     selected: Option<(TopicId, TableVersion)>,
     /// Whether the table has all columns of that version.
     pub has_all_columns: bool,
+    /// The paths of the versions that were selected earlier.
     others: BTreeMap<(TopicId, TableVersion), (WantedPaths, Box<Debezium>)>,
 }
 

@@ -4,6 +4,10 @@
 //!
 //! Finding the ranges needs a scan of the JSON, which decoding has just done for a new record. So a decoder can keep
 //! its results in [`LocatedValues`], and only records that were stored earlier are scanned again.
+//!
+//! A scan fills one *slot* for each column, with the position of its value. Of a Debezium change event, the table keeps
+//! only the new row, and the least that must surround it: `{"op":"u","after":` is then the *opening*, and `}` the
+//! *closing*.
 
 use std::ops::Range;
 
@@ -26,7 +30,8 @@ pub(crate) struct ValueParts {
     /// Ascending ranges within `row`, each with the index of the column that reads it.
     pub fields: Vec<(Range<usize>, usize)>,
     pub closing: &'static [u8],
-    /// Whether the record names a schema version of which the table has all columns.
+    /// Whether the record certainly has no field that the table lacks. That is known only for the records of our
+    /// sources, which name the list of columns that they were written with.
     pub is_fully_declared: bool,
 }
 

@@ -76,6 +76,7 @@ const HASHES_MAX: usize = 2_000_000;
 #[derive(Debug)]
 pub struct Commit {
     pub shard: ShardClient,
+    /// The end of each partition at the LSN at which the transaction has read.
     pub snapshot: Cut,
     pub definitions: Option<ChangeDefinitions>,
     /// The tables whose constraints the rows satisfy, each with the LSN of its last change.
@@ -86,6 +87,7 @@ pub struct Commit {
     pub created: BTreeSet<String>,
     /// How long the commit repeats its attempts while other writers interfere.
     pub wait: Duration,
+    /// Set for a long statement that has lost conflicts, and therefore makes the other SQL commits to its topics wait.
     pub reservation: Option<Reservation>,
     /// Ready when the client no longer waits for the result. The commit then does not wait for a reservation.
     pub abandoned: oneshot::Receiver<()>,
@@ -142,7 +144,9 @@ impl Commit {
                     return Err(writes.late_at_commit(watermark, watermark_us).into());
                 }
                 Err(CommitRefusal::Erased { .. }) => {
-                    // The erasure does not cover the records that were staged after it, so its report must name them.
+                    // An erasure has changed a topic that the transaction has read. The staged records can have erased
+                    // data, and stay in the segments after the abort. So we note in the log that their topics are
+                    // derived from the topics that were read, which makes the report of the erasure name them.
                     if staging.is_some() {
                         let notes = writes.topics.iter().map(|each| writes.reads.derivation_from_all(each.topic.id));
                         self.shard.propose_all(Vec::from_iter(notes)).await?;
@@ -189,7 +193,8 @@ impl Commit {
         bytes: usize,
         command: &mut CommitWrites,
     ) -> Result<Staging, CommitError> {
-        // The segments keep the records of a transaction that is aborted, so an erasure must know of them first.
+        // A *derivation* notes that a topic has data of other topics, so that an erasure can follow the data. The
+        // segments keep the records of an aborted transaction, so these notes must precede the records.
         if !command.derivations.is_empty() {
             self.shard.propose_all(command.derivations.clone()).await?;
         }

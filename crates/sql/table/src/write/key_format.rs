@@ -98,6 +98,7 @@ impl WritableTable {
 impl WrittenIdentities {
     pub fn add(&mut self, table: &WritableTable, keys: impl Iterator<Item = Bytes>) -> Result<(), SqlError> {
         let definition = &table.definition;
+        // A verbatim key is the text of the primary key itself, so it has no other spelling.
         if !definition.replaces_by_key() || definition.has_verbatim_keys() {
             return Ok(());
         }

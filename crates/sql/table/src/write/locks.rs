@@ -70,7 +70,8 @@ impl Writes {
         self.locks.push(Lock { topic, table: Arc::clone(table), keys: vec![key], is_exclusive: true, total_rows });
     }
 
-    /// Releases the locks if the transaction has written nothing.
+    /// Releases the locks if the transaction has written nothing. The session calls it for an implicit transaction,
+    /// whose client has had no time to act on its locks.
     pub fn release_locks_if_unwritten(&mut self) {
         if self.topics.is_empty() {
             self.locks.clear();
@@ -93,6 +94,8 @@ impl Writes {
             }
 
             let rows = &mut self.locked[at].rows;
+            // The value would be the position of the key's record, but a lock has none. `identities` also finds the
+            // records of producers that spell the key in another way.
             rows.keys.extend(keys.iter().map(|key| (KeyHash::of(key), (0, 0))));
             rows.identities.add(&table, keys.into_iter())?;
         }

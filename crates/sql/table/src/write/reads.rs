@@ -35,7 +35,8 @@ impl Reads {
 
     /// Records that the topic `target` receives data of the topics `from`.
     pub fn add_copy(&mut self, target: &str, mut from: DerivedFrom) {
-        // The transaction can drop a table that it has created, and the log then never has that topic.
+        // If `from` has a topic that this transaction has filled, `target` also inherits the origins of that topic. The
+        // transaction can still drop a table that it has created, and the log then never has its topic.
         self.copies.iter().for_each(|(topic, earlier)| from.inherit(topic, earlier));
         self.copies.entry(target.to_owned()).or_default().add_all(&from);
     }
@@ -68,7 +69,8 @@ impl Reads {
         self.topics.iter().map(|(id, (_, read_at))| (*id, *read_at)).collect()
     }
 
-    /// What `target` is derived from, if anything. The commit deletes the topics `deleted`.
+    /// What `target` is derived from, if anything. The commit deletes the topics `deleted`. If a topic that was read is
+    /// deleted, an erasure can no longer follow the data through it, so `target` inherits its origins.
     pub(crate) fn derivation(&self, target: &Topic, catalog: &Catalog, deleted: &[TopicId]) -> Option<NoteDerivation> {
         let mut from = self.copies.get(target.name.as_str())?.clone();
         for (topic, _) in self.topics.values() {
@@ -87,7 +89,8 @@ impl Reads {
     pub(crate) fn derivation_from_all(&self, target: TopicId) -> NoteDerivation {
         let mut from = DerivedFrom::default();
         for (topic, read_at) in self.topics.values() {
-            // A copy within a topic would be only a note in the report. Rows that no writer replaces keep it incomplete.
+            // For a `Copy` within one topic, the report of an erasure would only have a note. `Rows` means that a
+            // writer must replace the rows. None does so here, so the report stays incomplete, which is intended.
             let derivation = if topic.id == target { Derivation::Rows } else { Derivation::Copy };
             from.add(topic.name.as_str(), derivation, *read_at);
         }

@@ -47,7 +47,8 @@ impl Staging {
         Self { shard: shard.clone(), runtime: tokio::runtime::Handle::current(), id, topics: topics.to_vec() }
     }
 
-    /// Returns the command that makes the records visible. Each later cut of this member includes their offsets.
+    /// Appends the records, and returns the command that makes them visible. When it returns, this member has applied
+    /// all of them, so its partitions end after their offsets.
     pub async fn write(&self, writes: &Arc<Writes>, bytes: usize) -> Result<EndTransaction, CommitError> {
         let timeout_ms = i32::try_from(TIMEOUT_MS_MIN + bytes / BYTES_PER_MS_MIN).unwrap_or(i32::MAX);
         let init = InitProducer { transactional_id: self.id.clone(), timeout_ms, expected: None };
@@ -94,7 +95,8 @@ impl Staging {
 impl Drop for Staging {
     fn drop(&mut self) {
         let topics = self.topics.iter().map(|topic| topic.id).collect();
-        // The session can have released its advisory locks by then.
+        // The proposals of a session can depend on its advisory locks. It can have released those before the cleanup
+        // runs, so the cleanup depends on none.
         self.runtime.spawn(clean_up(self.shard.holding(None), self.id.clone(), topics));
     }
 }

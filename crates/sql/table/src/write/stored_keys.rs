@@ -14,6 +14,9 @@
 //!
 //! The lookup also fails while the table has a *misplaced* record, whose key is not the one that SQL gives to its row.
 //! A write could neither find nor replace such a row.
+//!
+//! A *stored table* is the current rows and last records of a table, kept on disk. Its position and the snapshot are
+//! *cuts*, which have the end of each partition and its open Kafka transactions at one LSN.
 
 use std::sync::Arc;
 
@@ -53,6 +56,8 @@ impl StoredKeys {
         stored: Option<FoundKeys>,
     ) -> Result<Self, SqlError> {
         let position = stored.as_ref().map_or_else(Cut::empty, |stored| stored.position.clone());
+        // The stored table forgets deleted keys after some time. If it has forgotten deletions that follow the
+        // snapshot, a key without records can still have had a row at the snapshot.
         let is_after_snapshot = stored.as_ref().is_some_and(|stored| stored.forgotten_at > snapshot.lsn);
         let unapplied = snapshot.of_topic(topic).filter(|_| position.lsn < snapshot.lsn);
         let unapplied = unapplied.map(|(id, to)| (id, position.partition(id).cloned().unwrap_or_default(), to));

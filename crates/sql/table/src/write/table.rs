@@ -270,7 +270,8 @@ impl WritableTable {
         Ok(Encoded { headers: vec![vec![header]; rows.num_rows()], are_removals: true, ..encoded })
     }
 
-    /// For each row, a hash of all its values. Apply compares those of all members, so it is made from the stable JSON.
+    /// For each row, a hash of all its values. The log compares the hashes from all members to find conflicts, so they
+    /// are made from the JSON of the row, which is the same in all releases.
     pub fn row_hashes(&self, rows: &RecordBatch) -> Result<Vec<KeyHash>, SqlError> {
         let cells = (0..self.labels.len()).map(|at| Ok((at, self.cells(at, rows.column(at))?)));
         let cells = cells.collect::<Result<Vec<_>, SqlError>>()?;
@@ -321,6 +322,8 @@ impl WritableTable {
         let hashes = keys.ranges.iter().map(|range| KeyHash::of(&keys.bytes[range.clone()])).collect();
         let encoded = Encoded { hashes, keys, ..Encoded::default() };
 
+        // In a topic of producers, the table decodes a key that looks like a JSON object, or that begins with a schema
+        // id. A text with such bytes could therefore be taken for the key of another row.
         let is_shared_text = self.definition.own_topic.is_none() && !self.is_key_object;
         let is_decoded = is_shared_text && encoded.keys.bytes.iter().any(|byte| matches!(byte, 0 | b'{'));
         if self.definition.replaces_by_key() && (self.definition.key_format.is_some() || is_decoded) {

@@ -102,6 +102,7 @@ impl Writes {
         existing: ExistingValues,
     ) -> Result<(), SqlError> {
         let writes = self.open(table)?;
+        // This makes the commit read the records that other writers have appended since the snapshot.
         writes.is_contested = true;
         writes.unique.indexes.push(TrackedIndex { table: Arc::clone(table), key, existing: Some(existing.into()) });
         Ok(())
@@ -145,7 +146,8 @@ impl UniqueValues {
         let records = Vec::from_iter(records.iter().zip(UNCOMMITTED_OFFSET.0..).map(numbered));
         for TrackedIndex { table, key, existing } in &self.indexes {
             let rows = table.decode(&records)?.rows;
-            // A row that fails was written before the index. The next attempt reports it, if it still exists.
+            // If the expression of the index fails for a row, that row was written before the index existed. The next
+            // attempt reports the error, if the row still exists.
             let values = key.hashes(&rows).map_err(|_| conflict())?;
 
             for (value, key) in values.into_iter().zip(table.deletions(&rows)?.hashes) {

@@ -61,7 +61,8 @@ pub struct Writes {
     pub(crate) topics: Vec<TopicWrites>,
     /// What the records were computed from.
     pub reads: Reads,
-    /// For a rollback: the claims that other rows have replaced, each with the index of its topic, its value and its key.
+    /// A row *claims* the value that it has in a unique index. For a rollback, these are the claims that other rows
+    /// have replaced, each with the index of its topic, its value and its key.
     pub(crate) replaced_claims: Vec<(usize, KeyHash, Bytes)>,
     /// The rows that `FOR UPDATE` and `FOR SHARE` have read, in the order of the statements. The commit groups them by
     /// topic into `locked`.
@@ -87,6 +88,8 @@ pub(crate) struct TopicWrites {
     pub is_contested: bool,
     /// Whether the transaction has validated a constraint for the stored rows. Any concurrent write is then a conflict.
     pub is_validated: bool,
+    /// The commit compares these three with the records of other writers, as it does `keys`: the decoded keys, the
+    /// values in unique indexes, and the rows that were removed from a table without a key.
     pub identities: WrittenIdentities,
     pub unique: UniqueValues,
     pub removed: RemovedRows,
@@ -197,7 +200,8 @@ impl Writes {
 
         // Records without keys stay together, and so in order.
         let shared = match writes.batches.first() {
-            // Each step of a reader takes the partitions in ascending order, so it has the row before its removal.
+            // A removal from a table without a key goes to the last partition. Readers take the partitions in ascending
+            // order, so they get the row before its removal.
             _ if records.are_removals => PartitionIndex(count - 1),
             Some((first, _)) => *first,
             None => partition_of_key(&time.0.to_be_bytes(), count),

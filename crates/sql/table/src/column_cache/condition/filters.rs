@@ -13,6 +13,9 @@
 //!
 //! The range can be too wide, because the plan still applies the filters. It must never be too narrow. So whatever this
 //! file does not recognize counts as true for all rows.
+//!
+//! The limits of a range are *keys*: values that were converted to a number or to bytes which sort as in SQL. A type
+//! without such a conversion "has no keys".
 
 use std::sync::Arc;
 
@@ -99,7 +102,8 @@ fn of_filter(filter: &Expr, schema: &Schema) -> Condition {
     found.unwrap_or(TRUE)
 }
 
-/// Combines the limits of a column, so that the share of a short period is known to be small.
+/// The conjunction of `members`. It merges `x >= 5` and `x <= 9` into one range, because the scan estimates from the
+/// width of a range how many rows match.
 fn all(members: impl Iterator<Item = Condition>) -> Condition {
     let mut kept: Vec<Condition> = Vec::new();
     for member in members.flat_map(|member| if let Condition::All(inner) = member { inner } else { vec![member] }) {
@@ -115,7 +119,8 @@ fn all(members: impl Iterator<Item = Condition>) -> Condition {
     Condition::All(kept)
 }
 
-/// Combines the ranges of a column, because the optimizer turns a short list into OR.
+/// The disjunction of `members`. It merges the ranges of one column, because the optimizer turns a short `IN` list into
+/// `OR`.
 fn any(members: impl Iterator<Item = Condition>) -> Condition {
     let mut kept: Vec<Condition> = Vec::new();
     for member in members {
@@ -209,7 +214,8 @@ fn operand(expr: &Expr, schema: &Schema) -> Option<Operand> {
             let has_keys = for_each_key(new_empty_array(&data_type).as_ref(), |_| {});
             return has_keys.then(|| Operand { column, data_type, steps: Vec::new() });
         }
-        // The argument of a call that can fail is NULL for the rows that other conditions reject.
+        // The planner wraps the argument of a call that can fail in `CASE WHEN other conditions THEN value END`. The
+        // result is the value or NULL, so a range of the result is a range of the value.
         Expr::Case(Case { expr: None, when_then_expr, else_expr: None }) => {
             return if let [(_, value)] = &when_then_expr[..] { operand(value, schema) } else { None };
         }
@@ -252,6 +258,7 @@ fn steps_of_call(name: &str, argument: &DataType) -> Option<(DataType, Vec<Conve
     const MICROS: TimeUnit = TimeUnit::Microsecond;
 
     Some(match (name, argument) {
+        // The planner wraps numbers in these functions to compare them as PostgreSQL does. They keep the order.
         ("sort_key" | "comparison_key", _) if *argument == NUMERIC => (DataType::Binary, Vec::new()),
         ("sort_key", _) if argument.is_floating() => (argument.clone(), Vec::new()),
         ("timestamp", Date32) => (Timestamp(MICROS, None), vec![Multiplied(DAY_MICROS)]),

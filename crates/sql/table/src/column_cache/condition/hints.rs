@@ -24,16 +24,19 @@ pub(crate) struct Hint {
     /// The index of the hint's column in the relation.
     column: usize,
     needed: NeededValues,
+    /// Whether each row of the scan reaches the sort or the join.
     is_unfiltered: bool,
     /// Whether the filters of the scan let a row pass that has NULL in the column.
     allows_null: bool,
+    /// If the join has more keys than this, using them costs more than it saves.
     keys_max: usize,
     of_keys: OnceLock<Option<Arc<Condition>>>,
 }
 
 impl Hint {
-    /// For a scan of about `rows` rows, which returns `columns` with the types of `output`. `None` unless the keys of the
-    /// hint's column have exactly the order and the equality of its values.
+    /// For a scan of about `rows` rows, which returns `columns` with the types of `output`. The cache compares values
+    /// in the form of a [`Key`]. Returns `None` unless that form has exactly the order and the equality of the values
+    /// in the hint's column.
     pub fn new(
         hint: &ScanHint,
         (columns, output): (&[usize], &Schema),

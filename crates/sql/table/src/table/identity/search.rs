@@ -8,6 +8,9 @@
 //! - **Any reader can create a table over a topic of producers,** also one whose primary key is only a region. So a key must
 //!   also have all given values. `7` selects `{"id":7,"version":2}` only if some record has the key `{"id":7}`, which shows
 //!   that this field is a whole key. Otherwise `7` is ambiguous.
+//!
+//! The *identity* of a key is its decoded form, which is equal for all keys of one row. A *form* is a given key,
+//! rewritten so that the table can decode it. A table is *captured* if a source copies it from another database.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -88,7 +91,8 @@ impl<'k> KeySearch<'k> {
 
             for (at, form) in self.wanted.get(&identity).into_iter().flatten() {
                 let given = &self.given[*at];
-                // If keys are binary and have no schema id, the given key can be one of them: Avro writes 25 as "2".
+                // The given key itself is no other spelling. And if keys are binary and have no schema id, the given
+                // key can be one of them: Avro writes 25 as "2". Its rewritten form must then not select row 2 as well.
                 if given == key || (given != form && !begins_like_json(key) && split_prefix(key).is_none()) {
                     continue;
                 }
@@ -108,7 +112,8 @@ impl<'k> KeySearch<'k> {
         Ok(self.found.len())
     }
 
-    /// Combines what the `searches` of one topic have found.
+    /// Combines what the `searches` of one topic have found. `OneOfFields` is a match such as `{"id":7,"version":2}`
+    /// for `7`. It counts only if the same search has found an `OnlyField`, such as `{"id":7}`.
     pub fn finish(searches: Vec<Self>) -> KeySpellings {
         let mut certain = KeySpellings::new();
         let mut uncertain = KeySpellings::new();
