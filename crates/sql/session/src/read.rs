@@ -76,7 +76,7 @@ pub(crate) struct Reader<'a> {
     pub privileges: &'a Privileges,
     pub settings: &'a Settings,
     pub at: &'a Arc<ReadAt>,
-    /// `None` for a shared plan, which never gets a physical plan.
+    /// `None` for a plan from the cache that all sessions share. Such a plan never gets a physical plan.
     pub context: Option<&'a QueryContext>,
     /// The position of the open transaction, if it has one already.
     pub snapshot: Option<&'a Cut>,
@@ -116,6 +116,7 @@ impl Reader<'_> {
         let snapshot = self.snapshot.filter(|_| !is_as_of);
         let is_fixed = snapshot.is_some() || is_as_of;
         if let Some(cut) = snapshot {
+            // A view that is behind can skip LSNs. This asks it not to skip ours.
             planned.uses.views.iter().for_each(|(_, view)| view.stop_at(cut.lsn));
         }
 
@@ -147,6 +148,7 @@ impl Reader<'_> {
                 // While a table advanced to the position, it met its first value that does not fit its column. The next
                 // attempt tells the scan which rows the query needs (`needed_rows`), so it can still succeed.
                 Err(_) if !expects_unfit_rows && can_have_unfit_rows(planned) => {}
+                // An input has not reached the cut yet, or no longer has its state at the cut.
                 Err(error) if matches!(error.sqlstate, NOT_YET | PASSED) => {
                     if is_fixed || wait_limit.is_over() && !may_choose_again {
                         return Err(final_error(error));
@@ -178,8 +180,9 @@ impl Reader<'_> {
         find(&self.privileges.shared.shard, &planned.uses, wanted, wait_limit, attempt).await
     }
 
-    /// Prepares the search for an earlier LSN. Returns `None` if the query must wait for `wanted`, or reads no captured
-    /// table.
+    /// Prepares the search for an earlier LSN. A query may omit the latest changes of a *captured* table, which a
+    /// source copies from another database, because they were acknowledged to no client. Returns `None` if the query
+    /// must wait for `wanted`, or reads no such table.
     fn earlier_read<'r>(&'r self, planned: &'r Planned, wanted: RequestedPosition) -> Option<EarlierRead<'r>> {
         let Planned { uses, topics, .. } = planned;
         let needs_present =
@@ -194,6 +197,8 @@ impl Reader<'_> {
             RequestedPosition::Available if uses.views.is_empty() => shared.shard.applied(),
             _ => return None,
         };
+        // After a migration of a captured table, its rows have the values of the new columns only from `values_from`
+        // on.
         let lsn_min = self.earliest?.max(planned.values_from()?);
         let lag_max = self.settings.source_lag_max();
         Some(EarlierRead { shared, planned, session: self.reads, wanted, lsn_min, lag_max })
@@ -228,6 +233,7 @@ impl Reader<'_> {
             return Err(SqlError::unsupported("a shared plan cannot run this query"));
         };
         let bound = bind(planned, plan, parameters)?;
+        // `replays` is set if the query reads records, and not only stored rows.
         let bound = if planned.uses.replays { with_ordered_scans(bound)? } else { bound };
         let has_failures =
             planned.uses.views.iter().any(|(_, view)| view.fails_at(checked.lsn)) || can_have_unfit_rows(planned);
@@ -243,6 +249,7 @@ impl Reader<'_> {
     }
 }
 
+/// Whether a table can have a row with a value that does not fit its column. Reading such a value fails the query.
 fn can_have_unfit_rows(planned: &Planned) -> bool {
     planned.uses.tables.iter().any(daybook_view::TableHandle::can_have_unfit_rows)
 }

@@ -3,6 +3,9 @@
 //!
 //! This happens once, before the statement is authorized, so that the rights are checked for the objects that it then
 //! changes. The names in queries and writes are resolved later, when they are planned.
+//!
+//! The text of a view, a function, a sink or a default is stored as it was written. It gets a *scope* instead, which
+//! has the schema in which each of its names was found. So it keeps its meaning with any other search path.
 
 pub(crate) mod search_path;
 
@@ -38,7 +41,7 @@ impl Resolver<'_> {
     }
 }
 
-/// `None` for the statements whose names are resolved when they are planned.
+/// Returns the statement with stored names. `None` if it has no names, or if they are resolved when it is planned.
 pub(crate) fn resolve_statement(resolver: &Resolver<'_>, statement: &Statement) -> Result<Option<Statement>, SqlError> {
     let kind = resolved_kind(resolver, &statement.kind, statement.text())?;
     Ok(kind.map(|kind| Statement { kind: Arc::new(kind), ..statement.clone() }))

@@ -114,7 +114,7 @@ impl Session {
             .with_hint("end the transaction with ROLLBACK"));
         }
 
-        // A statement that has failed can have left them.
+        // These fields belong to one statement, but one that has failed can have left them set.
         *self.state.at.setting_changes.lock() = None;
         *self.state.at.lock_calls.lock() = None;
         *self.state.at.awaited.lock() = None;
@@ -184,7 +184,8 @@ impl Session {
         self.state.settings.time_zone()
     }
 
-    /// The history of the cluster, for positions that a client keeps.
+    /// The *timelines* of the cluster. A new one begins when a backup is restored, so they tell whether a position that
+    /// a client has kept belongs to lost history.
     pub fn timelines(&self) -> Arc<Timelines> {
         self.state.shared.shard.timelines()
     }

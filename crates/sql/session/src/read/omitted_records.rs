@@ -19,7 +19,8 @@ use crate::context::read_at::Reports;
 /// The SQLSTATE of a warning.
 const WARNING: &str = sqlstate::WARNING;
 
-/// Queues the notices for `reports` when the rows end, or when the client stops reading them.
+/// Queues the notices for `reports` when the rows end, or when the client stops reading them. The scans of the query
+/// count in these reports, for each table, the records that they read and reject.
 pub(crate) fn after_rows(
     rows: SendableRecordBatchStream,
     reports: Reports,
@@ -67,7 +68,7 @@ pub(crate) fn of_erased_rows(name: &str) -> SqlError {
         .with_hint("an administrator can see the progress in daybook.erasures")
 }
 
-/// The reason for a rejection quotes the record.
+/// The notice for a user who may not read the topic. It omits the reason, because that can quote the record.
 fn without_details(subject: &str) -> SqlError {
     SqlError::new(WARNING, format!("{subject} rejected records"))
         .with_hint("a user who may read their topic gets the details; late_rows(table) returns those that were late")

@@ -13,6 +13,7 @@ use daybook_query::{SqlError, on_plan, to_sql_error, transform_plan};
 use crate::scan::relations::TopicScan;
 
 /// Marks the scans whose order reaches the client or a window function.
+/// A marked scan uses one thread. A filter, a join, a sort or an aggregate above a scan leaves it unmarked.
 pub(crate) fn with_ordered_scans(plan: LogicalPlan) -> Result<LogicalPlan, SqlError> {
     let marked = transform_plan(plan, &mut |node| {
         if is_unsorted_window(&node) { in_order(node) } else { Ok(Transformed::no(node)) }

@@ -2,6 +2,9 @@
 //!
 //! A condition that fails becomes null. Before any other expression, a filter removes the rows over which it fails. This
 //! happens after optimization, so that no expression can move past its filter.
+//!
+//! For example, `SELECT a / b FROM t` gets the filter `skip_errors(a, b)`, which computes `a / b`, and is false if that
+//! fails.
 
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Once};

@@ -53,7 +53,8 @@ pub(crate) fn explain_wait(error: SqlError, at: &ReadAt, names: impl FnOnce() ->
     }
 }
 
-/// Adds the first slow input of the `awaited` relations to a time-out, if there is one and the user may see it.
+/// Adds the first slow input of the `awaited` relations to a time-out, if there is one and the user may see it. If view
+/// `c` reads `b`, which reads the slow view `a`, all three are behind. `Delay::cause` then returns `a`.
 pub(crate) fn name_slow_input(
     mut error: SqlError,
     names: &SessionNames,

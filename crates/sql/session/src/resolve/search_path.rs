@@ -28,7 +28,8 @@ impl SearchPath {
     pub fn new(settings: &Settings, definitions: Arc<SqlCatalog>) -> Self {
         let user = settings.current_user();
         let existing = |schema: String| match &*schema {
-            // The default user has the name of a system schema.
+            // `$user` counts only if a user has created a schema with that name. `schema_exists` would also accept the
+            // system schema that has the name of the default user.
             "$user" => definitions.has_schema(user).then(|| user.to_owned()),
             _ => schema_exists(&definitions, &schema).then_some(schema),
         };

@@ -2,6 +2,10 @@
 //!
 //! Retention, compaction and scavenges delete records. A query as of last week would then silently return fewer rows
 //! than the table had at that time. So the read fails, or only gets a notice if `daybook.partial_history` is on.
+//!
+//! The read is at a *cut*, which has the end of each partition at one LSN. For each topic, a `TopicHistory` has the LSN
+//! at which it was `created`, and the last LSNs at which it was `trimmed` at its start, `compacted` or `scavenged`. A
+//! scavenge removes the records of deleted events. This file compares these LSNs with that of the cut.
 
 use std::sync::Arc;
 
@@ -29,7 +33,8 @@ pub(crate) struct PastRead {
     pub notices: Option<Notices>,
 }
 
-/// The last entry that has removed records without which a replay of `table`, which has keys, is incomplete.
+/// The last LSN at which records were removed that a *replay* of `table` needs. A replay computes the rows of a table
+/// with keys from its whole topic. If records replace each other by their keys, compaction does not affect it.
 pub(crate) fn last_loss(table: &TableDefinition, history: &TopicHistory) -> Lsn {
     if table.replaces_by_key() { history.trimmed } else { history.trimmed.max(history.compacted) }
 }
@@ -39,7 +44,8 @@ pub(crate) fn last_loss(table: &TableDefinition, history: &TopicHistory) -> Lsn 
 pub(crate) fn refuse_compacted_versions(shard: &ShardClient, inputs: &[Arc<Relation>]) -> Result<(), SqlError> {
     for input in inputs {
         let Relation::Table { definition, .. } = &**input else { continue };
-        // Until the commit, the name of such a topic can still belong to that of a dropped table.
+        // If the open transaction has created the table with its own topic, that topic does not exist yet. Its name can
+        // still belong to the topic of a dropped table.
         let gets_new_topic = definition.own_topic.is_some() && definition.created == UNCOMMITTED;
         if definition.versions.is_none() || gets_new_topic {
             continue;
@@ -115,7 +121,9 @@ impl PastRead {
             return true;
         }
 
-        // A view keeps the events that were hidden after its creation, but a query omits them.
+        // A stream is *limited* if it was deleted or has a limit such as `$maxCount`, which hides its old events. A
+        // view keeps the events that were hidden after its creation, but a query omits them, and so cannot recompute
+        // the view.
         if self.is_rebuild
             && matches!(relation, Relation::Events { .. })
             && !self.shard.with_limited_streams(self.topics_of(relation)).is_ok_and(|topics| topics.is_empty())
@@ -157,6 +165,7 @@ impl PastRead {
             }
 
             let start = self.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
+            // The missing offsets include all those before the start of the partition. Any further one is a gap.
             if visible.take_missed().count > start.0.unsigned_abs() {
                 return Ok(true);
             }

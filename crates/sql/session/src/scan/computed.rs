@@ -4,7 +4,8 @@
 //! compiled form is `price * slot`, where the slot is a column that the rows do not have. Each run computes `$1 + 1` once,
 //! and puts the result in the place of that column.
 //!
-//! A slot is computed even if no row needs it. Any failure gives `None`, and the physical plan then decides whether it is one.
+//! A slot is computed even if no row needs it, so it can fail where the query would not. Any failure therefore only
+//! gives `None`. The caller then runs an ordinary physical plan, which reports the error if there really is one.
 
 use std::sync::{Arc, LazyLock};
 
@@ -32,7 +33,9 @@ pub(crate) enum Computed {
     Constant(ScalarValue),
     Parameter(usize),
     Column(usize),
+    /// Any other expression without parameters.
     Fixed(Arc<dyn PhysicalExpr>),
+    /// Any other expression with parameters.
     Open(Arc<OpenExpression>),
 }
 

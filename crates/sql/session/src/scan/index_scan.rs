@@ -2,10 +2,15 @@
 //!
 //! With an index on `(customer, time)`, the query `WHERE customer = 'ann' ORDER BY time DESC LIMIT 10` needs only ten
 //! entries. A [`RangeScan`] has equal values for the first *parts* (columns or expressions) of an index, and limits or
-//! an order for the next part. The index with the most matching parts is tried first.
+//! an order for the next part. The primary key is tried first if the query gives all its columns. Otherwise the key or
+//! index with the most equal parts is.
 //!
 //! The scan returns at least the rows that the query needs, and the plan filters and sorts them as before. An index
 //! therefore never changes an answer.
+//!
+//! [`RowSteps`] is the compiled form of the filters, projections, sort and limit above the scan. With it, the scan can
+//! tell when it has read enough rows. A [`Computed`] is a compiled value, which can contain parameters. A `ViewHandle`
+//! reads the stored rows of a materialized view or of a table with a key.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -73,6 +78,8 @@ pub(crate) fn with_ordered_limits(plan: LogicalPlan, state: &dyn Session) -> Res
 }
 
 /// The stored rows that `scan` reads, and the steps that [`with_ordered_limits`] has given to it.
+/// `None` if there are none, or if they do not have the columns that the query knows, as after an uncommitted `ALTER
+/// TABLE` (`has_same_rows`).
 pub(crate) fn stored_rows(scan: &TableScan) -> Option<(ViewHandle, Option<Arc<RowSteps>>)> {
     let provider = source_as_provider(&scan.source).ok()?;
     if let Some(scan) = provider.downcast_ref::<ViewScan>() {
@@ -284,7 +291,8 @@ fn tests_of(condition: &Expr, columns: &Schema, state: &dyn Session) -> Vec<(Exp
         Expr::ScalarFunction(call) => match (call.name(), &call.args[..]) {
             ("array_has", [array, value]) => comparison(value, Some(Operator::Eq), array),
             ("daybook_like", [value, pattern]) => test(value, constant(pattern).map(Test::Like)),
-            // It hides a list with a parameter or NULL from the optimizer.
+            // This call returns its argument. The planner uses it to hide a list with a parameter or NULL from the
+            // optimizer.
             ("daybook_optional", [hidden]) => tests_of(hidden, columns, state),
             _ => Vec::new(),
         },

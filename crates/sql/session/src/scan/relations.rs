@@ -39,6 +39,7 @@ pub(crate) struct TopicScan {
     pub relation: Arc<Relation>,
     /// Whether the user may learn the number of records.
     pub reports_size: bool,
+    /// Finds rows by their key without waiting for the stored rows. Set if SQL can write the table by its key.
     pub lookup: Option<TableLookup>,
     /// The stored rows, if it is a table with keys.
     pub stored: Option<TableHandle>,
@@ -46,13 +47,15 @@ pub(crate) struct TopicScan {
     pub limit: Option<Arc<RowSteps>>,
     /// Whether the query depends on the order of the log.
     pub is_in_order: bool,
+    /// The cached columnar files that can replace the records of an append-only relation.
     pub chunks: LogChunks,
     pub shard: ShardClient,
     pub at: Arc<ReadAt>,
 }
 
 impl TopicScan {
-    /// If `provider` scans a table with keys, makes it return the placeholders of unfit values instead of failing.
+    /// A value is *unfit* if its column cannot store it. The row then has a placeholder, and reading that fails. If
+    /// `provider` scans a table with keys, this makes it return the placeholders instead.
     pub(crate) fn with_placeholders(provider: Arc<dyn TableProvider>) -> Arc<dyn TableProvider> {
         let Some(scan) = provider.downcast_ref::<Self>() else { return provider };
         let stored = scan.stored.as_ref().map(|table| table.with_rows(ViewHandle::unchecked));
@@ -151,6 +154,7 @@ impl TopicScan {
             return Err(DataFusionError::External(Box::new(error.with_hint("read it in a query without AS OF"))));
         }
 
+        // A table without a key needs its own plan if the transaction has updated or deleted rows of it.
         if let Some(plan) = self.scan_with_removals(state, uncommitted.as_ref(), (projection, filters)).await? {
             return Ok(plan);
         }

@@ -58,6 +58,7 @@ impl TopicScan {
             return scan.scan_rows(state, None, projection, filters, None).await.map(Some);
         };
 
+        // The transaction hides the log if it has created or truncated the table.
         let committed: Arc<dyn ExecutionPlan> = match uncommitted.hides_log() {
             true => Arc::new(EmptyExec::new(Arc::clone(self.relation.schema()))),
             false => scan.scan_rows(state, None, None, filters, None).await?,
@@ -68,7 +69,9 @@ impl TopicScan {
         Ok(Some(Arc::new(StreamingTableExec::try_new(schema, vec![rows], projection, [], false, None)?)))
     }
 
-    /// `None` unless only the transaction has converted `table`, or only the log.
+    /// The first `UPDATE` or `DELETE` *converts* such a table from the envelope `APPEND` to `CHANGES`. Returns `table`
+    /// with the envelope that it has in the log, if the open transaction has converted it, or if another one has done
+    /// so since `table` was read. Otherwise `None`.
     ///
     /// The position of the statement is chosen already, so the log includes each conversion before that position.
     fn with_envelope_of_log(&self, table: &TableDefinition) -> Option<TableDefinition> {

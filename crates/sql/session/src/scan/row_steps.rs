@@ -115,7 +115,8 @@ impl RowSteps {
 
     fn add(&mut self, plan: &LogicalPlan, state: &dyn Session, is_applied: &dyn Fn(&Expr) -> bool) -> Option<()> {
         if let LogicalPlan::TableScan(scan) = plan {
-            // Stored rows can have an earlier version of the metadata, so this is also needed if it keeps all columns.
+            // The fields of stored rows can have outdated metadata, such as the labels of an enum. This step gives them
+            // the schema of the plan, so it is needed even if it keeps all columns.
             let columns = scan.projection.clone().unwrap_or_else(|| (0..scan.source.schema().fields().len()).collect());
             self.steps.push(CompiledNode::Columns(columns, Arc::clone(scan.projected_schema.inner())));
         }
@@ -131,7 +132,8 @@ impl RowSteps {
         let step = match plan {
             LogicalPlan::SubqueryAlias(_) => return Some(()),
             LogicalPlan::Filter(filter) => {
-                // After a projection, a name can mean another column.
+                // A condition that the caller applies is omitted only directly above the scan, because after a
+                // projection its names can mean other columns.
                 let mut conditions = split_conjunction(&filter.predicate);
                 conditions.retain(|condition| !(matches!(input, LogicalPlan::TableScan(_)) && is_applied(condition)));
                 let Some(rest) = conjunction(conditions.into_iter().cloned()) else { return Some(()) };

@@ -35,6 +35,7 @@ pub(crate) struct VersionScan {
     pub table: TableHandle,
     schema: SchemaRef,
     at: Arc<ReadAt>,
+    /// Whether a source copies the table from another database.
     is_captured: bool,
 }
 
@@ -58,6 +59,7 @@ impl VersionScan {
             )
             .with_hint("only a table with the envelope UPSERT or DEBEZIUM has versions; read a view with AS OF"));
         };
+        // `has_same_rows` is false if the stored rows belong to another version of the definition.
         let Some(table) = scan.stored.clone().filter(|table| table.has_same_rows) else {
             let message = format!("the versions of table \"{name}\" are not available");
             return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
@@ -122,7 +124,8 @@ impl VersionScan {
         loop {
             self.table.reach(at).await?;
             match self.table.versions(at, keys, Arc::clone(&self.schema)) {
-                // The table has begun a large step since it was readable.
+                // After `reach` returned, the table began to apply a large change. It cannot be read until that has
+                // ended.
                 Err(SnapshotError::NotYet { .. }) => {}
                 versions => return versions,
             }

@@ -70,6 +70,7 @@ impl TableLookup {
     /// the stored rows. Only those report the invalid records of other producers, and have earlier versions.
     pub async fn rows(&self, values: &[ArrayRef]) -> Option<RecordBatch> {
         let definition = &self.table.definition;
+        // The topic belongs to other producers, so the lookup is used only for the table that the statement writes.
         if definition.own_topic.is_none() && !self.is_written() {
             return None;
         }
@@ -89,7 +90,8 @@ impl TableLookup {
         self.read(snapshot, move |writes, table, stored| writes.find(table, stored, &keys)).await
     }
 
-    /// See [`daybook_table::write::Writes::destinations`].
+    /// For each key that has records, the partitions and the timestamp that a new record needs in order to replace
+    /// them.
     pub async fn destinations(
         &self,
         snapshot: Cut,
@@ -136,6 +138,7 @@ impl TableLookup {
     fn stored_keys(&self, topic: TopicId, snapshot: &Cut, keys: &[Bytes]) -> Result<StoredKeys, SqlError> {
         let definition = &self.table.definition;
         let Some(stored) = &self.stored else {
+            // Without stored rows, the lookup reads the whole topic. That would miss rows if the topic was trimmed.
             if self.shared.shard.topic_history(topic).trimmed > definition.created {
                 let message = format!("the stored rows of table \"{}\" are not available", definition.name);
                 return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
@@ -204,7 +207,8 @@ fn evaluate(state: &dyn Session, constants: &[&Expr], column: &Column) -> Option
     let schema = DFSchema::empty();
     let options = RecordBatchOptions::new().with_row_count(Some(1));
     let row = RecordBatch::try_new_with_options(Arc::clone(schema.inner()), Vec::new(), &options).ok()?;
-    // A Kafka producer does not round.
+    // The constant is not rounded to the declared precision, as a SQL write would do. A Kafka producer can have written
+    // a key with more digits.
     let column = Column { modifier: None, ..column.clone() };
     let value = |constant: &&Expr| {
         let value = match constant {
@@ -220,7 +224,8 @@ fn evaluate(state: &dyn Session, constants: &[&Expr], column: &Column) -> Option
     concat(&values.iter().map(AsRef::as_ref).collect::<Vec<_>>()).ok()
 }
 
-/// A `numeric` is compared by its encoding without the scale.
+/// A plan compares a `numeric` by its encoding without the scale, so the constants have that form. This converts them
+/// back to numbers.
 fn numbers_of_keys(keys: &ArrayRef) -> Option<ArrayRef> {
     const SCALE_MAX: u16 = 40;
     let number = |key: Option<&[u8]>| {

@@ -1,7 +1,9 @@
 //! Scans a table with a key. Daybook stores the current row of each key apart from the topic, so the scan reads these
 //! *stored rows*, and replaces those that the open transaction has written.
 //!
-//! The topic is replayed only if those rows do not reach back to the position, or have other columns than the statement.
+//! To *replay* the topic means to compute the rows from all its records instead. That is slow, and is done only if the
+//! stored rows cannot be used: for example, if they do not reach back to the position, or have other columns than the
+//! statement.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -75,6 +77,8 @@ impl TopicScan {
         }
 
         let has_topic = self.shard.catalog().topic(&definition.topic).is_some();
+        // The transaction hides the log if it has created or truncated the table. A replay then reads only its own
+        // records.
         if !has_topic || uncommitted.is_some_and(|uncommitted| uncommitted.hides_log()) {
             return Ok(None);
         }
@@ -102,7 +106,8 @@ impl TopicScan {
                 }
                 return self.replay(definition, "its changes since then are no longer retained; use a new transaction");
             }
-            // After a migration, a new plan reads the next run of the table. That is much faster than a replay.
+            // After a migration, the stored table stops and is opened again with the new columns. Planning the
+            // statement again is much faster than a replay.
             Err(SnapshotError::Unreadable { .. })
                 if table.rows.is_stopping() && self.at.may_plan_again.load(Ordering::Relaxed) =>
             {
@@ -118,7 +123,8 @@ impl TopicScan {
         };
         self.report_omitted(table);
 
-        // The rows that the transaction has replaced are recognized by other columns than the query may need.
+        // The rows that the transaction has replaced are recognized by their keys, which the query may not select. So
+        // all columns are read then.
         let stored = self.plan_stored(state, table, stored, (projection.filter(|_| own.is_none()), filters))?;
         let Some(own) = own.map(Arc::new) else { return Ok(Some(stored)) };
 
@@ -180,7 +186,8 @@ impl TopicScan {
             table.reach_rows(at).await?;
             match read() {
                 Err(SnapshotError::NotYet { .. }) if table.is_reopening() => table.reach(at).await?,
-                // The table has begun a large step since it was readable.
+                // After `reach_rows` returned, the table began to apply a large change. It cannot be read until that
+                // has ended.
                 Err(SnapshotError::NotYet { .. }) => {}
                 rows => return rows,
             }

@@ -13,6 +13,9 @@
 //!
 //! A dry run does all stages in one transaction and rolls it back. It precedes every real run, so that most mistakes and all
 //! losses of data are found before anything is changed. No state is kept between the stages, so a run can be repeated.
+//!
+//! A *view on a schedule* is a materialized view with the option `refresh`. Its statement runs its whole query, so a
+//! real run postpones it until its inputs are committed.
 
 mod declare;
 mod remove;
@@ -66,7 +69,8 @@ impl Session {
         self.state.transaction.refuse_in_transaction("APPLY PROJECT")?;
         let declarations = declarations(project, &self.state.definitions())?;
 
-        // Otherwise each write would commit its implicit transaction.
+        // The statements run as if more of them followed in the request. Otherwise each write would commit its implicit
+        // transaction.
         let was_pipelined = std::mem::replace(&mut self.state.request.is_pipelined, true);
         let changes = self.check_and_deploy(project, &declarations).await;
         self.state.request.is_pipelined = was_pipelined;
@@ -175,7 +179,8 @@ impl<'a> Deployment<'a> {
 
         let committed = state.shared.shard.applied();
         let views = new_views.iter().filter_map(|name| state.shared.views.view(name));
-        // The view of a sink that appends can wait for its target.
+        // The internal view of a sink has a name in parentheses. It is not awaited, because it can wait for the target
+        // of the sink. Neither is a view that only other members keep.
         for view in views.filter(|view| !view.is_elsewhere() && !view.name().starts_with('(')) {
             let built = report_until(&view, &state.at.notices, view.wait(committed, BUILD_WAIT_MAX)).await;
             built.map_err(|error| snapshot_error(&error).with_detail("the project was applied up to this view"))?;

@@ -33,6 +33,8 @@ impl Session {
                 let planned = query::plan_query(&mut self.state, kind, query, given)?;
                 Described { parameters: planned.parameters.clone(), schema: Some(Arc::clone(&planned.schema)) }
             }
+            // A shaped query has not necessarily been parsed. Its text without constants finds a plan that sessions
+            // share.
             Kind::Shaped(shaped) => shared_query::describe(&mut self.state, shaped, given)?,
             Kind::Subscribe(subscribe) => {
                 let planned = query::plan_query(
@@ -70,6 +72,7 @@ impl Session {
         })
     }
 
+    /// Finds the schemas of the names in the statement by the search path, checks the rights, and runs it.
     pub(crate) async fn execute_resolved(
         &mut self,
         statement: &Statement,
@@ -92,7 +95,8 @@ impl Session {
         authorize_statement(&state.privileges, &state.definitions(), &statement.kind)?;
         authorize_definition_inputs(state, &statement.kind)?;
 
-        // Each execution moves this future several times, so it contains only those of the most frequent statements.
+        // Each execution moves this future several times, so it must be small. The futures of all but the most frequent
+        // statements are therefore boxed.
         match &*statement.kind {
             Kind::Empty => Ok(Answer::Empty),
             Kind::Query(query) => query::select(state, &statement.kind, query, parameters).await,

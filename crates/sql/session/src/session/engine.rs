@@ -27,7 +27,7 @@ pub struct Sql {
     shared_plans: Arc<SharedPlans>,
 }
 
-/// Connects an engine to itself.
+/// Lets an engine forward a query to itself, in the same way as to another member.
 struct OwnConnector(Weak<EngineContext>);
 
 impl Sql {
@@ -42,7 +42,8 @@ impl Sql {
         Self { shared, shared_plans: Arc::default() }
     }
 
-    /// Sets where the catalog gets the distances of readers. Until then, the tables of distances are empty.
+    /// Sets where the catalog gets the *distances* of readers, such as consumer groups and sinks: their lag, and the
+    /// time until retention overtakes them. Until then, the system tables that show these are empty.
     pub fn set_distances(&self, distances: Arc<dyn Distances>) {
         self.shared.distances.get_or_init(|| distances);
     }

@@ -75,7 +75,7 @@ impl EngineContext {
 
         let mut invalid = Vec::new();
         for table in tables {
-            // A late record is valid.
+            // A record that is before the watermark violates no constraint, so the decoder must not reject it.
             let table = TableDefinition { watermark: None, ..table.table()?.clone() };
             let name = table.name.clone();
             let checks = self.checks.of(&table)?;
@@ -135,6 +135,7 @@ async fn first_failure(checks: &Checks, rows: &RecordBatch, table: &str) -> Resu
         match checks.first_violation(&rows.slice(start, length)).await {
             Ok(Some((row, constraint))) => return Ok(Some((start + row, checks.violated(constraint)))),
             Ok(None) => start += length,
+            // Only the classes 22 (data exception) and 54 (limit exceeded) are the fault of a row.
             Err(error) if !error.sqlstate.starts_with("22") && !error.sqlstate.starts_with("54") => return Err(error),
             Err(error) if length == 1 => {
                 let message = format!("a check constraint of relation \"{table}\" has failed: {}", error.message);

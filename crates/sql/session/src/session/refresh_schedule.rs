@@ -46,7 +46,7 @@ struct Schedule {
     retry_pause: Option<Duration>,
     /// Returns whether it has succeeded.
     running: Option<JoinHandle<bool>>,
-    /// The account of the last refresh, as soon as its statement has started.
+    /// The resource account of the last refresh, as soon as its statement has started. It can interrupt that statement.
     statement: Arc<OnceLock<Account>>,
 }
 
@@ -91,6 +91,7 @@ impl Sql {
             }
 
             let shard = &self.shared.shard;
+            // These are the erasures in the input of the view whose data its own topic can still have.
             let follow_ups = self.shared.views.take_follow_ups(&view.name, view.altered, shard.applied(), |_| true);
             if follow_ups.is_some() || is_time && self.is_due(&view, schedule) {
                 schedule.statement = Arc::default();
@@ -124,7 +125,8 @@ impl Sql {
         statement: Arc<OnceLock<Account>>,
     ) -> bool {
         let shard = &self.shared.shard;
-        // The rule has the end of the topic, and all rows are written after that.
+        // The rule erases the values of the records up to the present end of the view's topic. It is made before the
+        // refresh, which writes all rows again after that end, and is proposed only if the refresh succeeds.
         let rule = follow_ups.as_ref().and_then(|due| due.rule(shard));
         if let Err(error) = Box::pin(self.refresh_as_owner(&view, follow_ups.is_some(), &statement)).await {
             self.note_failure(&view, &error).await;

@@ -26,12 +26,15 @@ pub(crate) async fn catch_up(
     let sets_role = matches!(kind, Kind::Setting(SettingStatement::Set { name, value: Some(_), .. }) if name == ROLE);
     let reads =
         sets_role || !matches!(kind, Kind::Empty | Kind::Setting(_) | Kind::Transaction(_) | Kind::Nothing { .. });
+    // `now_ms` is set by the first write of a transaction, which has caught up already. So has a transaction with a
+    // snapshot.
     let continues_writing = matches!(kind, Kind::Write(_) | Kind::Merge(_)) && session.transaction.now_ms.is_some();
     if !reads || continues_writing || session.settings.stale_reads() || session.transaction.snapshot.is_some() {
         return Ok(());
     }
 
-    // On a standby too, a change must be based on the state of the leader.
+    // A member in a standby region can serve reads without asking the leader. But a change must always be based on the
+    // state of the leader.
     let confirmed = match statement.effect(prepared.by_name()).writes() {
         true => session.shared.shard.catch_up().await,
         false => session.shared.shard.catch_up_for_read().await,

@@ -4,6 +4,10 @@
 //! If a statement fails, nothing remains of the rows that the request has written, or of what it has changed or dropped.
 //! Some statements cannot be part of a transaction. A request may combine them only with statements that add something new,
 //! which are then committed before them.
+//!
+//! The `Effect` of a statement says which case applies. `Adds` only creates something new, and `Changes` writes rows,
+//! or changes what exists. `ChangesConnector`, such as `ALTER SOURCE`, cannot be rolled back. `NeedsCommit`, such as
+//! waiting for a sink, cannot work with uncommitted changes.
 
 use std::pin::pin;
 use std::sync::Arc;

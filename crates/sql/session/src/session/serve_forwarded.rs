@@ -3,6 +3,9 @@
 //!
 //! Each runs in an ordinary session with the client's identity and settings, so this member checks all rights again.
 //! Such a session only reads, and never forwards a statement itself.
+//!
+//! One connection carries many statements, and each is a *call*. For flow control, a call may send a *window* of bytes,
+//! and then waits until the caller returns *credit*. The error code `DECLINED` tells the caller to try another member.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -144,6 +147,7 @@ impl Server {
     }
 
     /// Waits until this member has the definitions, users and rules with which the caller has planned the statement.
+    /// `token` has the LSN of the caller and its timeline, which changes when a backup is restored.
     async fn reach(&self, token: &str) -> Result<(), SqlError> {
         let shard = &self.sql.shared.shard;
         let lsn = token_lsn(shard, token).map_err(|_| SqlError::new(DECLINED, "it is on another timeline"))?;
@@ -200,7 +204,8 @@ impl ClientSession {
         }
 
         let statement = self.session.parse(&text)?.pop().ok_or_else(unexpected)?;
-        // The other member has chosen the position, so the statement gets the session's own plan.
+        // A shaped query would use a plan that all sessions share. The other member has chosen the position, so it is
+        // parsed, and gets the session's own plan.
         let statement = match &*statement.kind {
             Kind::Shaped(shaped) => Statement { kind: Arc::clone(shaped.written()?.0), ..statement.clone() },
             _ => statement,

@@ -35,7 +35,8 @@ struct Call {
 }
 
 impl Compiler<'_> {
-    /// Returns the grouping and its cost.
+    /// Returns the grouping and about how many rows it reads. `terms` are conditions that hold for each result row that
+    /// the query needs. They are passed down, so that the input can find its rows by a key or an index.
     pub(super) fn grouping(&mut self, aggregate: &Aggregate, mut terms: Vec<Expr>) -> Option<(Source, u64)> {
         if aggregate.group_expr.iter().any(|key| matches!(key, Expr::GroupingSet(_))) {
             return None;

@@ -2,6 +2,10 @@
 //! first, and the *inner* one gets its keys to look up. Both orders are compiled, and the cheaper one is kept.
 //!
 //! The inner side can return more rows than those with these keys, because the join compares the keys itself.
+//!
+//! The *preserved* side is the left one of a left join, and the right one of a right join. It need not be the outer
+//! input. For a left and a right value, `Sides::order` returns the outer one first. Applied again, it restores the
+//! order.
 
 use std::sync::Arc;
 
@@ -25,7 +29,8 @@ pub(super) struct LookupJoin {
     pub outer: Side,
     pub inner: Side,
     sides: Sides,
-    /// The index of the value through which the inner side gets the first key. `None` if it needs all its rows.
+    /// The inner side gets the keys of the outer one like parameters. This is the index of the first of them in
+    /// `Run::values`. `None` if the join needs all inner rows, also those without a partner.
     first_value: Option<usize>,
     kind: Kind,
     /// The outer one of these is the side whose rows `kind` is about.
@@ -61,7 +66,9 @@ struct SideRows {
 }
 
 impl Compiler<'_> {
-    /// Chooses the side to begin with. Returns the join and its cost.
+    /// Chooses the side to begin with. Returns the join and about how many rows it reads. `terms` are conditions that
+    /// hold for each result row that the query needs. They are passed down, so that a side can find its rows by a key
+    /// or an index.
     pub(super) fn join(&mut self, join: &Join, terms: &[Expr]) -> Option<(Source, u64)> {
         let both = [Sides::OuterIsLeft, Sides::OuterIsRight].into_iter();
         let (best, cost) = both.filter_map(|sides| self.join_from(join, sides, terms)).min_by_key(|(_, cost)| *cost)?;

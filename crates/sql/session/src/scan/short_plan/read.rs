@@ -3,6 +3,9 @@
 //!
 //! The values come from constants, parameters or the other side of a join. If no key or index fits, the query has no
 //! short plan. If a run finds too many rows, it returns `None`, and the query runs with a physical plan instead.
+//!
+//! A *short plan* runs a query of a few rows directly, without a physical plan of DataFusion. Its *steps* are the
+//! filters, projections, sorts and limits above a read.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -52,7 +55,8 @@ struct ReadTable {
 }
 
 impl Compiler<'_> {
-    /// `plan` is `scan` with the steps above it.
+    /// `plan` is `scan` with the steps above it. `terms` are further conditions that hold for each needed row, such as
+    /// the equality with the key of a join.
     pub(super) fn read(&self, plan: &LogicalPlan, scan: &TableScan, terms: Vec<Expr>) -> Option<Node> {
         let (view, _) = stored_rows(scan).filter(|_| scan.fetch.is_none() && scan.skip.is_none())?;
         let provider = source_as_provider(&scan.source).ok()?;
@@ -122,7 +126,8 @@ impl Read {
 
     /// At least the stored rows that `steps` need.
     pub fn rows(&self, run: &Run, steps: &RowSteps) -> Option<RecordBatch> {
-        // Only a scan reports the records that a table omits.
+        // If the table has rejected records, or keys in several partitions, the client must get a notice. Only the scan
+        // of a physical plan sends that.
         if self.table().map(TableHandle::counts).is_some_and(|(records, lost)| records.rejected + lost != 0) {
             return None;
         }

@@ -3,6 +3,14 @@
 //! A *project* is a folder of `CREATE` statements that `daybook apply` deploys. Depending on its kind, an existing
 //! object is replaced or altered. A statement that has changed nothing is taken back, so that it rebuilds no view. One
 //! whose inputs do not exist yet is postponed. `apply_project.rs` decides the stages and the commits.
+//!
+//! - A *dry run* does everything in one transaction, and rolls it back. It cannot create what no transaction can
+//!   contain, such as a role, a topic or a source. It then sets `lacks_inputs`, so that a statement which fails for a
+//!   missing input is only postponed.
+//! - A *view on a schedule* is a materialized view with the option `refresh`. Its statement runs its whole query.
+//! - An *annotation* is a statement that sets a grant, a comment or an option of a definition.
+//! - `Managed` records which parts of a definition the project has declared, so that a later run can remove them.
+//! - `implied` parses a statement that the project needs, but does not contain.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +40,7 @@ const DETAIL_CHARACTERS_MAX: usize = 100;
 impl Deployment<'_> {
     pub(super) async fn declare_all(&mut self, declarations: &[Declaration]) -> Result<(), SqlError> {
         for declaration in declarations {
-            // Such a view is computed by its statement, so its inputs must be committed.
+            // A new or changed view on a schedule is computed by its statement, so its inputs must be committed first.
             if !self.is_dry_run && self.is_changed_schedule(declaration) {
                 self.lacks_inputs = true;
                 self.postponed.push(declaration.clone());
@@ -199,7 +207,8 @@ impl Deployment<'_> {
             self.lacks_inputs |= self.is_dry_run;
         }
 
-        // An interrupted run can have created the source, and has then not marked it yet.
+        // An interrupted run can have created the source without its tables. It has then not recorded the source as a
+        // part of the project either, so in that case the remaining steps are repeated.
         if self.is_dry_run || changed.is_empty() && Managed::of(existing, self.project).is_defined {
             return Ok(());
         }
@@ -220,6 +229,8 @@ impl Deployment<'_> {
 
     async fn alter_table(&mut self, statement: &Statement, existing: &CatalogItem) -> Result<(), SqlError> {
         let state = &self.session.state;
+        // The project cannot alter a table that a source fills, or one that the user may not see. The plain statement
+        // reports that the name is taken.
         if existing.captured().is_some() || !state.privileges.sees(existing) {
             return self.execute(statement).await;
         }

@@ -3,6 +3,21 @@
 //! file.
 //!
 //! No declared definition is dropped with `CASCADE`. So if a definition outside the project needs one that is removed, the run fails.
+//!
+//! Each definition stores a `Managed`, which says what the project declared for it in the last run. `is_defined` means
+//! that the project has created it. A definition is *obsolete* if it has that flag, and this run has not declared it.
+//! `apply_project.rs` calls the methods in this order:
+//!
+//! 1. `drop_unfinished_replacements`, at the start, because new builds need the same names.
+//! 2. `drop_unused`, before the new views and sinks are declared, because these can need the topic or the target of an
+//!    obsolete one.
+//! 3. `remove_parts`, after all statements, when the declared indexes, grants and properties are known.
+//! 4. `drop_queries`, in the transaction that switches to the new views, which no longer read the obsolete ones.
+//! 5. `drop_inputs`, after that commit, because the old views read their tables and columns until then.
+//!
+//! A dry run cannot create sources or topics, so it must skip the statements that need them. These are in `postponed`.
+//! `end_stage` commits, and `execute_alone` runs a statement outside any transaction. A dry run does neither. `implied`
+//! parses a statement that the project needs, but does not contain.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,6 +59,8 @@ impl Deployment<'_> {
     }
 
     /// Drops what an interrupted run has begun to build for the declared views.
+    /// A changed materialized view is built beside the old one as a *replacement*, under a temporary name.
+    /// `future_name` is the name that it will take.
     pub(super) async fn drop_unfinished_replacements(&mut self) -> Result<(), SqlError> {
         let definitions = self.session.state.definitions();
         let is_declared = |name: &str| self.declared.get(name).is_some_and(|declared| declared.is_defined);
@@ -111,6 +128,9 @@ impl Deployment<'_> {
             self.changes.extend(dropped.iter().map(|index| ListedChange::new("drop", "index", index)));
 
             changes.push(declared.stored_in(definition, self.project));
+            // A definition is listed as "adopted" if it existed already, and only now becomes a part of the project.
+            // That line is also added if nothing else has changed, because a dry run without changes is not followed by
+            // a real one.
             let adopted = ListedChange::of("adopt", definition);
             let is_listed =
                 self.changes.iter().any(|change| (&change.kind, &change.name) == (&adopted.kind, &adopted.name));

@@ -3,6 +3,10 @@
 //! Suppose that a materialized view gets the option `refresh`. It is then stored in another way, so a new view must take its
 //! name. Readers move to that view by themselves, but grants and row policies would stay with the old one. Without its
 //! policies, the new view would show all rows. So these parts are copied, whether or not the project has declared them.
+//!
+//! A *project* is a folder of `CREATE` statements that `daybook apply` deploys. A view with the option `refresh` is *on
+//! a schedule*: it runs its whole query periodically, instead of following its inputs. `Managed` says which parts of a
+//! definition the project has declared in its last run.
 
 use std::collections::BTreeSet;
 
@@ -55,7 +59,8 @@ impl Deployment<'_> {
             let mut replacing = view.clone();
             replacing.or_replace = true;
             match self.execute_as(statement, Kind::CreateView(replacing)).await {
-                // A view on a schedule can only gain columns.
+                // `OR REPLACE` can only add columns to a view on a schedule. For any other change of them, the view is
+                // exchanged.
                 Err(error) if is_scheduled && error.sqlstate == sqlstate::INVALID_TABLE_DEFINITION => {
                     self.take_back(kept)
                 }
@@ -138,7 +143,8 @@ impl Deployment<'_> {
             }
         }
 
-        // Without roles, the statement of a policy would mean all users.
+        // The `grants` of a policy are the roles to which it applies. One without roles is not copied, because its
+        // statement would then mean all users.
         let protects_old = |policy: &CatalogItem| policy.as_policy().is_some_and(|(relation, _)| relation == old.name);
         let policies =
             before.of_kind(DefinitionKind::Policy).filter(|policy| protects_old(policy) && !policy.grants.is_empty());
