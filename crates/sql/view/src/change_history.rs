@@ -8,6 +8,8 @@
 //!
 //! # Terms
 //!
+//! - A *step* takes the relation from one LSN to a later one. If the relation is behind, one step can combine several
+//!   writes, and then *skips* the LSNs between them.
 //! - A *change* has the rows that one step has added (positive weights) and removed (negative weights).
 //! - The *window* has the latest changes, within the limits of the option `retain`. It is not related to time windows
 //!   or window functions in SQL.

@@ -39,6 +39,7 @@ pub struct ChangelogProgress {
 
 /// The sink that writes the changelog of a definition. It has the name, the owner and the rights of its view.
 pub fn changelog_of(view: &CatalogItem) -> Option<SinkDefinition> {
+    // A view with a `future_name` is still being built to replace another one, which writes the changelog until then.
     if view.kind != DefinitionKind::MaterializedView || view.future_name().is_some() {
         return None;
     }
@@ -92,7 +93,8 @@ pub async fn create_output_topic(
 }
 
 impl SharedView {
-    /// Call it before the view opens, so that the topic exists once the view is readable. After a failure, the sink creates it.
+    /// Creates the topic if this member is the leader, and the owner of the view has the rights. Call it before the
+    /// view opens, so that the topic exists once the view is readable. After a failure, the sink creates it.
     pub async fn create_changelog_topic(&self, (topic, partitions): &(String, i32)) {
         let leadership = self.shard.leads().filter(|_| self.shard.catalog().topic(topic).is_none());
         let Some((leadership, name)) = leadership.zip(TopicName::new(topic).ok()) else { return };
@@ -134,7 +136,7 @@ pub(crate) fn check_topic(
     Err(SqlError::invalid_parameter(refused).with_hint("write its changes to another topic"))
 }
 
-/// Each of two writers would delete the rows of the other.
+/// Fails if another view or a sink writes to `topic`. Each of two writers would delete the rows of the other.
 fn refuse_second_writer(topic: &str, name: &str, definitions: &SqlCatalog) -> Result<(), SqlError> {
     let of_views = definitions.all().filter(|view| view.name != name).filter_map(|view| changelog_of(view));
     if !of_views.chain(definitions.sinks().cloned()).any(|other| other.written_topic() == Some(topic)) {

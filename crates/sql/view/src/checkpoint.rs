@@ -49,6 +49,7 @@ pub(crate) const IDENTITY: &[u8] = b"table";
 /// Checkpoint metadata other than the position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CheckpointSummary {
+    /// Whether the rows are exactly those of one LSN. Otherwise the first build or a large change was in progress.
     pub phase: Phase,
     pub has_stepped: bool,
     pub rows: u64,
@@ -76,6 +77,7 @@ pub(crate) fn open_tables(dir: &Path, options: &ViewOptions) -> Result<Tables, R
 }
 
 /// What the last checkpoint has read, also if its operator state is unusable. `None` if that is unknown.
+/// The result has its topics, and the offsets that were removed before it could read them.
 pub(crate) fn stored_input(dir: &Path, options: &ViewOptions) -> Option<StoredInput> {
     let tables = open_tables(dir, options).ok()?;
     let meta = tables.table(META).ok()?;
@@ -119,6 +121,7 @@ pub(crate) fn read_meta(meta: &KvTable, options: &ViewOptions) -> Result<Option<
     Ok(Some(LoadedCheckpoint { position, progress, topics, rejected: rejected.ok_or_else(malformed)? }))
 }
 
+/// The offsets whose records were removed before the relation read them.
 pub(crate) fn read_missed(meta: &KvTable) -> Result<MissedOffsets, RunError> {
     match meta.get(MISSED).map_err(lost)? {
         None => Ok(MissedOffsets::default()),

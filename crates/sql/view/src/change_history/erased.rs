@@ -5,6 +5,10 @@
 //! and each change loses their rows when it is read from the store.
 //!
 //! Invariant: a change that can have an erased row is not in memory.
+//!
+//! A *storage key* is the bytes under which the table stores a row, usually its encoded primary key. A *step* is the
+//! work that takes the table from one LSN to a later one, and gives one change. *Held* changes are older ones that a
+//! view or a sink has not processed yet.
 
 use std::collections::BTreeMap;
 
@@ -90,7 +94,7 @@ impl Window {
         }
     }
 
-    /// The first LSN from `lsn` on that is neither before the last erasure nor within a step.
+    /// The first LSN from `lsn` on that is neither before the last erasure, nor among those that a step has skipped.
     pub fn first_after_erasure(&self, lsn: Lsn) -> Lsn {
         let lsn = lsn.max(self.erased_at);
         let retained = self.changes.get(self.changes.partition_point(|piece| piece.lsn <= lsn));

@@ -5,8 +5,9 @@
 //! needs every change since its last commit. `holds.rs` computes the earliest of these positions, which is called the
 //! *hold*. This file keeps the changes after it on disk.
 //!
-//! A large step arrives in several *pieces*, so that it need not fit in memory. The LSN at which it ends is not certain
-//! until its last piece, so the earlier pieces have the LSN `UNFINISHED` until then.
+//! A *step* takes the relation from one LSN to a later one. A large step arrives in several *pieces*, so that it need
+//! not fit in memory. The LSN at which it ends is not certain until its last piece, so the earlier pieces have the LSN
+//! `UNFINISHED` until then.
 //!
 //! For example, a paused sink has committed LSN 90. The change at LSN 95 expires from the window, and moves here. When
 //! the sink has committed LSN 95, `trim` removes it. If the held changes exceed `sql.held_changes_bytes_max` first, the
@@ -44,7 +45,8 @@ const PIECE_BYTES_MIN: usize = 1024;
 pub(crate) struct Piece {
     pub lsn: Lsn,
     pub time: TimestampMs,
-    /// See [`Change`].
+    /// The LSN after which the step began. If it `skips_lsns`, it has combined several writes, and the states between
+    /// `after` and `lsn` cannot be read.
     pub after: Lsn,
     pub skips_lsns: bool,
     pub is_empty: bool,
@@ -202,7 +204,8 @@ impl HeldChanges {
             }
 
             if is_needed {
-                // A step that has not ended is after all steps that have.
+                // The LSN of a step that has not ended is unknown, but it is later than the one after which the step
+                // began.
                 let last = self.pieces.front().filter(|_| lsn == UNFINISHED).map_or(lsn, |first| first.after.next());
                 self.has_overflowed = true;
                 self.lost_up_to = last;

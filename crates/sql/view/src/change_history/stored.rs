@@ -49,6 +49,8 @@ impl WindowStore {
 
 impl Window {
     /// Restores the changes of a checkpoint at `lsn`.
+    /// `is_exact` is false if the checkpoint was taken in the middle of a large change. The *held* changes are opened
+    /// too: these have left the window, but a view or a sink still needs them.
     pub fn open(
         retain: Retain,
         held_bytes_max: usize,
@@ -159,7 +161,8 @@ pub(crate) fn decode_change(mut bytes: Bytes, codec: &RowCodec) -> Option<Change
     }
 
     let mut batch = ZBatch { rows: codec.decode(rows.iter().copied()).ok()?, weights };
-    // Two versions of a row can have differed only in a dropped column.
+    // Two versions of a row can have differed only in a column that was dropped since. They are equal now, so their
+    // weights must cancel.
     if let Some(format) = codec.dropping_format() {
         let present = Vec::from_iter(rows.iter().map(|row| format.without_dropped(row)));
         batch = batch.merge_equal(|index| &present[index][..]).ok()?.0;

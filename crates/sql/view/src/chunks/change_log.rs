@@ -14,7 +14,7 @@ const SEGMENT_BYTES: usize = 64 * 1024;
 /// The weight and two lengths.
 const HEAD_BYTES: usize = 16;
 
-/// Each row's change in multiplicity after the LSN of a scan.
+/// For a scan at an earlier LSN: by how much the number of copies of each row has changed since. The scan undoes that.
 pub(super) type LaterChanges = HashMap<Box<[u8]>, i64>;
 
 #[derive(Default)]
@@ -36,6 +36,7 @@ pub(super) struct SharedLog {
 pub(super) struct LogEntry<'a> {
     pub storage_key: &'a [u8],
     pub row: &'a [u8],
+    /// The number of added copies of the row. It is negative for a removal.
     pub weight: i64,
 }
 

@@ -1,9 +1,10 @@
 //! Notices that many rows have been loaded into a table, so that its columnar files (*chunks*) are written to the
 //! column cache before the first query needs them. `schedule.rs` and `work.rs` feed it the number of rows.
 //!
-//! If the keys of a load are random, chunks that are written during it would soon be outdated. So the work waits until the
-//! table has almost stopped growing. But most loads have ascending keys, and change only the last range. The chunks of such a
-//! load are written while it runs. The first change of an earlier range ends that, so a random load wastes about one chunk.
+//! Each chunk has one range of the keys. If the keys of a load are random, chunks that are written during it would soon
+//! be outdated. So the work waits until the table has almost stopped growing. But most loads have ascending keys, and
+//! change only the last range. The chunks of such a load are written while it runs. The first change of an earlier
+//! range ends that, so a random load wastes about one chunk.
 
 use std::time::{Duration, Instant};
 
@@ -46,6 +47,7 @@ impl Load {
         rows - self.rows_before >= added_min.max(self.rows_before / LOAD_DIVISOR)
     }
 
+    /// Begins a period of [`PAUSE`], after which [`Self::state`] checks whether the table has still grown.
     pub fn observe(&mut self, rows: usize, now: Instant) {
         let is_ascending = self.is_ascending || self.pause.is_none();
         *self = Self { is_ascending, pause: Some((now, rows)), ..Self::new(rows) };
