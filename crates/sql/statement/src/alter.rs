@@ -17,6 +17,7 @@ pub struct Alter {
     /// The kind that the relation must have. As in PostgreSQL, `ALTER TABLE` also accepts views.
     pub kind: Option<DefinitionKind>,
     pub if_exists: bool,
+    /// The name in the catalog, such as `sales.orders`. The session sets it from `written_name` and the search path.
     pub name: String,
     pub written_name: QualifiedName,
     pub action: AlterAction,

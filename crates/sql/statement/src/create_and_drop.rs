@@ -14,6 +14,8 @@ use super::source::{self, TableOfSource};
 pub struct Drop {
     pub kind: DropKind,
     pub if_exists: bool,
+    /// The names in the catalog, such as `sales.orders`, or `sales.` for a schema. The session sets them from
+    /// `written_names` and the search path.
     pub names: Vec<String>,
     pub written_names: Vec<QualifiedName>,
     pub cascade: bool,

@@ -22,9 +22,10 @@ pub struct Erase {
 #[derive(Clone, Debug, Default)]
 pub struct EraseOptions {
     pub is_dry_run: bool,
-    /// Whether the earlier restore points in the bucket end as soon as possible.
+    /// Whether the backups in object storage that still have the data are given up as soon as possible.
     pub is_now: bool,
-    /// Whether the user states that the database of a source with the option `skip` no longer has the rows.
+    /// A source with the option `skip` omits some changes, so it may never see a deletion. With this flag, the user
+    /// states that its database no longer has the rows.
     pub assumes_deleted: bool,
     /// The views that are built again although a part of their input is gone.
     pub rebuild: Vec<String>,

@@ -10,6 +10,7 @@ use daybook_command::DefinitionKind;
 use daybook_query::{CreateFunction, RoleName, SqlError};
 use daybook_text::{QualifiedName, Token, TokenCursor, sqlstate};
 
+/// The kinds of resources for rules. `ResourceType::View` stands for tables and functions too.
 const TYPES: &[(&[&str], ResourceType)] = &[
     (&["TABLE"], ResourceType::View),
     (&["VIEW"], ResourceType::View),
@@ -259,7 +260,8 @@ fn target(words: &mut TokenCursor<'_>, privileges: &[String], revokes: bool) -> 
         return Ok(objects(ObjectClass::Relation)?.named(list(words, |words| words.name())?));
     }
 
-    // The words of SQL suggest that DELETE is about rows.
+    // Beside SELECT or INSERT, the user most likely takes DELETE for a right on rows. For a topic, it would allow
+    // deleting the whole topic.
     let has = |word: &str| privileges.iter().any(|privilege| privilege == word);
     if !revokes && resource_type == ResourceType::Topic && has("delete") && (has("select") || has("insert")) {
         return Err(SqlError::new(

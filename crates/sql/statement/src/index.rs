@@ -1,5 +1,8 @@
 //! Parses `CREATE INDEX`, `ALTER INDEX` and `DROP INDEX`. An index belongs to the definition of its table or view, so
 //! `CREATE INDEX` becomes a change of that relation. `index_parts.rs` reads the list of columns and expressions.
+//!
+//! The option `members = 'label'` *places* an index: only the members of the cluster that have this label keep it. That
+//! is the only thing that `ALTER INDEX` can change, so it becomes a `Kind::PlaceIndex`.
 
 use daybook_query::{SqlError, view_options};
 use daybook_sql_catalog::{IndexDefinition, IndexKind, MEMBERS_OPTION, check_label};

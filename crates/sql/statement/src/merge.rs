@@ -1,6 +1,9 @@
 //! `MERGE`. Each of its clauses becomes a write whose condition selects the rows of that clause.
 //!
 //! `WHEN MATCHED` is an `UPDATE … FROM` or a `DELETE … USING`, and `WHEN NOT MATCHED` is an `INSERT … SELECT … WHERE NOT EXISTS`.
+//!
+//! Only the first clause that fits a row may change it. So in `WHEN MATCHED AND s.gone THEN DELETE WHEN MATCHED THEN
+//! UPDATE …`, the update gets the further condition `(s.gone) IS NOT TRUE`.
 
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, TableWithJoins, Value as SqlValue, With};
 use daybook_query::{SqlError, build, cut_as_of, parse_expression, parse_from_list, parse_with};

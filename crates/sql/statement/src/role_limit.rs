@@ -1,6 +1,9 @@
 //! Parses `ALTER ROLE … SET` and `RESET`, with which an administrator limits what the members of a role may use, such
 //! as memory or the time of a statement. Values have units, as in `'30s'`. The same form is printed for dumps and
 //! catalogs.
+//!
+//! `Limit::NONE` means unlimited. `Limit::EndUser` is a switch and not an amount. It is stored as 0 for `on`, and as
+//! `NONE` for `off`.
 
 use daybook_auth::Limit;
 use daybook_query::SqlError;

@@ -49,7 +49,8 @@ enum ConstantKind {
     OtherNumber = b'n',
 }
 
-/// A SELECT that is parsed only if no shared plan runs it.
+/// A query that is known by its shape. It is parsed only if no *shared plan*, which is a cached plan for all sessions,
+/// can run it.
 #[derive(Debug)]
 pub struct ShapedQuery {
     pub text: Arc<str>,

@@ -19,7 +19,7 @@ pub struct TableOfSource {
     pub types: Vec<(String, String)>,
     pub source: String,
     pub table: TableName,
-    /// The option `members`.
+    /// The option `members`: only the members of the cluster that have this label store the rows of the table.
     pub label: Option<String>,
 }
 

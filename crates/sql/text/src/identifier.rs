@@ -22,7 +22,8 @@ pub struct QualifiedName {
 }
 
 impl QualifiedName {
-    /// A name that does not depend on the search path.
+    /// A name that does not depend on the search path. `stored` can contain its schema already, as in `sales.orders`.
+    /// The result has the schema `public`, which adds no prefix, so [`Self::stored`] returns `stored` unchanged.
     pub fn exact(stored: String) -> Self {
         Self { schema: Some(PUBLIC.to_owned()), name: stored, byte: 0 }
     }

@@ -53,8 +53,9 @@ pub(crate) fn function_references(text: &str, tokens: &[SpannedToken]) -> Vec<Re
     names.filter(|found| is_at(tokens, found.tokens.end, &Token::LParen)).collect()
 }
 
-/// The items of select lists that begin with a name, end with a parenthesis or a cast, and have no operator and no alias. For
-/// the first token of each, the byte after its end.
+/// Finds the items of select lists that are a call without an alias, such as `f(x)` or `f(x)::int`. Their columns are
+/// named after the function, so they need an alias if that is renamed. The result maps the index of the first token of
+/// each item to the byte after its end.
 pub(crate) fn unnamed_calls(tokens: &[SpannedToken]) -> BTreeMap<usize, usize> {
     let ends = enclosing_ends(tokens);
     let is_word = |at: usize, keyword| tokens.get(at).is_some_and(|word| is_keyword(&word.token, keyword));

@@ -1,5 +1,5 @@
-//! The collations of MySQL and MariaDB. A captured text column must compare as it does in its database, where `a` can
-//! be equal to `Á`. [`Collation::key`] converts a text to one whose bytes compare in that way.
+//! The collations of MySQL and MariaDB. A text column that a source copies from such a database must compare as it does
+//! there, where `a` can be equal to `Á`. [`Collation::key`] converts a text to one whose bytes compare in that way.
 //!
 //! A collation gives each character some weights, and compares two texts by their sequences of weights. The files in
 //! `collations/` have the weights that the servers report. `collations/measure.py` writes them and describes their format.

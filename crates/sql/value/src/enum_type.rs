@@ -1,4 +1,5 @@
-//! Describes an enum type of a captured database: its name, and its labels in their order.
+//! Describes an enum type of a *captured* database, whose tables a source copies into Daybook. It has a name, and
+//! labels in an order.
 //!
 //! The values of such a column are stored as the texts of their labels. But they must sort as in the database, where
 //! `'low' < 'high'` can hold. So the planner compares the *rank* of each label, which it gets from [`EnumType`].
@@ -9,7 +10,8 @@ const SEPARATOR: &str = "\0";
 /// The name of a captured enum.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EnumName {
-    /// The first name of the source, because two databases can have different enums with one name.
+    /// The name of the source, because two databases can have different enums with one name. It is the name with which
+    /// the source was created, so a rename does not change it.
     pub source: String,
     pub schema: String,
     pub name: String,

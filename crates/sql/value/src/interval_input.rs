@@ -16,7 +16,8 @@ const DECIMAL_PLACES: usize = 15;
 const ONE: i128 = 10_i128.pow(DECIMAL_PLACES as u32);
 const CALENDAR: [Unit; 3] = [Unit::Months(12), Unit::Months(1), Unit::Days(1)];
 const CLOCK: [Unit; 3] = [Unit::Micros(HOUR_MICROS), Unit::Micros(MINUTE_MICROS), Unit::Micros(SECOND_MICROS)];
-/// A fraction of a second excludes these units.
+/// A unit may occur only once. So adding these empty parts after a fraction of a second makes further milliseconds or
+/// microseconds an error, as in PostgreSQL.
 const FRACTIONS: [(i128, Unit); 2] = [(0, Unit::Micros(1000)), (0, Unit::Micros(1))];
 
 /// A unit of time, as a multiple of one of the three parts of an interval.

@@ -48,8 +48,8 @@ const LISTED_YEAR_MAX: i64 = 2099;
 /// The seconds since 1970 in which MSK meant four hours instead of three.
 const MSK_FOUR_HOURS: std::ops::Range<i64> = 1_301_180_400..1_414_274_400;
 
-/// A span has 2^37 microseconds, which is 38 hours. No region changes its offset twice within two days, so the offset is
-/// constant in a span if it is the same at both ends.
+/// Offsets are cached for *spans* of time. A span has 2^37 microseconds, which is 38 hours. No region changes its
+/// offset twice within two days, so the offset is constant in a span if it is the same at both ends.
 const SPAN_BITS: u32 = 37;
 /// The spans of about two years.
 const KNOWN_SPANS_MAX: usize = 512;

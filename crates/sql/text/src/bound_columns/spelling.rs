@@ -11,6 +11,9 @@
 //!
 //! Where the syntax needs a name, as before `FOR SYSTEM_TIME`, that subquery goes into a `WITH` clause. The row that a policy
 //! tests is not an item of `FROM`, so the references to its columns are changed instead.
+//!
+//! The `Scope` of a definition has its bound columns, the schemas of its names, and the renames of its inputs. The
+//! *original name* of an input is the one that it had when the definition was created.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -150,7 +153,8 @@ impl Speller<'_> {
             match present {
                 Some(present) if present.name == bound.name => name,
                 Some(present) => format!("{} AS {name}", quote_identifier(&present.name)),
-                // No statement has that meaning, so this one must fail.
+                // The text reads a column that was dropped. No statement can express that, so the printed one names a
+                // column that does not exist, and fails.
                 None if bound.is_read => {
                     format!("{} AS {name}", quote_identifier(&format!("{} (dropped)", bound.name)))
                 }

@@ -45,7 +45,8 @@ impl Wording {
             let token = &spanned.token;
             let previous = tokens[..at].last().map_or(&Token::EOF, |previous| &previous.token);
             wording.takes_all |= is_wildcard(&tokens, at) || is_keyword(token, "NATURAL") || is_keyword(token, "TABLE");
-            // The alias of such a table follows an expression.
+            // After `FOR SYSTEM_TIME AS OF`, an alias such as `t (a, b)` follows an expression, where it cannot be
+            // recognized. So we assume that there is one.
             wording.uses_positions |= is_keyword(token, "SYSTEM_TIME");
 
             wording.strings.extend(TokenCursor::new(text, &tokens[at..]).peek_string().map(str::to_owned));

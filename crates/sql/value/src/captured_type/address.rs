@@ -1,6 +1,6 @@
 //! Parses, prints and compares values of PostgreSQL's types `inet` and `cidr`. Such a value is an IP address with the
-//! length of its network mask, as in `192.168.0.1/24`. Captured columns of these types are stored as text, and the SQL
-//! functions and operators for them use [`Address`].
+//! length of its network mask, as in `192.168.0.1/24`. If a source copies such a column from PostgreSQL, Daybook stores
+//! it as text. The SQL functions and operators for these types use [`Address`].
 
 use std::fmt;
 use std::net::{Ipv4Addr, Ipv6Addr};

@@ -1,5 +1,6 @@
 //! Parses and prints values of PostgreSQL's type `hstore`, which maps texts to texts: `"plan"=>"gold", "trial"=>NULL`.
-//! Captured columns of this type are stored as text, and the SQL functions and operators for them use [`Hstore`].
+//! If a source copies such a column from PostgreSQL, Daybook stores it as text. The SQL functions and operators for
+//! this type use [`Hstore`].
 
 use std::fmt;
 use std::iter::Peekable;

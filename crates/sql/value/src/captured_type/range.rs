@@ -1,6 +1,6 @@
-//! Parses, prints and compares values of PostgreSQL's built-in range types, such as `[1,5)` and
-//! `["2026-01-01 00:00:00+00",)`. Captured columns of these types are stored as text, and the SQL functions and
-//! operators for them use [`Range`].
+//! Parses, prints and compares values of PostgreSQL's built-in range types, such as `[1,5)` and `["2026-01-01
+//! 00:00:00+00",)`. If a source copies such a column from PostgreSQL, Daybook stores it as text. The SQL functions and
+//! operators for these types use [`Range`].
 //!
 //! All tests compare the positions of bounds on one line. An inclusive bound is at its value. An exclusive lower bound is
 //! just after its value, and an exclusive upper bound just before it. So `[1,5)` ends before `[5,9)` begins, but `[1,5]` does not.

@@ -1,5 +1,5 @@
-//! Parses values of pgvector's type `vector`, such as `[1,0.5,-2]`, and computes their distances. Captured columns of
-//! this type are stored as text, and the SQL operators for them use [`Vector`].
+//! Parses values of pgvector's type `vector`, such as `[1,0.5,-2]`, and computes their distances. If a source copies
+//! such a column from PostgreSQL, Daybook stores it as text. The SQL operators for this type use [`Vector`].
 //!
 //! Sums have single precision, as in pgvector. Its order of additions depends on the processor, so the last digits can differ.
 

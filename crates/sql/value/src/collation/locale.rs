@@ -124,7 +124,8 @@ impl Locale {
         let levels: &[Weights] = if self == Self::English { &*ENGLISH } else { &[] };
 
         move |text| {
-            // PostgreSQL's texts have no zero byte. For `min` and `max` of `citext`, one separates the lower case from the value.
+            // For `min` and `max` of `citext`, the input is the text in lower case, a zero byte, and the original text.
+            // Only the first part is weighed. No other text has a zero byte.
             let weighed = text.split_once('\0').map_or(text, |(first, _)| first);
 
             let mut key = String::with_capacity(text.len() * 8);

@@ -5,7 +5,8 @@
 //! `"plan"`. If no `{` lies between the start of the object and these bytes, they are a key of that object. Otherwise, the
 //! members are skipped one by one until that brace is passed.
 //!
-//! Any other text is checked first, and all its members are read, because the last of equal keys counts.
+//! A text that is not normalized, such as a `json` value, is validated first. All its members are then read, because
+//! the last of equal keys counts.
 //!
 //! Invariant: no text causes a panic, even if it is not the JSON that the caller has promised.
 
