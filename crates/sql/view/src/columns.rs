@@ -58,7 +58,8 @@ pub(crate) fn planned_type(data_type: &DataType) -> (u128, Option<u8>) {
     (type_digest(data_type), digits)
 }
 
-/// The columns of a view lack the labels of a captured enum, so that a new label does not change their type.
+/// Removes the list of values (*labels*) from an enum that a source has copied from another database. The columns of a
+/// view omit that list, so that a new label does not change their type.
 pub(crate) fn without_labels(comparison: Comparison) -> Comparison {
     match comparison {
         Comparison::Enum(kind) => Comparison::Enum(kind.without_labels()),

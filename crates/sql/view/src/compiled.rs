@@ -8,6 +8,11 @@
 //! can use the same stored state.
 //!
 //! The *finality* of a result says which of its rows can no longer change, such as those of closed time windows.
+//!
+//! Other terms:
+//! - A *source* is an input of the dataflow here, and not a connector.
+//! - The *binding* of a view is stored with its statement, and records what its names meant when its state was created.
+//! - An event is *hidden* when its stream is deleted or truncated. A view normally retracts it then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -44,7 +49,7 @@ pub(crate) type Restrict<'a> = &'a dyn Fn(Arc<dyn Names>) -> Arc<dyn Names>;
 pub(crate) struct Compiled {
     /// The optimized plan. Its joins still have the order in which they were written.
     pub plan: LogicalPlan,
-    /// See [`Binding::join_order`].
+    /// The order of joins that was chosen when the state was created. See [`Binding::join_order`].
     pub join_order: Vec<u32>,
     /// The columns of the plan before it was optimized.
     planned_columns: SchemaRef,
@@ -64,11 +69,14 @@ pub(crate) struct Compiled {
     pub uses: Vec<String>,
     /// A hash of the query, of the plain views and functions that it uses, and of the columns that it reads.
     pub definition_hash: u128,
-    /// See [`Binding::reads_stored_tables`].
+    /// Whether it reads tables with a key from their stored rows, instead of their topics. See
+    /// [`Binding::reads_stored_tables`].
     pub reads_stored_tables: bool,
-    /// See [`Binding::hiding_cuts`].
+    /// For each event topic, the position as of which hidden events are omitted from the start. See
+    /// [`Binding::hiding_cuts`].
     pub hiding_cuts: HidingCuts,
     /// See [`Binding::keeps_events`].
+    /// It is set for the view of a sink that appends, which must keep the events that become hidden later.
     pub keeps_events: bool,
     /// Whether the result is the rows of the only input, which is a table with keys.
     is_table: bool,
@@ -408,7 +416,8 @@ fn read_tables(
 
 /// Marks the views on whose final rows the operators of `plan` rely, and returns all watermarks that they use.
 ///
-/// A view that reads no event time gains little from that, and keeps its state when an input is replaced.
+/// A view that relies on final rows needs a new state when that input is replaced. So it relies on them only if it
+/// waits for a watermark itself, or reads the event time of the input.
 fn follow_watermarks(
     plan: &LogicalPlan,
     inputs: &[Arc<Relation>],

@@ -2,8 +2,10 @@
 //! stream again. A deletion or a limit such as `$maxCount` hides events later, and the view must then retract exactly
 //! those that it contains (`live/hidden_events.rs`).
 //!
-//! A stream is *limited* if it has metadata or a tombstone. Any other stream has no entry, and the view contains all its
-//! events. The entries are stored in the same batch as the operators, so they also describe a retraction that is half done.
+//! A stream is *limited* if it has metadata or a tombstone. Any other stream has no entry, and the view contains all
+//! its events. The store has a second key for each entry, which begins with its due time, so that the due streams are
+//! found without a scan. The entries are stored in the same batch as the operators, so they also describe a retraction
+//! that is half done.
 //!
 //! Invariant: an entry has exactly one key in the order of due times, unless it is never due.
 
@@ -35,7 +37,7 @@ const DUE_STREAMS_MAX: usize = 512;
 /// The approximate memory of a changed entry in addition to its name.
 const ENTRY_OVERHEAD_BYTES: usize = 320;
 
-/// The entry of one stream.
+/// The entry of one stream. `due` is the time of its next check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Contained {
     /// Of the events that the view has read, it contains those with these versions.

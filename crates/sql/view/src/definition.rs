@@ -20,11 +20,12 @@ pub struct ViewDefinition {
     pub select: String,
     /// How much history is retained.
     pub retain: Retain,
-    /// The changelog topic, and its partition count if it has to be created.
+    /// The topic to which the changes of the result are written (its *changelog*), and its partition count if it has to
+    /// be created.
     pub topic: Option<(String, i32)>,
     /// The columns of the changelog's key, if the user has chosen them.
     pub key: Option<Vec<String>>,
-    /// Whether the view stays readable while it has failing rows.
+    /// Whether the view stays readable while its query fails for some rows (`on_error = 'skip'`).
     pub skips_errors: bool,
     /// Whether it is a table with keys. `select` is then its statement.
     pub is_table: bool,
@@ -32,7 +33,8 @@ pub struct ViewDefinition {
     pub keeps_every_lsn: bool,
     /// Whether it belongs to a sink that appends. It then keeps a row only until that is delivered.
     pub has_outbox: bool,
-    /// Whether that sink appends events. Its rows are then sorted by their causes.
+    /// Whether that sink appends events. Its rows are then sorted by their *causes*, which are the input events from
+    /// which they were derived.
     pub sorts_by_cause: bool,
 }
 
@@ -50,7 +52,7 @@ impl ViewDefinition {
                     view.key = Some(parse_identifiers(value).map_err(|error| SqlError { position: None, ..error })?)
                 }
                 "format" => _ = schema_type_of_option(value).map_err(SqlError::invalid_parameter)?,
-                // These were checked when the query was planned, and the binding has them.
+                // These were checked when the query was planned, and are stored with the statement.
                 "time_zone" | "recursion_limit" => {}
                 // It decides where the view runs, so a change must not restart it.
                 "members" => daybook_sql_catalog::check_label(value)?,

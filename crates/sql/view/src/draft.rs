@@ -261,6 +261,8 @@ impl Draft {
         }
 
         let binding = Binding::of(view);
+        // If only materialized views among its inputs were replaced, and its plan still fits them, the view keeps its
+        // state and processes the difference between their results.
         let mut redefined = view.uses.iter().filter(|used| self.redefined.contains(*used));
         if redefined.all(|used| binding.results().any(|result| result == used)) && self.running_plan(&binding).is_some()
         {
@@ -330,7 +332,8 @@ impl Draft {
         let running = planner.running_shape(binding)?;
         let compiled = planner.plan(binding).ok()?;
 
-        // The view has deleted its state for the final rows of such an input, and the replacement can have other ones.
+        // A view *relies on* an input if it deletes its state for rows that the input has declared final, such as
+        // closed windows. That state is gone, and the replacement of the input can have other final rows.
         let relied_on = compiled.views.iter().filter(|input| input.is_relied_on).map(|input| &input.name);
         // Unlike a migration, a statement that gives a column another type can also build the readers of that column.
         let converted = compiled.converted.iter().map(|(input, _)| input);

@@ -158,6 +158,7 @@ impl Periods {
         self.reason = reason.into();
     }
 
+    /// The periods that include any of `lsns`. With `only_new`, it omits the current ones that began earlier.
     pub fn overlapping(&self, lsns: RangeInclusive<Lsn>, only_new: bool) -> impl Iterator<Item = Period> {
         let (first, last) = lsns.into_inner();
         let start_min = if only_new { first } else { Lsn(0) };
@@ -221,7 +222,7 @@ impl SharedView {
     }
 
     /// Like [`Self::failure_periods`], but only for the unfit rows of a table. Each period comes with its column, and
-    /// has the placeholder as the value of that column.
+    /// has the placeholder, which the table stores instead of an unfit value, as the value of that column.
     pub fn unfit_periods(
         &self,
         lsns: RangeInclusive<Lsn>,

@@ -9,6 +9,10 @@
 //! view still needs LSN 100 then, so a frozen state can outlive its step.
 //!
 //! Invariant: a frozen state is not read after an erasure of its input. Its lock is never taken before that of the result.
+//!
+//! `Published` is one readable state: the rows, and a `window` of recent changes by which a read reaches earlier LSNs.
+//! `SharedView::kept` has the current one. `held_after` is the LSN up to which all dependent views and sinks have
+//! stored the changes of the relation.
 
 mod earlier_run;
 mod migrated_table;
@@ -166,7 +170,9 @@ impl ViewHandle {
         current.and_then(last_in).or_else(|| shared.frozen_up_to(lsn).and_then(last_in))
     }
 
-    /// Whether it still has to pass a large step or a comparison, either its own or one of a relation that it reads.
+    /// Whether it, or a relation that it reads, still has to pass a large step or a *comparison*. In a comparison, a
+    /// source reads a whole table again after a migration; `values_from` is the LSN from which those values are
+    /// complete.
     pub fn is_behind_bulk_work(&self) -> bool {
         let latest = self.latest();
         let has_later_work = |relation: &Arc<SharedView>| {

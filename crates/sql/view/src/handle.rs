@@ -3,7 +3,14 @@
 //! A typical reader chooses an LSN, waits until the relation has reached it (`wait`), and then scans the rows or looks
 //! up a key at exactly that LSN. The handle also reports the size, lag and state of the relation. It only reads what
 //! the runner of the relation has published in `SharedView`. Further methods are in the files of their subjects, such
-//! as `subscription.rs` and `index/range.rs`.
+//! as `subscription.rs` and `index/range.rs`. Terms in the code:
+//!
+//! - `shared.kept` is the published state, and `recent()` returns it without waiting for a large step.
+//! - `version_at` returns the view that had this name at an LSN, which differs if the view was replaced since.
+//! - A *failing row* is one for which the query raises an error. `needed` says which rows and columns this reader
+//!   needs, so that a read fails only if they are affected.
+//! - A *rejected* record was omitted, for example because it could not be decoded.
+//! - An *outbox* has the rows that a sink which appends has not delivered yet.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -191,7 +198,7 @@ impl ViewHandle {
         self.shared.recent().map_or(0, |kept| kept.result.total_bytes())
     }
 
-    /// See [`ViewStatus::held_bytes`].
+    /// The size of the changes that it keeps for views and sinks that are behind. See [`ViewStatus::held_bytes`].
     pub fn held_bytes(&self) -> u64 {
         self.shared.recent().map_or(0, |kept| kept.window.held.bytes() as u64)
     }

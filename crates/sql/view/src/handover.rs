@@ -13,7 +13,8 @@
 //! After them, the sink reads the changes of the new view. Every member that keeps both relations computes the handover, and
 //! stores it in a directory of its own. So the sink can be paused, be restarted, or move to another member.
 //!
-//! A handover is only a cache. If a member has none, the sink loads its target.
+//! A handover is only a cache. If a member has none, the sink sends all rows again. The changes of one step are stored
+//! as one or more *pieces*.
 
 mod compute;
 mod set;

@@ -122,6 +122,8 @@ impl SharedView {
     /// Reads the positions of the sinks, and removes the changes that are no longer needed. Returns whether the next
     /// checkpoint has stored ones to remove.
     pub fn trim_changes(&self, now: TimestampMs) -> bool {
+        // `committed` is the last complete commit of a sink, `partial` takes its place while a table of the sink is
+        // still being loaded, and `sent` is the LSN up to which its target can have rows.
         let known = self.holders.0.lock().sinks.clone();
         let position = |sink: &String| {
             // A later position would release nothing. Reading it is costly if the sink has many tables.

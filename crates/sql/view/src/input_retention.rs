@@ -23,6 +23,10 @@
 //! only up to the limits that also apply to sinks.
 //!
 //! Invariant: a report that is missing, or that is older than a reader of the topic, counts as offset 0.
+//!
+//! A relation is *placed* if its option `members` restricts it to the members with a label. It is *absent* on a member
+//! that does not keep it, or is still building it. If a topic can lose records, the voters must build such a relation
+//! too, and retention keeps the whole topic until a majority of them has done so.
 
 #[cfg(test)]
 mod tests;

@@ -21,7 +21,8 @@ pub struct ViewInputs {
     pub topics: Vec<TopicId>,
     pub tables: Vec<String>,
     pub views: Vec<String>,
-    /// The next offsets of the slowest of this view and all views before it. `None` if nothing was read yet.
+    /// For each partition, the lowest next offset among this view and the relations that it reads, also indirectly.
+    /// `None` if nothing was read yet.
     pub offsets: BTreeMap<PartitionId, Option<Offset>>,
     /// The topics among those whose records only a table reads for it. Retention can remove them without a loss.
     pub stored_topics: BTreeSet<TopicId>,
@@ -38,7 +39,8 @@ impl ViewHandle {
     pub fn derived_from(&self, derivation: Derivation) -> DerivedFrom {
         let mut from = DerivedFrom::default();
         for view in self.shared.with_all_upstreams().into_iter().filter(|view| !view.is_table || self.is_table()) {
-            // A state keeps the records that were erased after it was created.
+            // `read_at` is the LSN up to which the rows reflect all erasures. A view keeps the records that were erased
+            // after its state was created (`origin`), whereas a table applies each erasure in place.
             let erased = view.kept.read().as_ref().and_then(|kept| Some(kept.table.as_ref()?.identity.erased));
             let read_at = Lsn(view.links().origin.0.saturating_sub(1)).max(erased.unwrap_or_default());
             view.status.details().names.values().for_each(|topic| from.add(topic, derivation, read_at));
@@ -114,6 +116,8 @@ impl SharedView {
             Vec::from_iter(self.tables().iter().flat_map(|table| table.status.details().topics.clone()));
         of_tables.retain(|topic| !topics.contains(topic));
         let lsn = *self.lsn.borrow();
+        // The view has no offsets of its own in the topics of its tables. They are taken from the *cut* at its LSN,
+        // which says where each partition ended then.
         let cut = if of_tables.is_empty() || lsn == Lsn(0) {
             None
         } else if !of_tables.iter().any(|topic| self.shard.may_have_changed(*topic, lsn)) {

@@ -46,6 +46,7 @@ pub(crate) struct UpstreamLink {
     pub since: Lsn,
 }
 
+/// Whether the relation has its name. When a view is replaced, the old and the new one both run for some time.
 #[derive(Clone, Default)]
 pub(crate) enum Role {
     /// A temporary view, or a replacement that is being built.

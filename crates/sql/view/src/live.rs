@@ -78,6 +78,7 @@ impl Live<'_> {
         Ok(has_moved)
     }
 
+    /// Which ticks must wake the relation. One without pending work is woken rarely, so that it costs little.
     pub fn needed_ticks(&self) -> Ticks {
         let shared = &self.context.shared;
         let has_timed_work = !self.phase.is_exact()
@@ -107,7 +108,9 @@ impl Live<'_> {
         self.input.topics().chain(self.due().map(|_| CLOCK_TOPIC)).collect()
     }
 
-    /// Proposes a tick of the log's clock if a row is due. Returns the time until the next call is needed.
+    /// Proposes an entry that only advances the clock of the log, if a row of a query with `now()` is due to enter or
+    /// leave. (That entry is also called a tick, but is not related to the ticks of maintenance.) Returns the time
+    /// until the next call is needed.
     pub fn request_tick(&mut self) -> Option<Duration> {
         let due = self.due()?;
         Some(self.input.request_tick(due))

@@ -175,10 +175,12 @@ impl Upkeep {
         let is_large = cut.partitions().any(|(_, cut)| self.chunks.is_worth_chunks(cut.end.0));
         let Some(chunks) = is_large.then(|| self.chunks.open(target)).flatten() else { return };
 
-        // The cache can ignore requests for a long time, but must not keep what a scavenge has removed.
+        // The cache can ignore requests for a long time, but must not keep the deleted events that a scavenge has
+        // removed from the disk.
         chunks.remove_outdated(&cut);
 
-        // If decoding ends the process repeatedly, it is suspended like a view.
+        // The decoding runs under an id of its own. If it has repeatedly ended the SQL process, for example for lack of
+        // memory, that id is *suspended*, and no chunks are built.
         let id = xxhash_rust::xxh3::xxh3_64(format!("{:?}", target.name).as_bytes()).max(1);
         if !self.options.runs_views
             || self.options.suspended.contains_key(&id)

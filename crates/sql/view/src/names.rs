@@ -6,6 +6,9 @@
 //! rename or a new column therefore cannot change its plan.
 //!
 //! The tables that this returns can only be planned with. The running view feeds their rows to its operators itself.
+//!
+//! A *captured* table is one that a source copies from another database, so its columns can change without a statement.
+//! The *shape* of a view has its columns and key. Its *finality* says which of its rows can no longer change.
 
 mod bound_columns;
 
@@ -49,9 +52,10 @@ pub(crate) struct DefinedNames {
     present_types: InputColumns,
     /// Whether the bound statements can be newer than the definitions.
     is_ahead: bool,
-    /// See [`Binding::reads_stored_tables`].
+    /// Whether tables with a key are read from their stored rows, instead of their topics. See
+    /// [`Binding::reads_stored_tables`].
     pub reads_stored_tables: bool,
-    /// See [`Binding::keeps_events`].
+    /// Whether the view keeps the events of streams that are deleted or truncated later. See [`Binding::keeps_events`].
     pub keeps_events: bool,
     /// False if the query is planned only to learn what it uses.
     is_maintained: bool,

@@ -7,6 +7,8 @@
 //!
 //! A handle needs all rows and columns unless its reader says otherwise. So a reader that knows nothing of this never gets
 //! a placeholder, or a total that lacks a row.
+//!
+//! A `Period` has such a description, and the range of LSNs in which those rows were wrong.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -73,7 +75,8 @@ impl NeededRows {
         Self { test: Some(Arc::new(|_: &AffectedRows| false)), ..Self::default() }
     }
 
-    /// For a reader that moves to a later run of its table. `positions` has the new index of each of its present columns.
+    /// For a reader that continues after a migration has reopened its table with other columns. `positions` has the new
+    /// index of each of its present columns.
     pub fn moved(&self, positions: Vec<Option<usize>>) -> Self {
         let moved =
             |columns: &[usize]| columns.iter().filter_map(|column| positions[*column]).collect::<Arc<[usize]>>();

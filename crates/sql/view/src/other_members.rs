@@ -39,10 +39,11 @@ const REPORTS_WAIT_MAX: Duration = Duration::from_secs(3);
 const REPLAYED_OFFSETS_MAX: i64 = 100_000;
 
 impl RunContext {
-    /// Copies the state of a relation from another member, if it was placed on this one, or if this one has joined and
-    /// would have to read a long history.
+    /// Copies the state of a relation from another member, if its option `members` has newly placed it on this one, or
+    /// if this one has joined and would have to read a long history.
     ///
-    /// A view that reads only stored relations cannot continue the changes of another member, so it is built from their rows.
+    /// A view that reads no topic is never copied here. Its state belongs to the sequence of changes that its inputs
+    /// had on the other member, so it could not continue. It is built from the rows of its inputs instead.
     pub fn copy_arriving(&self) -> Result<(), RunError> {
         let topics = &self.origin.topics;
         let prefers_copy = self.shared.presence() == Presence::Arriving || self.lacks_long_history();
@@ -195,8 +196,8 @@ impl RunContext {
     }
 }
 
-/// Gives a copied state a new history id, so that its readers do not simply continue with its changes. An earlier copy
-/// from the same member can have had the same id, and other rows.
+/// Gives a copied state a new id for its sequence of changes (its *history*), so that its readers do not simply
+/// continue with its changes. An earlier copy from the same member can have had the same id, and other rows.
 fn begin_history(dir: &Path) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let tables = Tables::open(dir, TablesOptions::default())?;
     let mut batch = TablesBatch::default();

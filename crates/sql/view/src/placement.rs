@@ -8,6 +8,10 @@
 //!
 //! Invariants: each relation has at least one member. A member that has a reader also has its stored inputs. What the log
 //! cannot produce again, now or with the current configs of its topics, is on all voters and standbys.
+//!
+//! A *standby* is a member in a second region, and a *serving* member only answers queries; neither votes. A
+//! *replacement* is a new state of a view that is built under a temporary name, and its `future_name` is that of the
+//! view.
 
 mod listing;
 
@@ -63,6 +67,7 @@ impl Placement {
 
         let items = definitions.inputs_first();
         let (of_sinks, others): (Vec<_>, Vec<_>) = items.iter().partition(|item| sink_of(item, definitions).is_some());
+        // Sinks and their own views come last, because their members can follow from those of their inputs.
         for item in others.into_iter().chain(of_sinks) {
             let chosen = match sink_of(item, definitions) {
                 Some(sink) => placement.of_sink(sink, definitions),
@@ -269,6 +274,8 @@ pub(crate) fn can_lose_records(topic: &Topic, needs_every_record: bool) -> bool 
         || needs_every_record && settings.is_compacted()
 }
 
+/// Whether the log may be unable to produce the state of `relation` again. That is so if one of its topics has lost or
+/// can lose needed records. For a view, it is also so if an input was deleted, or if the view was kept in an erasure.
 fn is_irreplaceable(relation: &CatalogItem, definitions: &SqlCatalog, shard: &ShardClient) -> bool {
     let Some(binding) = binding_of(relation) else { return false };
     let catalog = shard.catalog();

@@ -23,7 +23,7 @@ use crate::names::{DefinedNames, InputColumns};
 #[derive(Clone, Debug)]
 pub(crate) struct Planner {
     pub definitions: Arc<SqlCatalog>,
-    /// [`Binding::keeps_events`] of the views that it binds.
+    /// Whether the views that it binds keep the events of streams that are deleted later ([`Binding::keeps_events`]).
     pub keeps_events: bool,
     /// The shapes of the running views, by the names of their states. These views are not planned again.
     running: Arc<BTreeMap<String, Arc<Shape>>>,
@@ -71,7 +71,8 @@ impl Planner {
             keeps_events: self.keeps_events,
             ..Binding::default()
         };
-        // The running view will see a captured table without the labels of its enums.
+        // From its binding, a view sees the tables that a source copies without the values of their enums. So the query
+        // is planned once more in that way, to get the plan that will really run.
         let reads_captured =
             binding.inputs.keys().filter_map(|name| self.definitions.get(name)).any(|used| used.captured().is_some());
         if !reads_captured {
@@ -129,7 +130,8 @@ impl Planner {
         self.running.get(binding.state()?)
     }
 
-    /// The shape of the materialized view `name`. Only another replacement may read a replacement, and is then bound.
+    /// The shape of the materialized view `name`. If it is a *replacement*, which is a new state under a temporary
+    /// name, only a reader that already has a binding (`is_bound`) may use it.
     pub fn shape_of(&self, name: &str, is_bound: bool) -> Result<Arc<Shape>, SqlError> {
         let view = self.definitions.get(name).filter(|view| view.kind == DefinitionKind::MaterializedView);
         let view = view.ok_or_else(|| SqlError::unknown_relation(name))?;
@@ -142,7 +144,8 @@ impl Planner {
         if let Some(shape) = known {
             return Ok(shape);
         }
-        // It may be suspended because planning it ends the process.
+        // The view has a state in the log, but does not run. It is not planned here, because it may have been suspended
+        // after its planning has ended the process.
         if binding.origin.is_some() {
             let message = format!("view \"{name}\" is stalled");
             return Err(SqlError::new(daybook_text::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)

@@ -73,7 +73,7 @@ impl Pool {
         Ok(Self(threads))
     }
 
-    /// Each turn of `future` runs in `account`.
+    /// Each turn of `future` runs in `account`, to which its memory is attributed.
     pub fn spawn(&self, account: Account, future: impl Future<Output = ()> + Send + 'static) -> Job {
         let task = Arc::new(Task {
             threads: Arc::clone(&self.0),

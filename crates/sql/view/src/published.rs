@@ -28,8 +28,10 @@ pub(crate) struct Published {
     /// Takes all rows instead of `result` if the view belongs to a sink that appends.
     pub outbox: Option<Outbox>,
     pub indexes: Indexes,
+    /// The copy of the rows in the column cache.
     pub chunks: Arc<RelationChunks>,
     pub window: Window,
+    /// The changes that have left the window, and that a view or a sink which is behind still needs.
     pub held: HeldStore,
     /// How much of one held step a subscription may combine in memory.
     pub combined_bytes_max: usize,
@@ -75,7 +77,8 @@ impl Published {
         of_columns.fold(table.identity.history, u64::wrapping_add).max(1)
     }
 
-    /// Whether a scan that has begun with `codec` may continue.
+    /// Whether a scan that has begun with `codec` may continue. The relation gets a new codec whenever it opens or
+    /// applies an erasure. After an erasure, earlier scans may still finish until the files are cleaned.
     pub fn allows_scan(&self, codec: &Arc<RowCodec>) -> bool {
         let mut earlier = self.table.iter().flat_map(|table| &table.earlier_codecs);
         Arc::ptr_eq(&self.codec, codec) || earlier.any(|(_, earlier)| std::ptr::eq(earlier.as_ptr(), &**codec))

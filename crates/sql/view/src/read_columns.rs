@@ -12,6 +12,9 @@
 //! | The column gets another type | is planned with that type, or converts each value: see `planner.rs` |
 //!
 //! Everything here depends only on the definitions, so all members decide alike.
+//!
+//! Column 5 in this example is the *successor* of column 2. A *captured* table is one that a source copies from another
+//! database. After a migration there, the source may have to read the table again before a column has its values.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -131,7 +134,8 @@ impl ReadTable {
         let needed = self.read_columns().filter_map(|column| present.column_for(column.id)).chain(key);
         let last = needed.map(|column| captured.values_from(column.id).unwrap_or(AWAITED)).max().unwrap_or_default();
 
-        // A version keeps the values of its record, so the reader of versions need not skip any LSN.
+        // `FOR SYSTEM_TIME AS OF` reads each record as one version of a row, with the values in that record. Later
+        // values do not change earlier versions, so such a view need not skip any LSN.
         if self.planned.versions.is_some() && last != AWAITED { Lsn(0) } else { last }
     }
 

@@ -22,6 +22,8 @@ impl RunContext {
         *self.shared.kept.write() = None;
         self.shared.set_state(ViewState::Opening);
 
+        // `incomplete` names a topic that has lost records which the state can contain. If there is none, `complete_at`
+        // remembers the check, so that the new build accepts the records that were already missing.
         let stored = stored_input(&self.dir, &self.options);
         let checked_at = self.shard.applied();
         let incomplete = self.origin.incomplete_topic(&self.shard, stored.as_ref(), &|| self.is_stopping())?;
@@ -92,8 +94,8 @@ impl RunContext {
         self.dir.join(FIRST_BUILD_FILE).exists()
     }
 
-    /// Releases the hold of the previous run, which has finished. If this run was replaced while it waited for that, it
-    /// stops without opening the state.
+    /// Tells the inputs that the previous job of this state (its earlier *run*), which has finished, no longer needs
+    /// their changes. If this run was replaced while it waited for that, it stops without opening the state.
     pub fn take_over_from_earlier_run(&self) -> Result<(), RunError> {
         let Some(earlier) = self.shared.registration.take_earlier_run() else { return Ok(()) };
         if self.is_stopping() {

@@ -19,7 +19,8 @@ use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 use crate::run_error::RunError;
 use crate::unavailable_input::next_available;
 
-/// The input from which a stored state was computed.
+/// The input from which a stored state was computed. `missed` has the number and a checksum of the offsets whose
+/// records were already gone when it read them.
 pub(crate) struct StoredInput {
     pub topics: BTreeMap<TopicId, String>,
     pub missed: MissedOffsets,
@@ -45,7 +46,8 @@ pub(crate) struct ViewOrigin {
 }
 
 impl ViewOrigin {
-    /// The input of a view as its binding names it, with the topics that captured tables have now.
+    /// The input of a view as its binding names it, but with the present topic of each table that a source has moved to
+    /// another one.
     pub fn of(binding: &Binding, definitions: &SqlCatalog) -> Self {
         let moved = binding.moved_topics(definitions);
         let moved_to = moved.values().cloned().collect();
@@ -81,6 +83,8 @@ impl ViewOrigin {
             return Completeness::Lost(known.map_or(deleted, |(_, name)| described(name)));
         }
 
+        // Retention and `DeleteRecords` *trim* the start of a partition. Compaction and other rewrites leave *gaps* in
+        // it.
         let mut trimmed_since = None;
         let mut may_have_gaps = false;
         let mut trimmed_count = 0;

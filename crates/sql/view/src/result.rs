@@ -41,7 +41,8 @@ pub(crate) struct ResultRows {
     /// Whether all rows are in memory, so that the table need not be read.
     is_complete: bool,
     table: KvTable,
-    /// See [`RowCodec::dropping_format`]. No row in memory has a dropped value.
+    /// Set while stored rows can still have the values of dropped columns, which each read then removes. See
+    /// [`RowCodec::dropping_format`]. No row in memory has such a value.
     dropping_format: Option<Arc<RowFormat>>,
     /// The number of rows, including duplicates.
     count: i64,

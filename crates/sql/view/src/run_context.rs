@@ -36,6 +36,7 @@ pub(crate) struct RunContext {
     pub definition: ViewDefinition,
     /// Whether it belongs to a subscription, and so has no definition.
     pub is_temporary: bool,
+    /// The topics that the state is computed from, and the LSN at which it was created.
     pub origin: ViewOrigin,
     /// Whether the view was created while this process was running, and does not continue the result of another state.
     pub is_new: bool,
@@ -55,7 +56,7 @@ pub(crate) struct RunContext {
 }
 
 impl RunContext {
-    /// Reports `state` and pauses. Returns true if a stop was requested.
+    /// Withdraws the published rows, reports `state` and pauses. Returns true if a stop was requested.
     pub fn rest(&self, state: ViewState, pause: Duration) -> bool {
         *self.shared.kept.write() = None;
         self.shared.set_state(state);
@@ -67,7 +68,10 @@ impl RunContext {
         self.shared.requests.stop() != Stop::Not
     }
 
-    /// The state of a view that reads the topics of tables with keys has the bytes of those keys.
+    /// Creates the decoder for the records of one input. It omits the events that were already deleted when the view
+    /// was created, unless the view tracks deleted events itself (`retracts_events`). If the view reads tables with
+    /// keys from their topics, the decoder identifies a row that a source has written by the bytes of its key, because
+    /// the state of such a view has those bytes.
     pub fn decoder(&self, relation: &Relation) -> Result<Decoder, RunError> {
         let hidden = HiddenEvents::new(&self.shard, self.compiled.hiding_cuts.clone());
         let hidden = hidden.filter(|_| !self.compiled.retracts_events());

@@ -26,6 +26,7 @@ pub(crate) enum RunError {
     /// Like `Stalled`, unless another member has read the input that was removed.
     #[error("{0}")]
     InputLost(String),
+    /// That member has a state that lacks fewer records, or that clients have already read. Copy it.
     #[error("node {0} has built the view from other input")]
     Incomplete(NodeId),
     /// The stored state is unusable; rebuild from the beginning, if the input still exists.

@@ -68,7 +68,8 @@ impl Runner {
         self.context.shared.frozen.clear();
         self.context.shared.registration.set_earlier_result(None);
 
-        // A stalled view keeps its hold, because it continues after a restart.
+        // The *hold* makes the inputs keep the changes that this view has not stored. A stalled view keeps it, because
+        // it continues after a restart. A temporary view, which belongs to a subscription, never does.
         if self.context.is_temporary {
             self.context.shared.hold.release();
         }

@@ -32,7 +32,8 @@ pub struct MarkedBatch {
     pub digest: RowsDigest,
 }
 
-/// The input of a query at a mark. The sink stores it, because the log forgets old cuts and watermarks.
+/// The input of a query at a mark. It has the end and the open transactions of each partition (the *cut*), and the
+/// watermarks. The sink stores it, because the log forgets these for old LSNs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarkedInput {
     pub lsn: Lsn,
@@ -46,7 +47,7 @@ type MarkedPartition = (PartitionIndex, Offset, Vec<(ProducerId, Offset)>);
 
 /// What the log says about the batches of one sink.
 pub(crate) struct SinkMarks {
-    /// The rows up to this mark are in the target, or parked.
+    /// The rows up to this mark are in the target, or were set aside (*parked*) because the target has refused them.
     pub delivered: Lsn,
     /// Whether the target can have a part of the next batch.
     pub is_sending: bool,
@@ -114,7 +115,7 @@ impl SinkMarks {
     }
 }
 
-/// The part of the stored progress of a sink that determines its hold, or its marks.
+/// The part of the stored progress of a sink that determines its marks, or which changes its input must keep for it.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct SinkProgress {

@@ -8,6 +8,9 @@
 //! - A sink that appends a query with state, such as closed time windows, reads the new rows of a view (`GrowingView`).
 //!
 //! If the sink needs a view that does not exist, the plan says so, and that view is created together with the sink.
+//!
+//! A *changelog* is the sink behind the option `topic` of a view. To *load* a target means to send all existing rows.
+//! The `Shape` of a query has its columns and key. An event is *hidden* once its stream is deleted or truncated.
 
 mod description;
 mod earlier_input;

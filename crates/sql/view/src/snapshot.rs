@@ -6,6 +6,9 @@
 //!
 //! A `Snapshot` copies what is in memory, and takes a snapshot of the store for the rest. It therefore needs the lock
 //! of the relation only while it is created.
+//!
+//! `kept` is the state that the relation has published. A row is stored under its *storage key*, which is its encoded
+//! key, or the whole row if the relation has no key.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -237,7 +240,7 @@ impl Pieces {
                 };
                 return Some(batch.map_err(PieceError::from));
             }
-            // Reading fills the cache of blocks.
+            // Reading fills the cache of blocks, which all users share, so that memory is not attributed to this query.
             match daybook_account::for_all_users(|| self.refill()) {
                 Ok(true) => {}
                 Ok(false) => return None,

@@ -49,12 +49,14 @@ pub(crate) struct StoredTable {
     pub records: Arc<Mutex<LastRecords>>,
     /// The numbers of the records that the rows lack, as of the last step.
     pub counts: RecordCounts,
+    /// The number of rows that have lost against a record with the same key in another partition.
     pub superseded: u64,
-    /// See [`LastRecords::omitted_rows`].
+    /// The rows that are omitted because their primary key cannot be read. See [`LastRecords::omitted_rows`].
     pub omitted_rows: u64,
     /// See [`LastRecords::has_had_unread_values`].
     has_had_unread_values: bool,
-    /// For each erasure that is not cleaned yet, the codec of the scans that have begun before it.
+    /// For each erasure whose data can still be in the files, the codec that the table had before it. A scan keeps its
+    /// codec alive, so this shows whether an earlier scan is still running.
     pub earlier_codecs: Vec<(Lsn, Weak<RowCodec>)>,
 }
 
@@ -79,7 +81,8 @@ pub(crate) struct TableIdentity {
     pub earlier_decodings: Vec<(u64, Lsn)>,
     /// Set while the store can have the values of dropped columns.
     pub dropped_values: Option<DroppedValues>,
-    /// The fields of a captured topic whose values were removed from the rows, because their columns were dropped.
+    /// For a table that a source copies, the fields of its topic whose values were removed from the rows, because their
+    /// columns were dropped.
     forgotten_fields: Vec<ColumnId>,
 }
 

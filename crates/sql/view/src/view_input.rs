@@ -89,7 +89,8 @@ impl ViewInput {
         }
     }
 
-    /// The index in `view` of the column that the plan calls `name`, or of its successor.
+    /// The index in `view` of the column that the plan calls `name`, or of the column that has taken its name after it
+    /// was dropped.
     pub fn position_in(&self, view: &SharedView, name: &str) -> Option<usize> {
         let present = match self.planned_table() {
             Some(planned) => view.table.as_ref()?.column_for(planned.column(name)?.id)?.name.as_str(),

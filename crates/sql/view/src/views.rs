@@ -91,7 +91,8 @@ struct Inner {
     /// The relations of which this member has no state, and so needs no chunks.
     elsewhere: Arc<Mutex<BTreeSet<DefinitionId>>>,
     temporary: AtomicU64,
-    /// By the name of the sink or of the view with a changelog, each with the last change of its definition.
+    /// The erasures that sinks and changelogs must now handle. They are listed by the name of the sink or the view,
+    /// each with the last change of its definition.
     sink_follow_ups: Mutex<BTreeMap<String, (Lsn, FollowUps)>>,
     follower: Mutex<Option<tokio::task::JoinHandle<()>>>,
 }
@@ -115,7 +116,7 @@ struct Running {
     /// `None` if it is temporary or has no plan.
     planned: Option<Planned>,
     shared: Arc<SharedView>,
-    /// For a relation that has moved away, the job that removes its state.
+    /// The job that maintains the relation. For one that has moved away, the job that removes its state.
     job: Option<Job>,
     account: Option<Account>,
     dir: PathBuf,

@@ -25,8 +25,8 @@ use crate::memory_budget::MemoryBudget;
 
 /// Every view gets a tick this often.
 const RARE_TICK: Duration = Duration::from_secs(20);
-/// Every view also gets a tick after this many entries, so that the log still knows the cuts after the position of an
-/// idle view.
+/// Every view also gets a tick after this many entries, because the log remembers the ends of the partitions only for
+/// its recent entries, and an idle view needs those after its position.
 const RARE_TICK_LSNS: u64 = 32 * 1024;
 /// While the log does not advance, those ticks only release old history. So they are rarer if there are many views.
 const IDLE_PAUSE_PER_VIEW: Duration = Duration::from_millis(100);
@@ -189,7 +189,7 @@ fn run(wake_ups: &Weak<WakeUps>, mut changes: watch::Receiver<Lsn>, mut timers: 
         if !is_same || now >= next_tick {
             let pause = if applied == woke_all.1 { wake_ups.idle_pause() } else { RARE_TICK };
             let is_rare_tick = now >= woke_all.0 + pause || applied.0 > woke_all.1.0 + RARE_TICK_LSNS;
-            // Each view evicts its own state.
+            // Each view evicts its own state, so all must be woken when their shared memory budget is exceeded.
             let wakes_all = !is_same || is_rare_tick || wake_ups.memory.is_exceeded();
             if wakes_all {
                 woke_all = (now, applied);

@@ -2,8 +2,8 @@
 //! arrived.
 //!
 //! Views and queries read partitions in different orders, but must agree on which records are late. So the watermark is
-//! a part of the log. About once a second, the member that holds the lease of a table reads the times of its new
-//! records, and proposes `AdvanceWatermark`.
+//! a part of the log. About once a second, the member that holds the *lease* of a table (the exclusive right to advance
+//! its watermark) reads the times of its new records, and proposes `AdvanceWatermark`.
 //!
 //! The new watermark is the latest time of the slowest active partition, minus the delay of the table. For example,
 //! with the latest times 12:05 and 12:02 and a delay of one minute, it is 12:01. A partition that has been idle for
@@ -236,6 +236,8 @@ fn watermark_us(
     let active = partitions.iter().filter(|(_, inactive)| *inactive < idle);
     let latest_of_all = partitions.iter().filter_map(|(latest_us, _)| *latest_us).max();
 
+    // With active partitions, the slowest decides, and one without a time holds the watermark back. If all are idle,
+    // the watermark follows the clock if the table declares `idle`, and otherwise stops at the latest time.
     let reached_us = match active.map(|(latest_us, _)| *latest_us).min() {
         Some(slowest_us) => slowest_us?,
         // A table that never had a record waits, so that old records can still be loaded into it.

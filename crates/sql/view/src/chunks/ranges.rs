@@ -8,7 +8,9 @@
 //! - A log is moved into the patch when scans have spent enough time on it, or when the logs use too much memory.
 //! - A range that no query reads gives up its files when half of its rows have changed.
 //!
-//! `work.rs` executes these tasks.
+//! `work.rs` executes these tasks. Bases and patches are both called *chunks*. A *storage key* is the encoded key of a
+//! row. A *load* is a period in which a table gains many rows, as when a source first copies it. If its keys ascend,
+//! full chunks are written while it is still running.
 //!
 //! Invariants: the ranges are ascending, and the first one begins with the empty key. A range with chunks has a log.
 
@@ -188,8 +190,10 @@ impl ChunkRanges {
         self.recount();
     }
 
-    /// Gives a range the `chunks` that were written from its first `segments`. They have `rows` rows, with the keys before
-    /// `end`. The later keys become a range without chunks. Does nothing if the range has lost its log meanwhile.
+    /// Gives a range its new `chunks`. A log is a list of segments, and the chunks already contain the changes in the
+    /// first `segments` of them, so only the later ones stay in the log. The chunks have `rows` rows, with the keys
+    /// before `end`. The later keys become a range without chunks. Does nothing if the range has lost its log
+    /// meanwhile.
     pub fn install(&mut self, index: usize, chunks: ChunkIds, rows: usize, segments: usize, end: Option<Bytes>) {
         let range = &mut self.all[index];
         let Some(mut old) = range.log.take() else { return };

@@ -8,6 +8,11 @@
 //! All parts are chosen under one lock of the relation, and each keeps what it needs: its chunks and their log, or a
 //! snapshot of the store. The relation can therefore advance during the scan. Only a part whose chunks turn out to be
 //! unreadable falls back to the store, and then needs the relation's recent changes again.
+//!
+//! The *base* chunk of a range has all its rows at one moment, and the *patch* has later changes. In the code, `kept`
+//! is the state that the relation has published, and `later` has the changes after the wanted LSN, as rows with
+//! weights. The *storage key* of a row is its encoded key. `needed.check` fails if the reader needs a row that the view
+//! could not compute, or a value that does not fit its column.
 
 use std::sync::Arc;
 
@@ -310,6 +315,8 @@ fn plan_ranges(relation: &super::RelationChunks, set: Option<&ChunkSet>, keys: &
 impl RangeRows {
     fn read_with_cursors(self, rows_max: usize) -> impl Iterator<Item = Result<ScannedRows, SnapshotError>> {
         let [ordered, additions] = self.read_parts(&Vec::from_iter(0..self.view.schema.fields().len()));
+        // The additions have no order, so they come first, with the start of the range as their cursor. The cursor
+        // advances only with the ordered rows.
         let batches = additions.map(|batch| (batch, false)).chain(ordered.map(|batch| (batch, true)));
 
         batches.flat_map(move |(batch, is_ordered)| match batch {

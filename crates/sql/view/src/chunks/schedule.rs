@@ -4,6 +4,10 @@
 //! Writing chunks is expensive, so it is requested only in three cases: a query has scanned rows that would benefit,
 //! many rows were loaded into a table, or the changes that the chunks lack (their *logs*) use too much memory.
 //! `work.rs` does the writing.
+//!
+//! A `ChunkSet` is the group of files that the cache has for one relation. `ranges` divides the keys of the relation
+//! into ranges, each with its own chunks and log. A range that gives up (*forgets*) its chunks needs no log, and is
+//! read from the store of the relation again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -103,6 +107,7 @@ impl RelationChunks {
 
         let erasures = shared.shard.erasures();
         let erased_to = topics.iter().map(|topic| erasures.last_of(*topic)).max().unwrap_or_default();
+        // The rows do not reflect the last erasure of an input yet, so new chunks would copy erased values.
         if self.erased.unwrap_or_else(|| shared.registration.free_of_erased_up_to()) < erased_to {
             return None;
         }

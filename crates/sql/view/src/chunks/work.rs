@@ -5,6 +5,10 @@
 //! *patch*, with the changes since the base. The relation continues meanwhile, because a chunk is written without its
 //! lock. The changes during that time go to the *log* of the range, in memory, and stay there when the new chunk is
 //! installed.
+//!
+//! A log is a list of *segments*, so their number marks which changes a new chunk contains. A *load* is a period in
+//! which a table gains many rows. `kept` is the state that the relation has published. It `is_exact` if its rows are
+//! those of one LSN, which is not so while a large step is applied in parts.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,7 +33,8 @@ use crate::snapshot::Entries;
 
 /// The pause while the relation is in the middle of a large step, or waits for more rows of a load.
 const STEP_PAUSE: Duration = Duration::from_secs(1);
-/// A chunk has each copy of a row. The rows from a key with more copies on are read from the store.
+/// A chunk has each copy of a row. If a key has more copies than this, the chunk ends before that key, and the rest of
+/// the range is read from the store.
 const COPIES_MAX: i64 = 1 << 20;
 /// A chunk is written in memory. This limits the copies of one key, and the rows of a patch.
 const UNDIVIDED_BYTES_MAX: usize = 64 << 20;

@@ -3,6 +3,13 @@
 //! A draft collects changes to definitions before they are proposed to the log. Most changes here keep the state of
 //! every materialized view, because a view reads its tables as they were defined when it was created. The exceptions,
 //! such as `truncate` and `allow_removals`, mark the table as *redefined*, which gives its views new states.
+//!
+//! A materialized view is *bound*: its `Binding` records what its names meant when its state was created. The methods
+//! use these helpers of `draft.rs`:
+//! - `prepare` returns a definition, after it has stored the bindings that could not be derived after the change.
+//! - `store` gives a definition a new text, and `store_again` only makes this draft its last change.
+//! - `annotate` adds a change that affects no dependent, such as a property.
+//! - `update_dependents` plans the users of redefined names again. `update_valid_dependents` tolerates an invalid one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,7 +80,8 @@ impl Draft {
             let error = SqlError::unsupported("a new column with NOT NULL needs a DEFAULT for the existing rows");
             return Err(error.with_hint("add a DEFAULT, or fill the column first and then use SET NOT NULL").into());
         }
-        // The stored rows lose these values, so a member that reads the records again would have other rows.
+        // The stored rows have lost the values of a dropped column, but the records still have them. So a member that
+        // reads the records again would have other rows.
         let forgets_values = before.own_topic.is_some() && before.key_columns().is_some();
         if let Some(field) = added.as_ref().and_then(|added| before.dropped_field_of(added)).filter(|_| forgets_values)
         {
@@ -110,7 +118,8 @@ impl Draft {
         self.update_valid_dependents()
     }
 
-    /// Gives an append-only table the envelope `CHANGES`. Its materialized views get new states, which can lose rows.
+    /// Gives an append-only table the envelope `CHANGES`, with which a record can also update or remove a row. Its
+    /// materialized views get new states, which can lose rows.
     pub fn allow_removals(&mut self, name: &str) -> Result<(), DraftError> {
         // Another session can have converted it since the caller has looked.
         if self.get(name)?.is_stored_table() {
@@ -190,6 +199,7 @@ impl Draft {
     }
 
     fn set_index(&mut self, old: &CatalogItem, name: &str, index: Option<&IndexDefinition>) -> Result<(), DraftError> {
+        // The label is the option `members`: only the members of the cluster with that label keep the index.
         let label = index.and_then(|index| index.label.clone());
         let short_name = self.definitions.split_name(name).1.to_owned();
         if label.as_deref() != label_of_index(old, &short_name) {
@@ -227,7 +237,8 @@ impl Draft {
         part.removals(definition).into_iter().try_for_each(|change| self.annotate(change))
     }
 
-    /// The view or the table that has an index with this name.
+    /// The view or the table that has an index with this name. Replacements that are being built, which have a
+    /// `future_name`, are ignored.
     pub fn view_of_index(&self, name: &str) -> Option<String> {
         let mut views = self.definitions.all().filter(|view| view.future_name().is_none());
         views.find(|view| view.indexes().contains_key(name)).map(|view| view.name.clone())

@@ -4,6 +4,10 @@
 //! another relation takes the former name in the same draft, those dependents are *passed* to it. Tools such as dbt
 //! replace a relation in this way: they rename `orders` to `orders_old`, and then `orders_new` to `orders`. The views
 //! of `orders` then read the new relation.
+//!
+//! `Draft::vacated` lists the names that renames have freed. `Draft::redefined` has the names whose meaning has
+//! changed, so that their users are planned again. A definition with a `future_name` is the temporary replacement of a
+//! materialized view, and does not count as a user.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -87,6 +91,7 @@ impl Draft {
         }
     }
 
+    /// Records that `relation` loses its name, and which users have meant it by that name.
     fn vacate(&mut self, relation: &CatalogItem, passes_users: bool) {
         let earlier = Vec::from_iter(self.vacated.iter().filter(|former| former.relation == relation.id));
         let means_name = |user: &&Arc<CatalogItem>| {
@@ -128,7 +133,8 @@ impl Draft {
             self.mark_separated_views(&before, former, &passed);
             self.redefined.insert(successor.clone());
 
-            // Its dependents read the former view up to its last change.
+            // The passed users switch from the former relation to this view at the LSN of its last change, so that must
+            // be the entry of this draft.
             let successor = self.prepare(successor)?;
             if successor.kind == DefinitionKind::MaterializedView {
                 self.store_again(&successor)?;

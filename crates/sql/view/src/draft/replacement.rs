@@ -10,6 +10,10 @@
 //!    state and inputs. One entry then drops the temporary name and makes all changes of the draft.
 //!
 //! `expected` lists the definitions that must not have changed meanwhile, so that apply can refuse a conflicting draft.
+//!
+//! In a binding, `origin` identifies the state, so `None` means that a new one is needed. `replaces` names the earlier
+//! state, and `future_name` marks a replacement and names its view. `Draft::base` has the definitions of the log, and a
+//! definition whose `altered` is `UNCOMMITTED` was changed by the draft.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

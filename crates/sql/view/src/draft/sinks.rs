@@ -4,6 +4,10 @@
 //! A sink has already written to another system, so some changes that are harmless for a view are not for a sink. The
 //! draft is refused if a sink would lose its key, or would begin to send a table that it excludes. If a sink appends
 //! rows, all views between it and the changed relation get new states, because its target cannot remove a row.
+//!
+//! A sink that appends has a materialized view of its own (`outbox_of`). The *state* of a view is its stored rows and
+//! operators. `state_of` returns its name, or `None` if the draft has decided to build a new one. `Draft::base` has the
+//! definitions before the draft, and `Draft::definitions` those after it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,6 +31,7 @@ impl Draft {
         }
 
         let Some(select) = stored.query()? else { return Ok(()) };
+        // Planning `SELECT NULL, input.key… FROM (query) input` checks both the query and the columns of the key.
         let key = self.definitions.present_key(sink);
         let key = key.iter().flatten().map(|column| SelectItem::UnnamedExpr(build::column("input", column)));
 
@@ -81,7 +86,8 @@ impl Draft {
         self.definitions.sinks().filter_map(rebuilt).collect()
     }
 
-    /// Fails if a sink that must not load its target would get another key. Every row would then be a new one.
+    /// Fails if a sink with `load = 'false'`, which never sends all existing rows, would get another key. Every row
+    /// would then be a new one.
     pub(super) fn refuse_changed_keys(&self) -> Result<(), SqlError> {
         let key_of = |sink: &SinkDefinition, definitions: &Arc<SqlCatalog>| {
             let plan = self.views.with_draft(Arc::clone(definitions)).plan_sink(sink, sink.input.select()?).ok()?;

@@ -1,9 +1,10 @@
 //! Keeps the result of a view readable while a migration makes the view build its state again. A *run* is the job that
 //! maintains a view with one plan, and a *frozen state* is a read-only copy of its rows at one LSN.
 //!
-//! Suppose that a captured column changes from `int` to `bigint`. A view with its sum gets a new plan, in which the sum is a
-//! `numeric`, and can be built only after the source has compared the table. The new run therefore takes a frozen state from
-//! the earlier one, and gives its rows the new types.
+//! Suppose that a source copies a table from PostgreSQL (it is *captured*), and that a column changes from `int` to
+//! `bigint`. A view with its sum gets a new plan, in which the sum is a `numeric`, and can be built only after the
+//! source has read the whole table again. The new run therefore takes a frozen state from the earlier one, and gives
+//! its rows the new types.
 
 use std::sync::Arc;
 
@@ -28,7 +29,8 @@ impl SharedView {
             return self.pass_rows_to(next);
         }
 
-        // The next run does not know which rows have failed.
+        // The result must be that of one LSN (`is_exact`), and must not be the undelivered rows of a sink (`outbox`).
+        // It must have no failing rows either, because the next run does not know which reads would have to fail.
         let is_complete =
             |kept: &Published| kept.is_exact && kept.outbox.is_none() && self.failure_at(kept.lsn).is_none();
         let frozen = self.current().filter(|kept| is_complete(kept)).and_then(|kept| kept.frozen().ok());
@@ -41,6 +43,7 @@ impl RunContext {
     pub fn keep_earlier_result(&self) {
         let Some(earlier) = self.shared.registration.take_earlier_result() else { return };
         let topics = self.all_topics();
+        // The earlier result can still contain records that were erased after its state was created.
         let has_erased_input = topics.iter().any(|topic| self.shard.erasures().last_of(*topic) >= self.origin.lsn);
         if has_erased_input || !self.compiled.has_captured_input() {
             return;

@@ -1,5 +1,6 @@
-//! Lets queries look up the rows of a captured table while a migration makes it open again. A *run* is the job that
-//! maintains the table with one definition, and a *frozen state* is a read-only copy of its rows at one LSN.
+//! Lets queries look up the rows of a captured table, which a source copies from another database, while a migration
+//! makes it open again. A *run* is the job that maintains the table with one definition, and a *frozen state* is a
+//! read-only copy of its rows at one LSN.
 //!
 //! After `ALTER TABLE orders ADD coupon text`, the table stores its state, closes, and opens with its new definition. That
 //! writes no row, but it waits for the disk several times. The bytes of the rows stay the same, so the new run gets a frozen
@@ -24,6 +25,7 @@ impl SharedView {
     /// migration can change a row.
     pub(super) fn pass_rows_to(&self, next: &Self) {
         if let Some((frozen, topic)) = self.rows_for(next) {
+            // Frozen states otherwise serve reads during a large step, so the opening is registered as such a step.
             let goal = frozen.lsn.next();
             next.frozen.begin_step(frozen, vec![topic], goal);
         }
@@ -53,7 +55,8 @@ impl SharedView {
         let complete = self.current().filter(|kept| kept.is_exact).or_else(|| self.frozen.of_running_step())?;
         let mut frozen = complete.frozen().ok()?;
         drop(complete);
-        // Until it is open, the next run does not know which reads must fail.
+        // Until it is open, the next run does not know which reads must fail because of values that do not fit their
+        // columns.
         if self.status.failures().has_had_unfit_rows() {
             return None;
         }

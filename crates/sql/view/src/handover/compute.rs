@@ -10,6 +10,10 @@
 //!
 //! This runs on its own thread, so that neither the two relations nor their queries wait for it. If it fails, the sink
 //! loads its target.
+//!
+//! The changes of one step are stored as one or more *pieces*. To *load* a target means to send all rows to it.
+//! `subject.at` is the LSN of the switch, and `stop_at` asks a relation not to skip an LSN, which it may otherwise do
+//! when it is behind.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,6 +4,9 @@
 //! difference between the two. The sink then sends only that difference, instead of all rows. `views/follow.rs` starts
 //! one after such a change of the definitions. It is removed when the sink has passed it or was dropped, or when an
 //! erasure concerns its rows.
+//!
+//! The *state* of a relation is its stored rows and operators. It has a name of its own, which a replacement changes
+//! and a rename does not. So a sink has a new input exactly when that name changes.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -105,6 +108,8 @@ impl Handovers {
         }
 
         let earlier = self.find(sink, &old_state).filter(|earlier| position < earlier.subject.at);
+        // The handover copies old rows, so it records their topics and the last erasure that they reflect. A later
+        // erasure in one of these topics removes it.
         let mut subject = Subject { sink, input: new_state, at, topics: Default::default(), free_of_erased_up_to: at };
         for relation in old.with_all_upstreams() {
             subject.topics.extend(relation.status.details().names.keys());

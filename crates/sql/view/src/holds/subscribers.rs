@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use crate::shared::SharedView;
 
-/// How long a table holds a large step after its last piece.
+/// A large step is written in pieces. The table keeps it for this time after the last one.
 const LARGE_STEP_HELD: Duration = Duration::from_secs(60);
 
 /// Belongs to the continuing subscriptions of one table, and ends with the last of them.
@@ -36,7 +36,7 @@ impl Subscribers {
         self.latest_run.lock().upgrade()
     }
 
-    /// The LSN after which they hold the changes of the table.
+    /// The LSN after which the table must keep its changes for these subscriptions. `None` without a recent large step.
     pub fn hold(&self) -> Option<Lsn> {
         let mut steps = self.large_steps.lock();
         steps.retain(|_, (_, written)| written.elapsed() < LARGE_STEP_HELD);

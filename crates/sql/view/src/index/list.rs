@@ -2,6 +2,10 @@
 //!
 //! The entries of an index have only its number. The list says which columns that number stands for, so a migration that
 //! moves columns changes nothing else.
+//!
+//! An index consists of *parts*, which are columns or expressions. Its *signature* has the position of each column, and
+//! a hash of the plan of each expression. An index that `is_complete` has entries for all rows. One without a `key` can
+//! no longer be used, and its entries are removed.
 
 use std::sync::Arc;
 

@@ -5,6 +5,10 @@
 //!
 //! Arrow's row format sorts like the values, begins a NULL with the byte 0, and puts the columns one after another. A range
 //! of values is therefore a range of bytes. The read returns at least the requested rows, and the query filters and sorts them.
+//!
+//! The *parts* of a key are its columns or expressions. `kept` is the state that the relation has published.
+//! `needed.check` fails if the reader needs a row that the view could not compute, or a value that does not fit its
+//! column.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -218,7 +222,7 @@ impl Found {
             if tie.as_ref().is_some_and(|tie| !key.starts_with(tie)) {
                 break;
             }
-            // The order of such keys is not that of their values.
+            // A very long key is stored as its beginning and a hash, so such keys are not in the order of their values.
             if !self.add(rows) || range.first.is_some() && key.len() > STORAGE_KEY_BYTES_MAX {
                 return Ok(None);
             }

@@ -1,5 +1,5 @@
-//! Takes one step of a relation: reads its input up to a cut of the log, runs the operators and publishes the changes.
-//! `pass.rs` chooses that cut, which is called the *goal*.
+//! Takes one step of a relation: reads its input up to a cut of the log (the ends of the partitions at one LSN), runs
+//! the operators and publishes the changes. `pass.rs` chooses that cut, which is called the *goal*.
 //!
 //! # The problem
 //!
@@ -32,6 +32,10 @@
 //!
 //! Invariants: at each checkpoint, the dataflow has received exactly the input up to the position. If a restart could
 //! not repeat a step exactly, that step is stored before the views and sinks of this relation can see it.
+//!
+//! The phase is `Building` during the first step, `Between` within any later step that has applied a part, and `Exact`
+//! otherwise. `was_exact` means that the first step is complete. `state.note` records what the next checkpoint must
+//! store, and `Unstored::OnlyCopy` makes that checkpoint urgent.
 
 use std::time::Instant;
 
@@ -384,8 +388,10 @@ impl Live<'_> {
             self.output.add_failure(failure, &affected, record)?;
         }
 
+        // These records have not replaced the row of their key, because a record in another partition counts as later.
         let outranked = self.state.take_outranked()?;
-        // Otherwise the partitions are read one after another, and not in the order of the writes.
+        // They are not reported for a step that skips LSNs, because it reads the partitions one after another, and not
+        // in the order of the writes.
         if !goal.skips_lsns {
             self.input.reject_outranked(outranked);
         }

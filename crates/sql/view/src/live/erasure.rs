@@ -1,11 +1,13 @@
-//! Applies erasures to a running table, and removes the erased data from its files afterwards.
+//! Applies erasures, which are requests to remove the records of a person, to a running table, and removes the erased
+//! data from its files afterwards.
 //!
 //! Queries must not return an erased row, but should not wait until large files are written again. So the rows are
 //! removed between two steps, and queries wait only for that. The data is then invisible, but it is still in the stored
 //! history, in the list of deleted keys, and in the files of the store. The table removes it from there in the stages
 //! of [`Stage`], a part at a time, for all erasures that it has applied.
 //!
-//! Invariant: `TableIdentity::cleaned` advances only after the last stage. After a restart, the stages begin again.
+//! Invariant: `TableIdentity::cleaned`, the last erasure whose data has left the files, advances only after the last
+//! stage. After a restart, the stages begin again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,8 +41,10 @@ enum Stage {
     History(Lsn),
     /// The deleted keys are replaced by their hashes.
     Deletions(DeletionCursor),
-    /// The store is to write its files again, but not before this time.
+    /// The store is to write its files again, but not before this time. It also waits until the data of dropped columns
+    /// and indexes is removed.
     Ready(Instant),
+    /// The store is writing its files again.
     Files(Purge),
     EarlierScans,
 }
@@ -53,8 +57,8 @@ struct Purge {
 }
 
 impl Live<'_> {
-    /// Makes a table reflect all erasures of its topic. Call it after the goal of a step is chosen, so that the table never
-    /// has a row that was written after an erasure which it has yet to apply.
+    /// Makes a table reflect all erasures of its topic. Call it after the LSN at which the next step ends is chosen, so
+    /// that the table never has a row that was written after an erasure which it has yet to apply.
     ///
     /// Fails with `Rewrite` if that is not possible in place.
     pub(super) fn apply_erasures(&mut self) -> Result<(), RunError> {

@@ -13,7 +13,8 @@
 //! retracts all events, and then inserts the visible ones. It also does so when it first loses version 0, because a
 //! user-defined aggregate keeps only its state for such a stream.
 //!
-//! A scavenge keeps the records until the checkpoint of the view has retracted them.
+//! A scavenge, which removes hidden events from the disk, keeps their records until the checkpoint of the view has
+//! retracted them. The *goal* is the position in the log at which the step ends.
 
 use std::ops::Range;
 

@@ -9,6 +9,14 @@
 //! position. The rows of other tables and views come from `upstream.rs`.
 //!
 //! Invariant: the LSN and the offsets of the position only advance.
+//!
+//! Other terms:
+//! - A *mark* is an LSN at which a sink that appends ends a batch, so a step must end there too.
+//! - *Missed* offsets had lost their records before the relation read them (`input/missed.rs`).
+//! - `phase.is_exact()` means that the position is the cut of one LSN, and `was_exact()` that the first build is
+//!   complete.
+//! - `context.readable_from` is the first LSN at which a step may end.
+//! - A *hold* is the LSN up to which a dependent view or a sink has stored the changes of this relation.
 
 mod chunks;
 mod clock;
@@ -534,8 +542,9 @@ impl<'a> LiveInput<'a> {
     }
 }
 
-/// Fails if the table that owns the topic of `input` has lost rows, which `input` cannot. Otherwise a producer has written
-/// such a record, and must not be able to stall the view.
+/// Call it when `input`, which was planned as append-only, meets a record that removes a row. Fails if the table that
+/// owns the topic has allowed `UPDATE` and `DELETE` since, because the view would keep that row. In any other case, a
+/// producer has written the record, and must not be able to stall the view.
 fn refuse_removals(context: &RunContext, input: &Relation) -> Result<(), RunError> {
     let Relation::Table { definition: input, .. } = input else { return Ok(()) };
     let definitions = context.shared.definitions.current();

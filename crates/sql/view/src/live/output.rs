@@ -8,6 +8,14 @@
 //! `advance.rs` calls these methods during a step, and `store.rs` calls those for checkpoints and for freeing memory.
 //!
 //! Invariant: readers see either all changes of a step or none.
+//!
+//! Other terms:
+//! - The *phase* is `Building` during the first step, `Between` after a part of a later step, and otherwise `Exact`.
+//! - The *outbox* of a sink that appends has the rows that it has not delivered. A *mark* is an LSN at which that sink
+//!   ends a batch.
+//! - *Chunks* are the files of the relation in the column cache.
+//! - *Held* changes are older than the window, and are kept for views and sinks that are behind.
+//! - A row is *unfit* if a value does not fit its column.
 
 mod erasure;
 

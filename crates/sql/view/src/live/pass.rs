@@ -33,6 +33,10 @@
 //!
 //! After a restart, a relation with readers skips nothing until it has reached the LSN at which it was opened. One of
 //! its readers can have stored a position at any of those LSNs, and needs to find it again.
+//!
+//! `phase.is_exact()` means that the relation is at the cut of one LSN, and not in its first build or within a large
+//! step. `context.readable_from` is the first LSN at which a step may end. `repeats_steps` means that no LSN may be
+//! skipped.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -4,7 +4,8 @@
 //! the view cannot retract them from its operators. A new state would end its subscriptions and reload its sinks. The view
 //! therefore keeps its result and its history:
 //!
-//! 1. A checkpoint records that it continues no input. After a crash, it is then built from the beginning.
+//! 1. A checkpoint records that it has consumed no changes of its inputs. After a crash, it is then built from the
+//!    beginning.
 //! 2. It empties its operators.
 //! 3. One step retracts all rows of the result, and reads all rows of the inputs. Equal rows cancel.
 
@@ -23,7 +24,9 @@ use crate::upstream::Span;
 const REMOVALS_MAX: usize = 65_536;
 
 impl Live<'_> {
-    /// Whether a view that has lost the history of an input can reach `cut` with [`Self::recompute`].
+    /// Whether a view that cannot continue the changes of an input can reach `cut` with [`Self::recompute`]. This is
+    /// done only for the migrations of tables that a source copies (*captured* tables). It is not done if the view
+    /// feeds an appending sink or uses watermarks, because rows that were final could change.
     pub(super) fn can_recompute(&self, cut: &Cut) -> bool {
         let context = self.context;
         let inputs = &context.compiled.all_inputs;

@@ -127,7 +127,8 @@ impl<'a> LiveState<'a> {
         failures
     }
 
-    /// The changes of the last step of the dataflow that have lost against another partition.
+    /// The records of the last run that have not replaced the row of their key, because a record with that key in
+    /// another partition counts as later.
     pub fn take_outranked(&self) -> Result<Vec<(SourceId, KeyedChange)>, RunError> {
         let Some(table) = &self.records else {
             return Ok(self.dataflow.outranked().map(|(source, change)| (source, change.clone())).collect());
@@ -167,7 +168,8 @@ impl<'a> LiveState<'a> {
         must_run
     }
 
-    /// Call this before a checkpoint, so that a deletion which is final at once is never stored.
+    /// Forgets the deletions that are *final*. The state remembers a deleted key for as long as an older record of that
+    /// key can still arrive. Call this before a checkpoint, so that a deletion which is final at once is never stored.
     pub fn forget_deleted_keys(&mut self, partition: &KeyedPartition) -> Result<(), RunError> {
         let is_final = |offset: i64, time_ms: i64| partition.is_final(offset, time_ms);
         if let Some(records) = &self.records {

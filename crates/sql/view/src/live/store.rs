@@ -7,6 +7,10 @@
 //!
 //! Only what is stored can be evicted from memory. A relation that exceeds its share therefore takes a checkpoint, and
 //! then evicts its largest parts first.
+//!
+//! `phase.is_exact()` means that the rows are those of one LSN, and not in the middle of a build or a large step.
+//! `Unstored::OnlyCopy` means that the input can no longer produce the unstored changes. A *hold* tells the inputs of
+//! the relation up to which LSN it has stored their changes.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -216,6 +220,8 @@ impl<'a> Live<'a> {
         let is_live = self.phase.is_exact() && !self.output.is_filling_index();
         let bytes_max = if is_live { options.live_dirty_bytes_max } else { options.dirty_bytes_max };
         let dirty_bytes = self.input.dirty_bytes() + self.state.dirty_bytes() + self.output.dirty_bytes();
+        // A checkpoint is due by time, or if a relation with readers could soon not repeat its steps after a crash, or
+        // if its inputs keep many changes for it, or if too much is unstored.
         self.state.is_overdue()
             || self.state.is_far_behind(self.input.position().lsn)
                 && self.phase.is_exact()

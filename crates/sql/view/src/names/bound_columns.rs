@@ -11,7 +11,8 @@ use daybook_value::{COMPARISON_KEY, LOCALE_KEY, PG_TYPE_KEY};
 
 use crate::columns::{has_same_type, without_labels};
 
-/// Adapts the `bound` statement of a captured or widened table. The columns that `takes_type` accepts get their present types.
+/// Adapts the `bound` statement of a table that a source copies (a *captured* table), or whose columns have got wider
+/// types. The columns that `takes_type` accepts get their present types.
 pub(super) fn captured_table(
     bound: &TableDefinition,
     present: &TableDefinition,
@@ -28,10 +29,12 @@ pub(super) fn captured_table(
             column.locale = now.locale;
             column.nullable |= now.nullable;
         }
-        // Each topic numbers its fields by itself.
+        // A source has moved the table to another topic. The `origin` of a column names its field by a number that is
+        // valid in only one topic, so it is taken from the present table.
         if bound.topic != present.topic {
             column.origin = now.map_or(ColumnOrigin::AnyValue(Vec::new()), |now| now.origin.clone());
         }
+        // Without the list of values of an enum, a new value does not change the plan.
         column.comparison = column.comparison.take().map(without_labels);
     }
     table

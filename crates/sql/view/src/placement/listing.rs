@@ -3,6 +3,10 @@
 //!
 //! It combines the placement, which says where a definition should be, with the reports in which the members say what
 //! they have. A copy that is wanted but not complete yet is `arriving`, and one that is no longer wanted is `leaving`.
+//!
+//! A report names each relation by its *state*, which is the name of its directory. Its `Presence` is `Kept` when the
+//! copy is complete, and `HandedOver` when a leaving copy gets no new queries. A *label* is the value of the option
+//! `members`. Temporary replacements (`future_name`) and the internal views of sinks are not listed.
 
 use std::collections::BTreeMap;
 

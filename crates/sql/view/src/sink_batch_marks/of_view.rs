@@ -26,7 +26,7 @@ pub(crate) struct Marks {
 
 impl Marks {
     /// Reads the marks up to the last applied entry. Returns false if the definitions are changing, which can rename a
-    /// sink. The view must then wait for its new links.
+    /// sink. The view must then wait until it has been connected to the new definitions.
     pub fn refresh(&mut self, view: &SharedView) -> bool {
         // The rows of a table with keys are never appended.
         if view.is_table {
@@ -46,6 +46,7 @@ impl Marks {
         }
 
         let read = Vec::from_iter(self.sinks.iter().map(|sink| SinkMarks::read(sink, &view.shard)));
+        // The marks of a sink never go back. If they seem to, its progress may have been read under an outdated name.
         let has_lost_marks = read.iter().zip(&self.of_sinks).any(|(new, old)| new.lsns.last() < old.lsns.last());
         if has_lost_marks || !Arc::ptr_eq(definitions.stored(), &view.shard.definitions()) {
             return false;
@@ -65,7 +66,7 @@ impl Marks {
         all.copied().filter(|lsn| after < *lsn && *lsn < end).collect()
     }
 
-    /// The cut at `lsn`, if a sink has stored it.
+    /// The ends of the input partitions (the *cut*) at `lsn`, if a sink has stored it.
     pub fn cut_at(&self, lsn: Lsn) -> Option<Cut> {
         self.inputs().find(|input| input.lsn == lsn).map(MarkedInput::to_cut)
     }

@@ -1,9 +1,9 @@
 //! Describes the table or view that a sink reads, beyond the types of its rows.
 //!
 //! A target that creates or alters its own table needs to know the id of each column (to recognize a rename), whether
-//! it is required, its type in the captured database, and the value that older rows have in a new column. This file
-//! takes these facts from the definitions. It also counts the rows that a sink cannot get, because their key is
-//! unreadable.
+//! it is required, its type in the database from which a source copies (*captures*) it, and the value that older rows
+//! have in a new column. This file takes these facts from the definitions. It also counts the rows that a sink cannot
+//! get, because their key is unreadable.
 
 use std::sync::Arc;
 
@@ -28,8 +28,9 @@ pub(super) fn described(sink: &SinkDefinition, item: &CatalogItem, schema: &Sche
     }
 }
 
-/// The columns that a sink reads from its own view. If the view selects all columns of a table, it keeps their names of
-/// that time, but the sink follows renames. None of them can be dropped, so each still has its position.
+/// The columns that a sink reads from its own view, with the names that they have in the table `input` now. A view that
+/// selects all columns of a table keeps their names from its creation, but the sink follows renames. A column that the
+/// view reads cannot be dropped, so each still has its position.
 pub(super) fn with_present_names(schema: &SchemaRef, input: Option<&Arc<CatalogItem>>) -> SchemaRef {
     let table = input.and_then(|input| input.table().ok());
     let Some(table) = table.filter(|table| table.columns.len() >= schema.fields().len()) else {

@@ -1,8 +1,11 @@
-//! Lets a sink continue without a new load after its input was replaced.
+//! Lets a sink continue without sending all rows again after its input was replaced.
 //!
 //! The position of the sink is then an LSN in the old relation, whose changes the new one does not have. A *handover*
 //! (`handover.rs`) has the remaining changes of the old relation, and the difference between the two. These methods
 //! make `KeyedView` return the handover's changes first, and then those of the new relation.
+//!
+//! A `Piece` is one change, or a part of a large one. `subject.at` is the LSN of the switch. `common_columns` is set if
+//! the two relations have different columns; only those were then compared.
 
 use std::sync::Arc;
 
@@ -48,7 +51,8 @@ impl KeyedView {
             return false;
         }
 
-        // With other columns, the earlier steps have only the keys of the present rows. They are combined with the switch.
+        // With other columns, the earlier steps have only the keys of the present rows. `successors_from` therefore
+        // makes the sink take them together with the switch, and look up their rows in the new relation.
         if summary.common_columns.is_some() {
             self.successors_from = self.successors_from.max(summary.end);
         }

@@ -23,7 +23,7 @@ use crate::{SnapshotError, ViewHandle, Views};
 /// The view of a sink that appends. All methods block. [`SnapshotError::NotYet`] means that the caller should wait for it.
 pub struct GrowingView {
     pub view: ViewHandle,
-    /// Encodes whole rows, so that they can be parked.
+    /// Encodes whole rows, so that a row which the target refuses can be set aside (*parked*).
     pub whole_rows: RowKeys,
     views: Views,
     inputs: Vec<Arc<Relation>>,
@@ -59,6 +59,8 @@ impl GrowingView {
 
     /// Decides whether a batch should begin at the mark `delivered`.
     pub fn next_batch(&self, delivered: Lsn) -> Result<NextBatch, SnapshotError> {
+        // A *replacement* is a new state that is about to take the place of this view. It can do so only at a mark at
+        // which it has ended a step. If `delivered` is no such mark, the sink must set a later one, even without rows.
         let replacement = self.views.imminent_replacement(&self.view.name());
         let can_switch =
             replacement.and_then(|new| new.with_outbox(delivered, |new| new.is_divided_at(delivered)).ok());

@@ -1,7 +1,9 @@
 //! Chooses the columns by which a sink identifies a row in its target.
 //!
-//! The option `key` decides if it is given. Otherwise a sink of upserts takes the key of its query, such as the columns
-//! of `GROUP BY`, or else the whole row. A sink that appends needs no key, but its query must never retract a row.
+//! The option `key` decides if it is given. Otherwise a sink of upserts takes the key of its query (`natural_key`),
+//! such as the columns of `GROUP BY`. Without one, the whole row is the key, except that a sink to a topic is refused.
+//! A *changelog*, which is the sink behind the option `topic` of a view, accepts the whole row too. A sink that appends
+//! needs no key, but its query must never retract a row.
 //!
 //! A sink looks up the current row of each changed key. If the relation is not stored by that key, it needs an index,
 //! and `indexes_for_sinks` lists those.
@@ -28,7 +30,7 @@ pub(crate) fn indexes_for_sinks(name: &str, shape: &Shape, definitions: &SqlCata
     keys.filter(|keys| !keys.include(shape.key.as_deref())).map(|keys| keys.columns().to_vec()).collect()
 }
 
-/// Fails unless the result only grows.
+/// Fails unless the result only grows. `change_cause` says why a row could be retracted.
 pub(super) fn append_keys(sink: &SinkDefinition, shape: &Shape) -> Result<RowKeys, SqlError> {
     if let Some(cause) = shape.change_cause().filter(|_| sink.appends_events()) {
         let message = format!("an event cannot be taken back, so its sink needs a result that only grows, but {cause}");

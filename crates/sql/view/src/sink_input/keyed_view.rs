@@ -21,7 +21,13 @@
 //! If the relation no longer has the changes after the position, or has skipped an LSN whose rows the target may have,
 //! the methods fail with `TooOld` or `Skipped`. The sink must then load its target again.
 //!
-//! A `Piece` is one change of the relation, or one part of a large change.
+//! Terms:
+//!
+//! - A `Piece` is one change of the relation, or one part of a large change. A *step* has all changes of one LSN.
+//! - A *changelog* is the sink that writes each change of a view to a topic.
+//! - A *captured* table is copied by a source. After a migration, a column can lack its values for some time.
+//! - A row is *unfit* if a value does not fit its column. The sink sets such rows aside (*parks* them).
+//! - The *value for older rows* is what a new column has in the rows that existed before it, usually its default.
 
 use std::sync::Arc;
 
@@ -58,6 +64,8 @@ pub struct KeyedView {
     /// Encodes rows, and computes the keys under which the result or the index stores them.
     codec: RowCodec,
     uses_index: bool,
+    /// How often the relation had replaced or corrected its state when the sink began to read. After another such
+    /// event, its changes no longer continue what the target has.
     copies: u64,
     /// See [`Self::read_every_step`].
     reads_every_step: bool,

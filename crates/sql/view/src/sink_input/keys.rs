@@ -1,8 +1,8 @@
 //! Encodes the key of each row of a sink as bytes, and decodes such keys again.
 //!
-//! A sink collects the keys that have changed, looks up their rows, and parks the keys that its target refuses. Bytes
-//! can be hashed, compared and stored for that, whatever types the columns have. For a deletion, `to_rows` turns a key
-//! back into a row that has NULL in all other columns.
+//! A sink collects the keys that have changed, looks up their rows, and sets aside (*parks*) the keys that its target
+//! refuses. Bytes can be hashed, compared and stored for that, whatever types the columns have. For a deletion,
+//! `to_rows` turns a key back into a row that has NULL in all other columns.
 
 use std::sync::Arc;
 
@@ -62,7 +62,8 @@ impl RowKeys {
         })
     }
 
-    /// In a changelog, several rows can have one key, and 0 and -0 are different keys.
+    /// A changelog is the sink that writes each change of a view to a topic. There, several rows can have one key, and
+    /// 0 and -0 are different keys.
     pub(super) fn for_changelog(self, is_changelog: bool) -> Self {
         if is_changelog { Self { kind: KeyKind::Changelog, ..self } } else { self }
     }

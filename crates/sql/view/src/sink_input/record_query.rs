@@ -3,7 +3,7 @@
 //! This is possible if the query has no state, as with a filter and computed columns. The same records then always give
 //! the same rows, so the sink needs no view, and its position is simply an offset in each partition. Each row is
 //! returned with the offset of its record. A record over which the query fails is returned with the error, so that the
-//! sink can park it.
+//! sink can set it aside and report it.
 //!
 //! Where the column cache has a file (*chunk*) with the decoded rows, they are taken from there.
 
@@ -36,6 +36,7 @@ pub struct RecordQuery {
     shard: ShardClient,
     relation: Arc<Relation>,
     decoder: Decoder,
+    /// The events that were already deleted or truncated when the sink was created. They are omitted.
     hidden: Option<HiddenEvents>,
     chunks: LogChunks,
     open_chunks: BTreeMap<PartitionId, ChunkReader>,
@@ -135,6 +136,7 @@ impl RecordQuery {
         let step = || daybook_account::run_step(|| self.dataflow.map_rows(decoded.rows)).map_err(failed);
         let output = self.account.run(|| catching_panics(step))?;
 
+        // `map_rows` uses the weight of each output row and failure for the number of its input row, counted from 1.
         let offset_of = |number: i64| decoded.offsets[number as usize - 1];
         let failures = self.dataflow.take_failures().into_iter();
         Ok(RecordRows {

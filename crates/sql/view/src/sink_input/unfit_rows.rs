@@ -4,6 +4,10 @@
 //! and must not reach a target. A view computes with the placeholders, so the result rows that they affect can be
 //! wrong, and also missing. The sink of a view can therefore continue only if it knows the keys of those rows. The same
 //! holds for the rows that the failing rows of another view affect.
+//!
+//! The relation describes wrong rows by *periods*. Each has some known values, such as `shop = 7`, and the range of
+//! LSNs in which the rows with those values were wrong. A *failing row* is one for which the query of a view raises an
+//! error.
 
 use std::collections::BTreeMap;
 
@@ -37,6 +41,7 @@ impl KeyedView {
         let shared = &self.view.shared;
         let Err(error) = shared.check_failure(lsn) else { return Ok(()) };
         if self.is_changelog() {
+            // A changelog parks nothing. This error makes it wait for a later LSN, at which the rows may be corrected.
             return Err(shared.refusal(lsn.next()));
         }
 

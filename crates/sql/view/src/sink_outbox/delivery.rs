@@ -20,10 +20,12 @@ use crate::sink_input::relations::sink_of_outbox;
 impl SharedView {
     /// For the replacement of a view, whether its sink must first send more rows of the old state.
     ///
-    /// The sink announces a batch before it looks at the replacement, and this looks in the opposite order. So either the
-    /// switch waits, or the sink withdraws its batch.
+    /// The sink announces a batch before it looks at the replacement, whereas this function reads the replacement
+    /// first, and then the sink's progress. So at least one of them sees the other: either the switch waits, or the
+    /// sink withdraws its batch.
     ///
-    /// If another member runs the sink, its replacement decides. `others` has the reports of those members.
+    /// If another member runs the sink, the copy of the replacement on that member must be able to continue. `others`
+    /// has the reports of those members.
     ///
     /// With `may_interrupt`, a batch that is only partly sent does not delay the switch.
     pub(crate) fn awaits_sink(&self, others: &BTreeMap<NodeId, ViewReport>, may_interrupt: bool) -> bool {

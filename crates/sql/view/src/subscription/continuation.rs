@@ -2,9 +2,10 @@
 //! from the *window* of the table's recent changes. A large step does not fit there, and a migration closes the table
 //! and starts a new *run* of it.
 //!
-//! While a table has such subscriptions, it holds each large step for a fixed time, so a slow client cannot keep it on disk.
-//! An altered table runs again with the same history, and the subscription moves to that run with its own columns. It finds
-//! them by their ids, and ends only if one that it reads has lost its values or its type.
+//! While a table has such subscriptions, it holds each large step for a fixed time, so a slow client cannot keep it on
+//! disk. An altered table runs again with the same *history* (the id of its uninterrupted sequence of changes), and the
+//! subscription moves to that run with its own columns. It finds them by their ids, and ends only if one that it reads
+//! has lost its values or its type.
 //!
 //! Invariant: the subscriber gets a step as one change, without the rows that have existed only within it.
 
@@ -35,7 +36,7 @@ pub(super) struct Continuation {
     step: Option<HeldStep>,
     /// The index in the present run of each column that the subscriber reads, by its index at the start.
     positions: BTreeMap<usize, usize>,
-    /// The history of those columns. `None` until the table is open.
+    /// An id that changes when a migration gives one of those columns other values. `None` until the table is open.
     column_history: Option<u64>,
     /// Whether it has left the run with which it began.
     has_moved: bool,
@@ -54,7 +55,7 @@ impl Subscription {
     /// Makes a new subscription to a table continue after large transactions and migrations. `columns` are those that
     /// the subscriber reads. Has no effect for a view.
     pub fn continuing(mut self, columns: Vec<usize>, has_effect: ChangeFilter) -> Self {
-        // Held changes do not extend the history in which a subscription can begin.
+        // A subscription may begin only within the window, even if the table happens to hold older changes on disk.
         let is_retained = self.view.kept.read().as_ref().is_none_or(|kept| kept.window.oldest() <= self.at);
         if !self.view.is_table || !is_retained {
             return self;

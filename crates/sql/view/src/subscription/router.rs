@@ -7,6 +7,8 @@
 //! closes the inbox and wakes its subscription, which then finds the remaining changes or the error itself.
 //!
 //! Invariant: an inbox has all selected changes after `from`, up to `closed_at` or else up to `routed`.
+//!
+//! A *route* is the registration of one subscription: its keys and its inbox. `route.rs` has the task.
 
 pub(super) mod route;
 
@@ -92,7 +94,8 @@ impl Routes {
         Some(recipients)
     }
 
-    /// Closes the inboxes of the routes that may select any of `affected`. Their subscriptions then check whether they fail.
+    /// Closes the inboxes of the routes that may select any of the `affected` rows, which are wrong because the query
+    /// of the view has failed for an input row. Their subscriptions then check whether they fail.
     fn close_affected(&mut self, affected: &[AffectedRows]) {
         for (columns, routes) in &self.by_key {
             let keys: Option<Vec<_>> = affected.iter().map(|rows| rows.key(columns)).collect();

@@ -48,7 +48,8 @@ impl RowSelection {
         self.keys.is_empty()
     }
 
-    /// Whether it can select any of `rows`, which have the columns `schema`.
+    /// Whether it can select any of `rows`, which have the columns `schema`. `rows` describes the wrong rows of a view
+    /// by the values that are known, such as `shop = 7`.
     pub(crate) fn overlaps(&self, rows: &AffectedRows, schema: &Schema) -> bool {
         self.keys.iter().any(|(columns, keys)| match rows.key(columns) {
             Some(key) => keys.contains_key(&key[..]),

@@ -5,6 +5,10 @@
 //! can be kept if the old and the new rows agree in all columns that both have. The definitions alone do not show that,
 //! because a new column can make a record invalid. So `CommonColumns` adds up the hashes of the new rows in these
 //! columns, and subtracts those of the old rows. If the sum is zero, it converts each change to the new columns.
+//!
+//! The recent changes (the *window*) serve queries of earlier LSNs. *Held* changes are older, and are kept only for the
+//! views and sinks that are behind. A *piece* is one change, or a part of a large one. `Shortened` records for the user
+//! when and why the history was cut short.
 
 use std::sync::Arc;
 

@@ -42,7 +42,8 @@ pub(crate) fn erases_in_place(table: &TableDefinition, rule: &ErasureRule) -> bo
 }
 
 impl RunContext {
-    /// Applies the erasures after the LSN `erased` to `records`, which must be committed. Blocks.
+    /// Applies the erasures after the LSN `erased` to `records`, the table's last record of each key, which must be
+    /// committed. Blocks.
     ///
     /// Fails with `Rewrite` if that is not possible in place. After any error, `records` must not be committed.
     pub fn erase_records(&self, records: &Mutex<LastRecords>, erased: Lsn) -> Result<ErasedRows, RunError> {
@@ -58,6 +59,7 @@ impl RunContext {
             return Err(RunError::Rewrite);
         }
 
+        // *Former* keys are those of deleted rows that the history of the table still has.
         let mut former = records.lock().take_former_keys(&is_selected).map_err(relation_failed)?;
         known.extend(former.iter().map(|key| key.record_key.clone()));
         for rule in &rules {
@@ -66,6 +68,8 @@ impl RunContext {
             }
         }
 
+        // A key with a registered schema can have been decoded differently when its record was stored, so a lookup
+        // could miss its row.
         let can_look_up = !known.iter().any(|key| table.identity_can_vary(key));
         let keys = match can_look_up && rules.iter().all(|rule| has_all_keys(rule, &known)) {
             true => records.lock().stored_keys_of(&Vec::from_iter(known)).map_err(relation_failed)?,

@@ -109,7 +109,8 @@ impl TableHandle {
         !self.has_same_rows || self.rows.shared.status.failures().has_had_unfit_rows()
     }
 
-    /// The records that the rows lack now, and the number of rows that lose against another partition.
+    /// The numbers of the records that are not in the rows, such as invalid ones. The second value counts the rows that
+    /// are superseded by a record with the same key in another partition.
     pub fn counts(&self) -> (RecordCounts, u64) {
         let kept = self.rows.shared.recent();
         let table = kept.as_ref().and_then(|kept| kept.table.as_ref());

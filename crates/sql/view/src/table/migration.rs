@@ -4,6 +4,11 @@
 //! After `ALTER TABLE orders ADD coupon text`, the table closes, and opens again with its new definition. Its rows, their
 //! changes and the entries of its indexes have the same bytes as before, so only what describes them is replaced. If any
 //! row would change, `rewrite.rs` writes the table again instead.
+//!
+//! `TableIdentity` is stored with the rows, and has the statement from which they were made. A *decoding* is a hash of
+//! how a version of the table turns records into rows; sinks compare it. A column gets a new *history* id if the
+//! earlier changes lack its values. `RunError::Rewrite` writes the rows again from the stored records, and `Rebuild`
+//! from the topic.
 
 use std::sync::Arc;
 
@@ -38,7 +43,8 @@ impl RunContext {
 
         let has_topic = self.shard.catalog().topic(&new.topic).is_some_and(|topic| topic.id == identity.topic);
         let old = TableDefinition::parse(&identity.statement).ok().filter(|_| has_topic).ok_or(RunError::Rewrite)?;
-        // A source can get a column back. It compares only the topic, whose records can still have the values.
+        // A source can begin to copy a dropped column again. It then writes only the rows that differ from the topic,
+        // whose records can still have the values. The stored rows have lost them, so they are built from the topic.
         if identity.has_forgotten_column_of(new) {
             return Err(RunError::Rebuild("a dropped column is captured again".to_owned()));
         }
@@ -95,8 +101,8 @@ impl RunContext {
 }
 
 impl StoredTable {
-    /// The part of a frozen state for the run with the definition `new`. `None` if a stored record can make another row
-    /// with those columns.
+    /// Adapts this value for a read-only copy of the table, which serves queries while it opens with the definition
+    /// `new`. `None` if a stored record can make another row with those columns.
     pub fn for_next_run(self, new: &TableDefinition, shard: &ShardClient) -> Option<Self> {
         let topic = shard.catalog().topic(&new.topic)?.id;
         if topic != self.identity.topic || self.has_had_unread_values || self.identity.has_forgotten_column_of(new) {

@@ -6,6 +6,9 @@
 //!
 //! The old store can be the only copy, so the new one is complete before it takes its place. It is in a new directory,
 //! because the files of a store keep deleted values for some time.
+//!
+//! `TableIdentity` says what the stored rows were made from: `erased` is the last erasure that they reflect, and
+//! `cleaned` the last one whose bytes have left the files. Its `history` is the id of the table's sequence of changes.
 
 use std::fs::{self, File};
 use std::io;
@@ -139,6 +142,8 @@ impl RunContext {
         new_identity.forgotten_fields.clone_from(&identity.forgotten_fields);
         let cause = if is_erased { ShortenedBy::Erasure } else { ShortenedBy::Columns };
         let mut shortened = progress.phase.was_exact().then_some(Shortened { time: stored.position.time, cause });
+        // If the old and the new rows agree in their common columns, the table keeps its recent changes and their id,
+        // so its views and sinks continue. Otherwise they load it again.
         if let Some(common) = &mut common
             && common.equals(&old)?
         {

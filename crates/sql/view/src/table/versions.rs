@@ -34,6 +34,7 @@ pub struct RowVersions {
     current: Box<dyn Iterator<Item = Result<RecordBatch, SnapshotError>> + Send>,
     /// When the copies of each row were added, for those that are not removed or returned yet.
     starts: HashMap<Box<[u8]>, Vec<Moment>>,
+    /// The versions that a retained change has removed. They are returned before the current rows.
     ended: Vec<(Box<[u8]>, Period)>,
 }
 

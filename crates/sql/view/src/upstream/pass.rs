@@ -4,6 +4,10 @@
 //! combines writes into a step that *skips* the LSNs in between. For example, if one upstream went from LSN 100
 //! directly to 130, and the other has reached only 120, the view can go no further than 100. So it also asks all of
 //! them to stop at a common LSN. `live/pass.rs` chooses the steps from these answers.
+//!
+//! `kept.window` has the recent changes of an upstream, and `pieces_after(lsn)` fails if that LSN was skipped or is too
+//! old. `upstream.followed` is the relation that the last step has read. It differs from the one in `links` after a
+//! replacement.
 
 use std::sync::Arc;
 

@@ -56,7 +56,8 @@ impl Projection {
         })
     }
 
-    /// The columns that a scan must return. A column and its successor are the same one.
+    /// The columns that a scan must return. Two planned columns can have the same position, if one was dropped and the
+    /// other has taken its name, so duplicates are removed.
     pub fn scanned_columns(&self) -> Vec<usize> {
         Vec::from_iter(BTreeSet::from_iter(self.positions.iter().copied()))
     }

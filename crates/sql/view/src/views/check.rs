@@ -52,7 +52,8 @@ impl Views {
         self.check_for_sink(create, definitions, false)
     }
 
-    /// The same for the view of a sink. If that `appends` its rows, the view does not retract hidden events.
+    /// The same for the view of a sink. If that `appends` its rows, the view keeps the events of streams that are
+    /// deleted later, because the sink could not take their rows back.
     pub fn check_for_sink(
         &self,
         create: &CreateView,
@@ -61,6 +62,7 @@ impl Views {
     ) -> Result<Checked, SqlError> {
         let planner = self.planner(Arc::clone(&definitions)).keeping_events(appends);
         let (compiled, binding) = planner.bind(&create.select, create.time_zone())?;
+        // The present ends of the event topics, so that every member omits the same already deleted events.
         let hiding_cuts = compiled.present_hiding_cuts(&self.inner.shard)?;
         let binding =
             Binding { recursion_limit: create.options.get("recursion_limit").cloned(), hiding_cuts, ..binding };

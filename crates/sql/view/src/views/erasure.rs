@@ -109,7 +109,8 @@ pub(super) async fn follow_erasures(inner: Weak<Inner>, shard: ShardClient) {
 }
 
 impl Inner {
-    /// An erasure waits for a location that has not reported only if a definition exists, but `events()` has chunks without one.
+    /// Makes the first erasure wait for this process. Without a report, it would wait only if SQL definitions exist,
+    /// but the column cache can have copies of `events()` without any definition.
     pub(super) fn await_first_erasure(&self) {
         if self.shard.erasures().last_lsn() == Lsn(0) {
             self.shard.report_locations(
@@ -161,7 +162,9 @@ impl Views {
         if self.shard().follows() { Proposals::default() } else { proposals }
     }
 
-    /// No location advances while this member has a state that it is about to delete.
+    /// Reports how far each table and view is clean. No location advances while this member still has other data that
+    /// can contain erased records: a temporary view, an outdated replacement, the stored difference for a sink (a
+    /// *handover*), or the directory of a replaced view.
     fn state_locations(
         &self,
         survey: &Survey,

@@ -33,6 +33,11 @@
 //!
 //! Invariants: a state is removed only if no definition names it, or if `moves.rs` has released it. Only one thread
 //! follows the definitions at a time.
+//!
+//! The *binding* of a view is stored with its statement, and names its state, its inputs, and the state that it
+//! `replaces`. If it has a `future_name`, the view is a replacement that is being built. The *presence* of a relation
+//! says whether this member keeps it; one that is `Elsewhere` is only planned here. A *shape* has the columns and the
+//! key of a plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -87,6 +92,7 @@ struct Basis {
     /// The option `retain` of a table, which is not a part of its statement.
     retain: Option<String>,
     is_elsewhere: bool,
+    /// The definitions that the query sees through its binding.
     visible: Definitions,
     /// The shapes of the views that it reads, by the names of their states.
     shapes: BTreeMap<String, Arc<Shape>>,

@@ -3,6 +3,9 @@
 //!
 //! A new job first waits for the job that has last used its directory, so a state never has two writers. A relation
 //! that cannot be planned gets no job, but still gets a handle, through which queries learn why it is stalled.
+//!
+//! The `SharedView` of a relation is what its job shares with readers. An `Account` attributes memory to the relation,
+//! and can interrupt its functions. `StateStart` says when its state was created, and which job has used it before.
 
 use std::path::PathBuf;
 use std::sync::Arc;

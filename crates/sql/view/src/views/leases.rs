@@ -4,6 +4,10 @@
 //! definition is placed on certain members, the candidates are those among them that can read its input now. A member
 //! that cannot reach the target of a sink can also be avoided. `LeaseKeeper` then takes and renews the leases for which
 //! this member is a candidate.
+//!
+//! `Location::wanted` has the members on which a definition is placed, and `readable` those that can read its input
+//! now. A member's `Ability` is the result of its last check of a sink's target. A *standby* is a member in a second
+//! region, and cannot hold a lease.
 
 use std::collections::BTreeMap;
 

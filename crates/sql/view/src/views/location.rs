@@ -3,6 +3,10 @@
 //! The *placement* says where a relation should be. A member can still be building it, be behind, or be down. So each
 //! member sends a report about its relations to the others, and this file both writes that report and evaluates those
 //! of the others. Sessions use the answer to forward a query, and sinks to choose the member on which they run.
+//!
+//! A report names each relation by its *state*, which is the name of its directory, and has its `Presence` on that
+//! member: `Arriving` while it is built or catches up, then `Kept`. An unwanted one is `Leaving` while it still serves
+//! queries, then `HandedOver` until its scans have ended, and finally `Elsewhere`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,13 +2,16 @@
 //!
 //! A background task on each member changes the *presence* of its relations. One that is new here is `Arriving` until
 //! it is stored and has caught up, and is then `Kept`. One that is no longer wanted here is `Leaving` until the wanted
-//! members report it as kept. It is then `HandedOver`, so that new queries go elsewhere, and is removed when the
-//! running scans have ended.
+//! members report it as kept. It is then `HandedOver`, so that new queries go elsewhere, and is removed after five
+//! seconds without a scan, or after ten minutes at most. Wanted members that are down or stalled are not awaited.
 //!
 //! A move is not stored. Each member derives its part from the placement, its own files and the reports of the others, so
 //! a move continues after any crash, and can be reversed at any time.
 //!
-//! Invariant: a readable state is removed only after another member has reported one that is stored and lacks no more input.
+//! Invariant: a readable state is removed only after a wanted member has reported a stored one that has missed no more
+//! records. (A state has *missed* the records that retention removed before it read them.) If the log may be unable to
+//! produce the state again, it is *irreplaceable*, and a majority of the voters must have it too. A state that is
+//! stalled or not built yet leaves at once, unless it is irreplaceable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -189,10 +192,13 @@ impl LocalRelation {
 
     /// Whether a sink could not continue from this state, because it was built after the position of that sink.
     fn awaits_sinks(&self, waited: Duration, definitions: &SqlCatalog) -> bool {
+        // This is the own view of a sink that appends. It must know which rows follow the last delivered batch, or the
+        // sink would repeat or omit rows. So there is no time limit.
         if sink_of_outbox(&self.item.name, definitions).is_some() {
             return self.shared.continues_at().is_none();
         }
 
+        // `held` is the position of the slowest reader. Its sink can continue if this state has all changes after it.
         let Some(held) = self.shared.held_after().filter(|_| !self.shared.links().sinks.is_empty()) else {
             return false;
         };

@@ -49,7 +49,8 @@ impl Inner {
                 Some(Presence::HandedOver) if !is_wanted => Presence::HandedOver,
                 _ if !is_wanted => Presence::Leaving,
                 Some(Presence::Kept) => Presence::Kept,
-                // All members build a new state at the same time.
+                // A relation that is on all members, or that was defined while this process was running, is built by
+                // its members at the same time. So it is not arriving from another one.
                 None if placement.assignment(item.id).is_none() || item.altered > self.started => Presence::Kept,
                 _ => Presence::Arriving,
             }

@@ -4,6 +4,9 @@
 //! view. While the replacement is built under a temporary name, it must know whether another member is still building
 //! it or has failed, and whether a sink must first deliver a batch. This file also creates the planner that knows the
 //! running views.
+//!
+//! The *state* of a view is its stored data, and the reports of other members name the view by its directory. A view is
+//! *elsewhere* if only other members keep it. It has *failing rows* if its query raises an error for some input rows.
 
 use std::sync::Arc;
 

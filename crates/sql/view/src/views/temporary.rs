@@ -42,7 +42,7 @@ impl Views {
         let definitions = self.definitions();
         let (mut compiled, _) = self.planner(Arc::clone(&definitions)).bind_through(select, time_zone, restrict)?;
         check(&compiled.plan, &compiled.inputs)?;
-        // A temporary view is never planned again, so it could not follow a change of the labels.
+        // A temporary view is never planned again, so it could not follow a change in the order of an enum's values.
         if let Some(sorted) = compiled.enum_orders.keys().next() {
             let message = format!("this subscription cannot use the order of the enum \"{}\"", sorted.name);
             return Err(SqlError::unsupported(message).with_hint("create a materialized view, and subscribe to it"));

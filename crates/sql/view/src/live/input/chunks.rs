@@ -46,8 +46,9 @@ impl LiveInput<'_> {
         self.add_rows(input, new.partition, decoded, step).map(|()| true)
     }
 
-    /// The input that reads the partition. Several inputs must advance together, and a chunk has the dropped columns and the
-    /// hidden events too.
+    /// The input that reads the partition, if it can use chunks. It cannot if other inputs read the same topic, because
+    /// they must advance together. It cannot either if its table was migrated or if it omits deleted events, because a
+    /// chunk would give it other rows than its decoder does.
     fn cached_input(&self, new: &NewRecords) -> Option<usize> {
         let [input] = self.topics.get(&new.partition.topic)?[..] else { return None };
         let omits_events = self.context.compiled.hiding_cuts.contains_key(&new.partition.topic);

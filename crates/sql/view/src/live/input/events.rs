@@ -6,6 +6,10 @@
 //! retracted. It also reports the events that cannot be retracted, because their records are gone.
 //!
 //! `live/hidden_events.rs` describes the whole procedure.
+//!
+//! `VisibleEvents` is what the stream index says about a stream: its visible `versions`, and with `$maxAge` the
+//! `oldest` timestamp that is still visible. A *scavenge* removes the records of hidden events. `context.origin.lsn` is
+//! the LSN at which the state of the view was created, and `phase.was_exact()` means that its first build is complete.
 
 use std::collections::HashMap;
 use std::ops::Range;

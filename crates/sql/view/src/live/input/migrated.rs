@@ -1,9 +1,10 @@
 //! Decodes the records of a table that a migration has changed since the view was created. The operators still expect
 //! the columns and types of that time. A *successor* is a new column that has taken the name of a dropped one.
 //!
-//! `FOR SYSTEM_TIME AS OF` reads each record of a captured table as one version of a row. Suppose that the column `price`
-//! is replaced by another. Old records have only the first column, and new ones only its successor. The view takes the
-//! first one from each record that has it, so a version has the same value on every member and in every later build.
+//! `FOR SYSTEM_TIME AS OF` reads each record of a captured table (one that a source copies from another database) as
+//! one version of a row. Suppose that the column `price` is replaced by another. Old records have only the first
+//! column, and new ones only its successor. The view takes the first one from each record that has it, so a version has
+//! the same value on every member and in every later build.
 //!
 //! The replacement itself writes no record. If the last record of a row has different values in the two columns, the view
 //! would therefore keep the old price as the current one. It checks that once for each successor, and stalls if so.

@@ -25,6 +25,14 @@
 //! For example, a view counts the records of a topic, and has read up to offset 500. While its member is down,
 //! retention removes the offsets below 800. Continuing would make the count too low by 300, so `unreadable` returns
 //! `RunError::InputLost`, and the runner looks for a member that has read them.
+//!
+//! Terms in the code:
+//! - A *cut* has the end of each partition at one LSN. A *scavenge* removes the records of deleted events.
+//! - `phase.was_exact()` means that the relation has completed its build, so clients can have read it.
+//! - `origin.lsn` is the LSN at which its state was first created. `complete_at` is a later LSN at which the log was
+//!   found to still produce that state.
+//! - `topic_history` has the LSNs at which a topic was last `trimmed` and `compacted`. A loss concerns the view only if
+//!   it is later than those two.
 
 use daybook_handle::{MissedOffsets, PartitionCut, QueryError, ViewReport, VisibleError};
 use daybook_table::Rejected;

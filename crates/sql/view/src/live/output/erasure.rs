@@ -4,6 +4,10 @@
 //! `erase` makes the rows invisible at all LSNs at once. The other methods serve the slower removal of their bytes from
 //! the files, whose stages are in `live/erasure.rs`. A scan that began before the erasure can still return the rows. It
 //! is recognized by its codec, because the table gets a new one with each erasure.
+//!
+//! `identity.erased` is the last erasure that the rows reflect, and `identity.cleaned` the last one whose bytes have
+//! left the files. `window` has the recent changes. `identity.history` is the id of their sequence; a new id tells
+//! views, sinks and subscriptions that they cannot continue.
 
 use std::sync::Arc;
 
@@ -74,7 +78,8 @@ impl LiveOutput<'_> {
         Ok(())
     }
 
-    /// Call it before a checkpoint.
+    /// Forgets the record keys of the deleted rows that have left the recent changes, because no erasure needs to find
+    /// those rows any more. Call it before a checkpoint.
     pub fn forget_former_keys(&self) {
         let kept = self.read();
         kept.table.iter().for_each(|table| table.records.lock().forget_former_keys(kept.window.oldest()));

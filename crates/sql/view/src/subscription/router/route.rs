@@ -98,7 +98,8 @@ fn reader_after(view: &Arc<SharedView>, lsn: Lsn) -> Subscription {
     reader.continuing(Vec::new(), Box::new(|_| true))
 }
 
-/// `reader` follows all rows, also while some fail.
+/// The task of the router. `reader` follows all rows, also while some fail. `routes.routed` is the LSN up to which the
+/// inboxes have got their changes.
 async fn route_changes(mut reader: Subscription) {
     let view = Arc::clone(&reader.view);
     let mut published = view.lsn.subscribe();
@@ -120,7 +121,8 @@ async fn route_changes(mut reader: Subscription) {
                 *routes = Routes::default();
                 return;
             }
-            // The changes can have a total that lacks a failing row, so this must come first.
+            // If the query of the view has failed for a row, the changes can have a wrong total. The inboxes of the
+            // affected keys are closed first, so that they do not get it.
             routes.close_affected(&affected);
             reader.taken.drain(..).for_each(|change| routes.deliver(&change));
             if needs_attention {

@@ -57,6 +57,8 @@ impl ViewHandle {
 impl SelectedRows {
     /// Without a selection, it returns all rows.
     pub(crate) fn read(view: &ViewHandle, at: Lsn, selection: Option<&RowSelection>) -> Result<Self, SnapshotError> {
+        // `unchecked` also returns rows that are wrong because the query of the view has failed for their input. The
+        // check below then fails only if such a row is selected.
         let unchecked = ViewHandle { shared: Arc::clone(&view.shared), needed: NeededRows::none() };
         let found = selection.map(|selection| selection.look_up(&unchecked, at)).transpose()?.flatten();
         let scan = if found.is_some() { None } else { Some(unchecked.scan(at)?) };

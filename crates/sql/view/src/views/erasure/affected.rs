@@ -4,6 +4,10 @@
 //! No rows are read for this. A view is *outdated* if one of its topics had an erasure after its state was created, or
 //! if it has read a view that was outdated. For example, a view from LSN 100 is outdated by an erasure at LSN 150,
 //! until a state from after LSN 150 replaces it. A table records which erasures it has applied.
+//!
+//! A view has a *state*, with a name and the LSN of its creation (`origin`). A *replacement* is a new state that is
+//! being built under a temporary name. A topic is *derived* if a changelog or a sink writes it from other topics. A
+//! *location* is one line in the report of an erasure, such as one view.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

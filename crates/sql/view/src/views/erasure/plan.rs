@@ -71,6 +71,7 @@ impl Views {
         let mut parts_of_keys = request.parts_of_keys.clone();
         if let Some(rule) = erasure.rules.first() {
             plan.stored = survey.stored_matches(rule)?;
+            // `stored` has the selected records that only tables still have, because retention has removed them.
             if plan.stored.current_row.is_some() && self.shard().capturing_source(rule.topic_name.clone()).is_some() {
                 // The log can have a deletion of that row which the table has not applied yet.
                 self.advance_tables(&survey, rule.topic);
@@ -85,6 +86,9 @@ impl Views {
         let mut views = Vec::from_iter(survey.named_views());
         let mut outputs = self.outputs(&survey);
         let mut rebuilt = BTreeSet::<&String>::new();
+        // The loop follows the erasure until it reaches nothing new. A view of an `erased` topic or of a `rebuilt` view
+        // is rebuilt. An *output* (a changelog or a sink) of those can write a topic, which is then `rewritten` to keep
+        // only its current rows, and so counts as erased too.
         let mut rewritten = BTreeSet::<TopicId>::new();
 
         loop {
@@ -197,6 +201,7 @@ impl Views {
         locations.map(|found| (found.place, found.reason)).collect()
     }
 
+    /// Why building `view` again would lose a part of its result. `None` if it would not.
     fn loss(
         &self,
         survey: &Survey,

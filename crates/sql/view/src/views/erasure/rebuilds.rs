@@ -28,7 +28,8 @@ enum Next {
 }
 
 impl Views {
-    /// Adds the next changes, and returns what each outdated view waits for.
+    /// Adds the next changes, and returns what each outdated view waits for. It also drops the replacements that an
+    /// erasure no longer needs, and those of statements that have read erased records.
     pub(super) fn rebuild_outdated(
         &self,
         survey: &Survey,
@@ -111,7 +112,8 @@ impl Views {
         Ok(Next::Propose(ChangeDefinitions { expected, changes: draft.changes().cloned().collect() }))
     }
 
-    /// Failing rows do not delay the switch, because the same query as a batch fails too.
+    /// Why the view cannot switch to this replacement yet. `None` if it can. Rows for which its query fails do not
+    /// delay the switch, because an ordinary query would fail for them too.
     fn unfinished(&self, survey: &Survey, Replacement { view, create, .. }: &Replacement) -> Option<String> {
         let shared = &survey.views[&create.name].shared;
         let status = ViewHandle::new(Arc::clone(shared)).status();

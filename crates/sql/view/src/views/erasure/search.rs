@@ -57,6 +57,8 @@ impl Views {
             stored = Some(records_of(&handle.rows.shared)?.ok_or_else(|| unreadable(table, "it is stalled"))?);
         }
 
+        // An *identity* stands for one row. When a record matches, the other records of its row are selected too,
+        // including those that this pass has already read. So the passes repeat until one finds no new identity.
         for _ in 0..PASSES_MAX {
             let known = search.identities.len();
             search.found.unreadable = 0;

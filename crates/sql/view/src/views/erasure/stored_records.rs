@@ -2,6 +2,9 @@
 //!
 //! A table with a key keeps the last record of each key even then. The plan of an erasure counts and checks the
 //! selected records before anything is removed, and would miss these if it read only the log.
+//!
+//! A *rule* is the part of an erasure for one topic. Its *selectors* choose records, for example by key or offset. It
+//! removes them, or sets its `fields` in them to null. The `Survey` lists all tables and views of this member.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -18,10 +18,13 @@ use super::follow_ups::{follow_up, follow_up_id, is_follow_up_of};
 use crate::Views;
 use crate::changelog::first_records;
 
-/// Stands for an output in the id of the follow-up.
+/// The id of a follow-up is derived from its parent erasure and the id of a changelog or a sink. The third erasure uses
+/// this constant instead, so its presence in the log shows that the tombstones were removed.
 const TOMBSTONES: Uuid = Uuid::nil();
 
 impl Views {
+    /// Adds the third erasures that are due to `proposals`, and returns a line of the erasure's report for each topic
+    /// that still waits for one. `with_tombstones` remembers between calls which follow-ups have left any records.
     pub(super) fn remove_tombstones(
         &self,
         survey: &Survey,
