@@ -110,7 +110,7 @@ impl Catalog {
             .put(Topic { is_automatic, ..Topic::new(command.id, command.name.clone(), command.partitions, configs) }))
     }
 
-    /// Like [`Self::create`], with [`Topic::epoch_base`].
+    /// Like [`Self::create`], but the leader epochs of the topic are raised by [`Topic::epoch_base`].
     pub fn create_above(&mut self, command: &CreateTopic, epoch_base: LeaderEpoch) -> Result<Arc<Topic>, TopicRefusal> {
         let topic = self.create(command)?;
         Ok(self.put(Topic { epoch_base, ..Topic::clone(&topic) }))
@@ -159,7 +159,8 @@ impl Catalog {
         Ok((before, after))
     }
 
-    /// Adds `from` to what the topic `id` is derived from.
+    /// Records that the server has copied data of the topics `from` into the topic `id`, so that an erasure can follow
+    /// it.
     pub fn add_derivations(&mut self, id: TopicId, from: &DerivedFrom) -> Result<Arc<Topic>, TopicRefusal> {
         let mut topic = Arc::unwrap_or_clone(self.changeable(id)?);
         if topic.derived_from.iter().len() >= DERIVATIONS_MAX {
@@ -169,7 +170,8 @@ impl Catalog {
         Ok(self.put(topic))
     }
 
-    /// Creates a topic that `source` mirrors, or adds partitions and configs to it.
+    /// Creates a topic that the Kafka source `source` copies from another cluster (a *mirrored* topic), or adds
+    /// partitions and configs to it.
     pub fn put_mirrored(&mut self, source: &str, wanted: &CreateTopic) -> Result<Arc<Topic>, TopicRefusal> {
         if self.is_reserved(wanted.name.as_str()) {
             return Err(TopicRefusal::Internal { name: wanted.name.clone() });

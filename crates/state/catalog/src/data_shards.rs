@@ -6,6 +6,10 @@
 //!
 //! Invariants: a shard is never removed. A node has at most one identity in a shard, and an identity that is no longer
 //! listed never returns, so its replica can be deleted.
+//!
+//! The *main shard* is the Raft group of all members. A plan is *completed* when the leader of the shard reports that
+//! its voters are the wanted ones. A *standby* is a member in a second region, with a replica of every shard but no
+//! vote. A *switchover* makes that region the primary one. A shard is *abandoned* when an operator gives up its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 

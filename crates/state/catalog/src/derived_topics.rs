@@ -3,6 +3,14 @@
 //! Each topic lists the topics that it is *derived from*, for example through `INSERT … SELECT`, a sink or dead
 //! letters. An erasure follows these links, also across several topics. Where it can identify the copies, it gets
 //! further rules for them. The other topics are *unreached*, and the erasure reports them to the user with the reason.
+//!
+//! Each link has the LSN up to which the copied data reflects erasures (`read_at`), and one kind of `Derivation`:
+//! - `Copy`: a statement or a sink has copied the data once, and nothing keeps it current.
+//! - `Rows`: a view or a sink writes the current rows, and can write them again after an erasure.
+//! - `Events`: a sink appends events, each of which names the key that has *caused* it.
+//! - `Letters`: a share group has written undeliverable records here.
+//! - `SameTable`: both topics have held the rows of one table that a source copies.
+//! - `File`: `COPY TO` has exported the topic. This link names a path.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -27,8 +27,9 @@ pub(crate) const INTERNAL_CONFIG: &str = "daybook.internal";
 pub(crate) const RESERVED_NAMES: [&str; 5] =
     [OFFSETS_TOPIC, AUDIT_TOPIC, "__transaction_state", "__share_group_state", "__cluster_metadata"];
 
-/// Sets everything that determines the size of the topic, so that broker defaults cannot prevent its compaction.
-/// These values are rules of apply.
+/// Sets everything that determines the size of the topic, so that broker defaults cannot prevent its compaction. Every
+/// member must create the same topic when it applies the log, so these values can change only with a new version of the
+/// rules of apply.
 pub(crate) fn offsets_topic_configs() -> BTreeMap<String, String> {
     let configs = [
         (INTERNAL_CONFIG, "true"),
@@ -42,7 +43,7 @@ pub(crate) fn offsets_topic_configs() -> BTreeMap<String, String> {
 }
 
 /// The command that creates the audit topic. It sets each config that removes records, so that no broker default
-/// applies. These values are rules of apply.
+/// applies. As above, these values can change only with a new version of the rules of apply.
 pub fn create_audit_topic(id: TopicId) -> CreateTopic {
     let fixed = [(INTERNAL_CONFIG, "true"), ("cleanup.policy", "delete"), ("segment.bytes", "67108864")];
     let configs = fixed.into_iter().chain(AUDIT_RETENTION).map(|(name, value)| (name.to_owned(), value.to_owned()));

@@ -1,9 +1,10 @@
 //! Tracks the move of a data shard's replica, or the removal of a member, as a *job* that can be watched, canceled or
 //! given up.
 //!
-//! The plan of a shard and the set of *draining* members, whose replicas must move away, say what must happen. But a
-//! move to a member that cannot store the replica would never end. So a job adds an id, a deadline, the previous plan
-//! to return to, and the outcome.
+//! A data shard is a Raft group that stores some partitions, and its *plan* lists the members that should have it. Each
+//! new plan has a higher *generation*. The plan and the set of *draining* members, whose replicas must move away, say
+//! what must happen. But a move to a member that cannot store the replica would never end. So a job adds an id, a
+//! deadline, the previous plan to return to, and the outcome.
 //!
 //! Invariants: a move runs only while its plan is the shard's current one and is not completed. A removal runs only
 //! while its member is draining.

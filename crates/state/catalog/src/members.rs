@@ -22,7 +22,7 @@ pub struct Members {
     next_node: NodeId,
     /// Repeats the profiles of `by_node`, in the form that is shared with readers.
     roles: Arc<MemberRoles>,
-    /// The LSN of the last `RequestScavenge`, or 0.
+    /// The LSN of the last request that all members remove the bytes of deleted events (`RequestScavenge`), or 0.
     pub scavenge_requested: Lsn,
 }
 
@@ -68,7 +68,8 @@ impl Members {
         Ok(())
     }
 
-    /// Fails if [`Self::put`] would fail.
+    /// Fails if [`Self::put`] would fail. A member keeps its region, whether it only serves queries, and its
+    /// *incarnation*, which identifies its data directory.
     pub fn check(&self, member: &MemberInfo) -> Result<(), MemberRefusal> {
         let node = member.node;
         if self.is_removed(node) {

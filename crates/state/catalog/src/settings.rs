@@ -64,7 +64,7 @@ impl SchemaSettings {
 /// What must hold for a topic (`docs/reference/contracts.md`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Contract {
-    /// No write is acknowledged before this stage.
+    /// No write is acknowledged before it has reached this stage, such as `durable` or `applied`.
     pub acknowledge: Option<Stage>,
     /// How long every record must remain readable.
     pub replay_ms: Option<u64>,
@@ -72,7 +72,7 @@ pub struct Contract {
     pub outage_ms: Option<u64>,
     /// The records per second of a reader whose capacity has not been measured.
     pub reader_rate: Option<u64>,
-    /// How far the most advanced standby may be behind.
+    /// How far the most advanced member in the second region (a *standby*) may be behind.
     pub standby_lag_ms: Option<u64>,
 }
 
@@ -112,7 +112,8 @@ pub struct TopicSettings {
     pub retention_bytes: i64,
     /// Whether they were set for this topic itself.
     pub retention_is_own: RetentionIsOwn,
-    /// See [`Self::hold_ms_limit`].
+    /// How long records are kept for a sink or a view that is behind. -1 is no limit, and -2 the default. See
+    /// [`Self::hold_ms_limit`].
     pub sink_hold_ms: i64,
     /// How long a tombstone is kept after its first compaction.
     pub delete_retention_ms: i64,
@@ -124,9 +125,10 @@ pub struct TopicSettings {
     pub min_cleanable_dirty_ratio: f64,
     /// Members that must have a batch before it is acknowledged, if that is more than a majority.
     pub min_insync_replicas: usize,
-    /// Every key is a stream.
+    /// Whether it is an *event topic*, in which every key names an event stream.
     pub streams: bool,
-    /// The value of `daybook.spread`. The placement of a partition says where its records are.
+    /// The value of `daybook.spread`, which moves new records to separate Raft groups (*data shards*). The placement of
+    /// a partition says where its records are.
     pub spread: bool,
     /// Only apply writes to the topic, and its configs and partitions cannot be changed.
     pub internal: bool,

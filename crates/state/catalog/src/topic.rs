@@ -16,7 +16,8 @@ use crate::TopicSettings;
 /// Names the source that mirrors a topic. It is not among the definitions of topic configs, so clients cannot set it.
 pub const MIRROR_CONFIG: &str = "daybook.mirror.source";
 
-/// Setting it to `true` moves the later records of a topic to data shards.
+/// Setting it to `true` *spreads* a topic: its later records are stored in data shards, which are Raft groups with
+/// three members each, instead of in the *main shard* on all members.
 pub const SPREAD_CONFIG: &str = "daybook.spread";
 
 /// Among the configs of `CreateTopic`, it sets [`Topic::is_automatic`]. It is not stored as a config, and clients cannot set it.

@@ -10,7 +10,7 @@ use daybook_command::{AccessRefusal, AlterMembers};
 use crate::access::state::check_limit;
 use crate::access::{AccessChanges, AccessState};
 
-// These limits are rules of apply.
+// All members must refuse the same commands, so these limits can change only with a new version of the rules of apply.
 const ROLES_MAX: usize = 10_000;
 const MEMBERSHIPS_MAX: usize = 100_000;
 

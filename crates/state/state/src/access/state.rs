@@ -16,7 +16,7 @@ use daybook_types::codec::Codec;
 
 use crate::access::{AccessChanges, AclIndex};
 
-// These limits are rules of apply.
+// All members must refuse the same commands, so these limits can change only with a new version of the rules of apply.
 const USERS_MAX: usize = 100_000;
 const TOKENS_MAX: usize = 100_000;
 /// Users create their own tokens, so one user must not be able to reach the limit for all.
@@ -83,7 +83,8 @@ impl AccessState {
         &self.acls
     }
 
-    /// See [`SetDecoyKey`].
+    /// The secret from which the server derives a false salt for an unknown user, so that a sign-in does not reveal
+    /// which users exist. See [`SetDecoyKey`].
     pub fn decoy_key(&self) -> Option<&SecretBytes> {
         self.decoy_key.as_ref()
     }

@@ -1,7 +1,9 @@
 //! Which SQL sessions hold which advisory locks.
 //!
-//! A member can fail without releasing the locks of its sessions. So a holder must renew its locks, and each request first
-//! removes the holders that have not done so. If such a session is still alive, apply refuses its writes.
+//! A *holder* is one session. Each of its requests lists all locks that it wants, with a `version` that orders these
+//! requests. `since` is the LSN of its first accepted request. A member can fail without releasing the locks of its
+//! sessions. So a holder must renew its locks, and each request first removes the holders that have not done so. If
+//! such a session is still alive, apply refuses its writes.
 //!
 //! Invariants:
 //! - no two holders have locks that conflict;

@@ -81,7 +81,8 @@ impl DerivedState {
 }
 
 impl ShardState {
-    /// Adds the marks of the entry `lsn`. Must be called before readers can get its cut.
+    /// Adds the marks of the entry `lsn`. Must be called before readers can see its records. A data shard
+    /// (`is_replica`) has no marks, because only the LSNs of the main shard order records.
     pub(crate) fn mark_appends(&mut self, lsn: Lsn) {
         let is_main = !self.is_replica();
         let catalog = self.derived.catalog.read();
@@ -95,7 +96,8 @@ impl ShardState {
         }
     }
 
-    /// Ignores the offsets that no compaction has reached.
+    /// Applies `ForgetAppends`, which drops the marks of records that compaction has removed. Ignores the offsets that
+    /// no compaction has reached.
     pub(crate) fn forget_appends(&mut self, forget: &ForgetAppends) {
         let Some(partition) = self.partitions.get(&forget.partition) else { return };
         let compacted_to = partition.compaction().bounds.to;

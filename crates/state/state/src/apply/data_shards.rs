@@ -115,6 +115,7 @@ impl ShardState {
         Ok(())
     }
 
+    /// Marks a member as *draining*, which means that its replicas must move away, or removes that mark.
     pub(crate) fn set_draining(&mut self, time: TimestampMs, node: NodeId, is_draining: bool) {
         let mut map = self.derived.copy_shard_map();
         if is_draining && !map.shards.is_empty() && !self.derived.members().is_removed(node) {
@@ -128,6 +129,7 @@ impl ShardState {
         self.publish_shard_map(map);
     }
 
+    /// Gives up a data shard with all its records, and assigns its partitions to a successor. Returns the lost offsets.
     pub(crate) fn abandon_shard(
         &mut self,
         at: EntryId,
@@ -149,6 +151,8 @@ impl ShardState {
         for &id in &affected {
             let partition = &self.partitions[&id];
             let stored = partition.stored();
+            // Records from before the topic was spread are in the main shard, and survive. Only the offsets from
+            // `placement.from` on are then lost. Any other partition is trimmed to its end.
             let keeps_earlier = partition.has_unspread_records();
             let start =
                 partition.placement().filter(|_| keeps_earlier).map_or(stored.start, |placement| placement.from);
@@ -172,6 +176,8 @@ impl ShardState {
         Ok(lost)
     }
 
+    /// Stores the state of a share group for a partition in a data shard, with its dead letters, if any. It is refused
+    /// unless it comes from the leader of that shard in the term that the map records.
     pub(crate) fn put_spread_share(
         &mut self,
         at: EntryId,

@@ -21,13 +21,15 @@ use crate::definition::{Definition, Definitions, PUBLIC_SCHEMA, SequencesOfDefin
 /// The result of changes that were checked.
 pub(crate) struct DefinitionsAfter {
     pub definitions: Definitions,
-    /// In the order of the changes. For a source or a sink that has moved, with its new name.
+    /// The names that were dropped or renamed, in the order of the changes. For a source or a sink that has moved, with
+    /// its new name.
     freed: Vec<(String, Option<String>)>,
     sequences: BTreeMap<DefinitionId, SequencesOfDefinition>,
 }
 
 impl ShardState {
-    /// Pauses all sources and sinks until a statement resumes them. A promotion calls this when it begins its timeline.
+    /// Pauses all sources and sinks until a statement resumes them. It is called when a standby or a follower of a
+    /// bucket is *promoted* to take over, because the former cluster may still be running them.
     pub fn pause_connectors(&mut self) {
         let before = self.definitions();
         let mut after = Definitions::clone(&before);
@@ -186,7 +188,8 @@ impl ShardState {
         self.derived.sinks.write().rename(name, to);
         self.pass_mirrored_topics(name, Some(to));
 
-        // The source continues under another transactional id, so it would never end a transaction of the former one.
+        // The source continues under another transactional id, so it would never end a transaction of the former one. A
+        // new producer for the former id aborts that transaction.
         let transactional_id = TransactionalId::new(&format!("{SOURCE_TRANSACTION_PREFIX}{name}"));
         if self.derived.transactions.read().get(&transactional_id).is_some() {
             let fenced =

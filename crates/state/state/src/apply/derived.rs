@@ -49,8 +49,10 @@ pub struct DerivedState {
     pub(crate) catalog: RwLock<Arc<Catalog>>,
     pub(crate) members: RwLock<Arc<Members>>,
     pub(crate) shard_map: watch::Sender<Arc<ShardMap>>,
-    /// One for each shard of the map.
+    /// For each *data shard* (a further Raft group that stores some partitions), the offsets and other decisions that
+    /// it has not carried out yet.
     pub(crate) queues: RwLock<BTreeMap<ShardId, Arc<DecisionQueue>>>,
+    /// Only in a data shard: the batches that wait for their offsets.
     pub(crate) staged: Mutex<Staged>,
     pub(crate) stage_progress: watch::Sender<StageProgress>,
     pub(crate) access: watch::Sender<Arc<AccessState>>,
@@ -67,13 +69,16 @@ pub struct DerivedState {
     pub(crate) advisory_locks: RwLock<AdvisoryLocks>,
     pub(crate) erasures: watch::Sender<Arc<Erasures>>,
     pub(crate) schemas: RwLock<Subjects>,
+    /// Where each partition ended when a schema was registered.
     pub(crate) schema_marks: RwLock<SchemaMarks>,
     pub(crate) schema_histories: RwLock<SchemaHistories>,
     pub(crate) sources: RwLock<SourceProgress>,
     pub(crate) sinks: RwLock<SinkProgress>,
     pub(crate) watermarks: RwLock<Watermarks>,
     pub(crate) clock_jumps: RwLock<ClockJumps>,
+    /// How each recent entry has changed the ends of the partitions. Views follow these steps.
     pub(crate) steps: RwLock<Steps>,
+    /// The same for older entries, with less detail, for `AS OF`.
     pub(crate) history: RwLock<History>,
     pub(crate) append_lsns: AppendLsns,
     pub(crate) removals: RwLock<Removals>,
@@ -81,10 +86,12 @@ pub struct DerivedState {
     pub(crate) digest: watch::Sender<Option<Digest>>,
     applied: watch::Sender<Lsn>,
     wake_ups: watch::Sender<()>,
+    /// Shared memory, through which the child process that runs SQL learns of changes.
     pub(crate) counters: OnceLock<ChangeCounters>,
     trims: AtomicU64,
     term: AtomicU64,
     pub(crate) rules: RwLock<RulesVersion>,
+    /// The branches of the cluster's history. A restore or a promotion that loses entries begins a new *timeline*.
     pub(crate) timelines: RwLock<Option<Arc<Timelines>>>,
     pub lost_epochs: RwLock<super::LostEpochs>,
     /// The history while [`Self::timelines`] is `None`. It follows from the cluster id, so apply must not read it.

@@ -44,7 +44,8 @@ impl StateMachine for ShardState {
 }
 
 impl ShardState {
-    /// Applies the commands of an entry, except those under a lease or advisory locks that have ended.
+    /// Applies the commands of an entry, except those under a lease or advisory locks that have ended. A check command
+    /// guards a given number of the commands after it. If it fails, they are skipped, and each gets its outcome.
     fn apply_commands(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, ApplyError> {
         let mut outcomes = Vec::with_capacity(entry.commands.len());
         let mut commands = entry.commands.iter();
@@ -250,7 +251,9 @@ impl ShardState {
         })
     }
 
-    /// Records the new cuts of the partitions that the entry changed.
+    /// Records the *step* of the entry: the new end and the open transactions (the *cut*) of each partition that it has
+    /// changed. Views and `AS OF` read these. The clock of the log advances only with such a change, or with a *tick*,
+    /// which is a command for that purpose.
     fn note_step(&mut self, lsn: Lsn, time: TimestampMs, is_tick: bool) {
         if is_tick || !self.changed.step.is_empty() {
             self.clock = self.clock.max(time);
@@ -272,7 +275,7 @@ impl ShardState {
         let changes: Vec<_> = changes.collect();
         steps.note(lsn, self.clock, changes.iter().cloned());
         if self.is_replica() {
-            // Readers take their cuts from the main shard.
+            // This is a data shard, which only stores records. Readers take their cuts from the main shard.
             return steps.forget_steps();
         }
         drop(steps);

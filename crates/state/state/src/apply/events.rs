@@ -43,6 +43,7 @@ fn counts(partition: &Partition, header: &BatchHeader) -> bool {
     !(header.is_control() || header.is_transactional() && is_aborted())
 }
 
+/// The leader epoch and the time that an append to `topic` gets in the entry `at`.
 pub(crate) fn circumstances(at: EntryId, time: TimestampMs, topic: &Topic) -> AppendContext {
     let log_append_time = topic.settings.timestamp_kind == TimestampKind::LogAppendTime;
     AppendContext { leader_epoch: topic.leader_epoch(leader_epoch(at.term)), time, log_append_time }
@@ -128,7 +129,9 @@ impl ShardState {
         }
     }
 
-    /// Unreadable records are not indexed; the proposer has already reported them.
+    /// Applies `IndexRecords`, which adds one existing batch of a converted topic to the index. Apply cannot read the
+    /// files, so the command carries the batch. It is ignored unless it begins at the `pending` offset, up to which the
+    /// partition is indexed. Unreadable records are not indexed; the proposer has already reported them.
     pub(crate) fn index_records(&mut self, index: &IndexRecords) -> Result<(), KvError> {
         let id = index.partition;
         if self.streams.pending(id.topic, id.index) != Some(index.from) || index.to <= index.from {

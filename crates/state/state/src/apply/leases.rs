@@ -69,6 +69,8 @@ impl ShardState {
         is_held
     }
 
+    /// Whether `id` names the current lease. A change of the definition also ends it. The number 0 means that no lease
+    /// was ever taken.
     fn is_latest(&self, id: LeaseId) -> bool {
         let number = self.derived.leases.read().0.get(&id.definition).map_or(0, |lease| lease.number);
         let altered = self.definitions().by_id(id.definition).map(|found| found.altered);

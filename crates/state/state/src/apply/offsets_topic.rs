@@ -2,7 +2,8 @@
 //! (`docs/formats/consumer-offsets.md`), if that topic exists.
 //!
 //! Invariant: after each entry, the latest record of each key equals the committed offset. The server never reads the
-//! topic. The bytes written here are part of the digest, so a change to them needs a new version of the rules.
+//! topic. Every member writes these records itself when it applies the log, and members compare hashes of their states.
+//! So a change to these bytes needs a new version of the rules of apply.
 
 use std::sync::Arc;
 

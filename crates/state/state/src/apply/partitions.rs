@@ -48,6 +48,8 @@ impl ShardState {
             return Ok(appended);
         }
 
+        // In an event topic, a retry of an idempotent producer is answered first. Its expected versions would otherwise
+        // conflict with its own earlier events.
         match partition.repeated(&append.batch) {
             Ok(None) => {}
             Ok(Some(answer)) => return Ok(Ok(answer)),
@@ -133,11 +135,13 @@ impl ShardState {
         else {
             return Err(CompactionRefusal::UnknownPartition { partition: id });
         };
-        // A scavenge records in this way that it passes a reader. It removes no tombstones, so they never expire.
+        // An event topic is never compacted. A *scavenge*, which removes deleted events, sends this command to record
+        // that it removes records which a view or a sink has not read. It removes no tombstones, so they never expire.
         if topic.settings.streams {
             return self.advance_compaction(lsn, time, compacted, i64::MAX);
         }
-        // A data shard would remove tombstones whose older values remain in the main shard.
+        // With *unspread* records, the partition has older records in this shard, and newer ones in a data shard. That
+        // shard would remove tombstones whose older values remain here.
         if !topic.settings.is_compacted() || partition.has_unspread_records() {
             return Err(CompactionRefusal::Policy { partition: id });
         }

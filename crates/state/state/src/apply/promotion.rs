@@ -3,6 +3,11 @@
 //! each data shard.
 //!
 //! No command makes these changes. The caller stores the changed state as the result of a new entry.
+//!
+//! Shard 0 is the Raft group that orders all writes. A *data shard* is a further group that stores the records of some
+//! partitions, and `OrderBatches` in shard 0 refers to entries of its log. The logs reach a standby independently, so
+//! it can continue only from an entry of shard 0 whose references it has. The lost entries and the new ones form two
+//! *timelines*. An *incarnation* is the number that identifies one replica of a data shard.
 
 use std::sync::Arc;
 

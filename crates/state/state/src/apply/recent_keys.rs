@@ -12,7 +12,8 @@ use std::collections::VecDeque;
 use daybook_types::Offset;
 use daybook_types::codec::Codec;
 
-/// Enough for the transactions that are in flight at one time. It is a rule of apply.
+/// Enough for the transactions that are in flight at one time. It affects which commits are accepted, so it can change
+/// only with a new version of the rules of apply.
 const HASHES_MAX: usize = 1024;
 const FORMAT_VERSION: u8 = 1;
 

@@ -15,7 +15,8 @@ use daybook_types::{Lsn, TimestampMs};
 
 use crate::apply::state::ShardState;
 
-/// Of one topic. A checkpoint writes 20 bytes for each. It is a rule of apply.
+/// Of one topic. A checkpoint writes 20 bytes for each. It affects which commits are accepted, so it can change only
+/// with a new version of the rules of apply.
 const ROWS_MAX: usize = 16_384;
 const FORMAT_VERSION: u8 = 1;
 
@@ -39,6 +40,8 @@ struct LastLocks {
     exclusive: Lsn,
 }
 
+/// For a short time, only `owner` may commit writes or locks in the topic. A statement uses this so that other
+/// transactions cannot change the rows while it works.
 #[derive(Debug, Codec)]
 struct Reservation {
     owner: u64,
@@ -86,7 +89,8 @@ impl ShardState {
 }
 
 impl RowLocks {
-    /// A write conflicts with the same locks as an exclusive lock.
+    /// A write conflicts with the same locks as an exclusive lock. `unlocked_since` is the snapshot of the transaction,
+    /// and empty `hashes` stand for all rows.
     fn conflict_with(&self, keys: &KeysUnchanged, is_exclusive: bool) -> bool {
         let Some(snapshot) = keys.unlocked_since else { return false };
         let is_later = |last: &LastLocks| snapshot < if is_exclusive { last.of_any_mode } else { last.exclusive };

@@ -24,7 +24,7 @@ pub(crate) struct SchemaMarks {
 impl ShardState {
     /// Records where each partition ends now. Must be called before readers can see a schema of this entry.
     pub(crate) fn mark_registration(&self, lsn: Lsn) {
-        // A table accepts all registrations that are older than itself.
+        // A table accepts all registrations that are older than itself, so no marks are needed while there is no table.
         let has_tables = self.derived.definitions.borrow().of_kind(DefinitionKind::Table).next().is_some();
         let mut marks = self.derived.schema_marks.write();
         let SchemaMarks { ends, changed, marked } = &mut *marks;

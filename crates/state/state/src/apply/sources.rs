@@ -2,7 +2,8 @@
 //! position in the database, so a crash neither loses nor repeats a change. This file also has the checks that keep
 //! other writers out of the topics of a source.
 //!
-//! Invariant: only its source appends to a topic that is mirrored or captured.
+//! Invariant: only its source appends to a topic that is *mirrored* (copied from Kafka or KurrentDB) or *captured* (it
+//! has the rows of a table in PostgreSQL or MySQL).
 
 use daybook_catalog::Topic;
 use daybook_command::state_machine::EntryId;
@@ -18,7 +19,8 @@ use crate::apply::state::ShardState;
 impl ShardState {
     /// All checks that could refuse a record run first. After that, only a stream can refuse, and only its own events.
     ///
-    /// A progress that begins with a line break is added to the stored one.
+    /// The progress is opaque here. One that begins with a line break is appended to the stored one, so that a step
+    /// need not repeat all of it.
     pub(crate) fn advance_source(
         &mut self,
         at: EntryId,
@@ -51,6 +53,8 @@ impl ShardState {
         Ok(Ok(Advanced { events }))
     }
 
+    /// Like [`Self::advance_source`], and also records which topics have a `complete` copy of their table, and which
+    /// are still being copied.
     pub(crate) fn advance_copies(
         &mut self,
         at: EntryId,

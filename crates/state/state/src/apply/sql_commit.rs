@@ -5,6 +5,12 @@
 //! erasure. Otherwise its topics, records and definitions all change at this LSN.
 //!
 //! Apply cannot undo a change. So everything that can be refused is checked before the first one.
+//!
+//! A *condition* names the hashes of the keys that the session has written in a topic, and the offsets up to which it
+//! has compared them with other writes. Apply cannot decode records, so it compares the hashes with those of the later
+//! SQL commits (`recent_keys.rs`). `Unchecked` means that it has found a possible conflict, or cannot tell.
+//! A transaction can also *stage* its records before the commit, in a Kafka transaction. `commit.end` then ends that,
+//! and its markers make the records visible.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -35,7 +41,8 @@ impl ShardState {
                 return Err(CommitRefusal::Erased { topic });
             }
         }
-        // Most commits have only conditions. They must neither copy the definitions nor wake their readers.
+        // Most commits only require that definitions are unchanged. They must neither copy the definitions nor wake
+        // their readers.
         commit.definitions.iter().try_for_each(|definitions| self.check_expected(definitions))?;
         let changed = commit.definitions.as_ref().filter(|definitions| !definitions.changes.is_empty());
         if let Some(definitions) = changed {
@@ -81,7 +88,8 @@ impl ShardState {
         Ok(())
     }
 
-    /// If the commit reserves a topic for SQL, the records of another open transaction would become visible unchecked.
+    /// Refuses a commit that makes a topic writable only by SQL, as a new unique index does, while another transaction
+    /// is open there. The records of that transaction would become visible without a check.
     fn check_closed_topics(&self, after: &Definitions, commit: &CommitWrites) -> Result<(), CommitRefusal> {
         let before = self.definitions();
         let catalog = self.derived.catalog();
@@ -142,6 +150,7 @@ impl ShardState {
         Ok(())
     }
 
+    /// Fails unless all records after `checked_to` are known to have other keys.
     fn check_keys(&self, catalog: &Catalog, condition: &KeysUnchanged) -> Result<(), CommitRefusal> {
         let topic = writable(catalog, condition.topic)?;
         let unchecked = || CommitRefusal::Unchecked { topic: topic.id };
@@ -159,6 +168,7 @@ impl ShardState {
         if condition.hashes.iter().any(|hash| later.contains(hash)) { Err(unchecked()) } else { Ok(()) }
     }
 
+    /// Like [`Self::check_keys`], but considers only the later SQL transactions, and not the records of producers.
     fn check_keys_of_sql(&self, catalog: &Catalog, condition: &KeysUnchanged) -> Result<(), CommitRefusal> {
         let topic = writable(catalog, condition.topic)?;
         let unchecked = || CommitRefusal::Unchecked { topic: topic.id };
@@ -199,7 +209,8 @@ impl ShardState {
         self.changed.recent_keys.insert(id);
     }
 
-    /// Without this, the records that one SQL transaction stages would make the concurrent ones stage theirs too.
+    /// Notes that `offsets` belong to an open transaction, and so change no key yet. Otherwise their keys would count
+    /// as unknown, so concurrent commits would be refused and would have to stage their records too.
     pub(crate) fn note_uncommitted(&mut self, id: PartitionId, offsets: Range<Offset>) {
         if let Some(recent) = self.recent_keys.get_mut(&id)
             && recent.pass_uncommitted(offsets.start, offsets.end)

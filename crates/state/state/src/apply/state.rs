@@ -37,22 +37,24 @@ pub struct ShardState {
     pub(crate) row_locks: BTreeMap<TopicId, RowLocks>,
     pub(crate) counters: Counters,
     pub(crate) applied: Lsn,
-    /// The latest time of an entry that changed a partition or was a tick.
+    /// The latest time of an entry that changed a partition or was a *tick*, which only advances this clock. Views use
+    /// it for `now()`.
     pub(crate) clock: TimestampMs,
     pub(crate) changed: Changed,
     /// The newest rules that this program implements. Tests raise it to act as a later release.
     rules_max: RulesVersion,
 }
 
-/// Shard-wide counters.
+/// Shard-wide counters. A *data shard* is a further Raft group that stores the records of some partitions, which are
+/// then called *spread*.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counters {
     pub next_producer_id: i64,
-    /// The incarnation of the newest replica of any data shard.
+    /// The number that identifies the newest replica of any data shard.
     pub last_incarnation: u32,
     /// How many partitions were ever spread. It selects the data shard of the next one.
     pub spread_partitions: u64,
-    /// In a data shard, the next decision to place.
+    /// In a data shard, the number of the next decision of the main shard that it has to carry out.
     pub placed: DecisionNumber,
 }
 
@@ -123,7 +125,8 @@ impl ShardState {
         Arc::clone(&self.derived)
     }
 
-    /// The version of the rules in force. A decision that differs between versions must branch on this.
+    /// The version of the rules of apply that is in force. Old entries must keep their outcomes when a release changes
+    /// a rule. A decision that differs between versions must branch on this.
     pub(crate) fn rules(&self) -> RulesVersion {
         self.derived.rules()
     }

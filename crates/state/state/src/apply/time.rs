@@ -23,9 +23,11 @@ impl ShardState {
         let partitions = topic.partition_ids().filter_map(|id| self.partitions.get(&id));
         let (cuts, starts): (Vec<_>, Vec<_>) =
             partitions.map(|partition| (partition.cut(), partition.log().look(|tail| tail.start))).unzip();
+        // A watermark never passes the time of its entry.
         let limited = AdvanceWatermark { time_us: advance.time_us.min(time.0.saturating_mul(1000)), ..advance.clone() };
 
-        // The readers of the topic get a cut at this LSN.
+        // Counting one partition as changed makes the views of the topic take a step at this LSN, and so see the
+        // watermark.
         self.changed.step.extend(topic.partition_ids().next());
         self.derived.watermarks.write().advance(&limited, lsn, cuts, &starts)
     }

@@ -1,5 +1,5 @@
-//! Prepares the state of a stopped shard 0 to continue after a restore, a recovery or a promotion has lost its latest
-//! entries.
+//! Prepares the state of a stopped shard 0 (the log that orders all writes) to continue after a restore, a recovery or
+//! a promotion has lost its latest entries.
 //!
 //! New writes will get the LSNs and offsets of the lost ones, while clients and sinks still have the old numbers. So
 //! the state begins a new *timeline*, which is a branch of the history with its own id. It also skips the producer ids

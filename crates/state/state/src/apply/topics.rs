@@ -4,6 +4,10 @@
 //! The catalog only has the list of topics. This file makes the rest of the state follow it: it creates and removes the
 //! partitions, starts or drops the index of an event topic, and assigns a spread topic to data shards. Deleting a topic
 //! also removes the offsets that groups have committed in it.
+//!
+//! A *spread* topic stores its records in *data shards*, which are further Raft groups. An *event topic* is indexed by
+//! streams, and has the events of one *category*, such as `order`. A *derivation* records that a topic has data of
+//! another one, so that an erasure can follow it.
 
 use std::sync::Arc;
 
@@ -55,8 +59,9 @@ impl ShardState {
         Ok(())
     }
 
-    /// The topic that a consumer has created before the first append to a category, if `create` is the event topic of
-    /// that append. A spread topic cannot be converted, because no partition returns to the main shard.
+    /// Finds an existing topic that `create` must replace. A Kafka consumer can have caused the automatic creation of
+    /// the topic `order` before the first event of that category is appended. Such a topic is normally converted to an
+    /// event topic. A spread one cannot be converted, so it is replaced if it is still empty.
     fn replaced_by(&self, create: &CreateTopic) -> Option<Arc<Topic>> {
         let catalog = self.derived.catalog();
         let topic = catalog.topic(create.name.as_str())?;

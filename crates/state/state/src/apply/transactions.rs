@@ -3,6 +3,10 @@
 //! `crate::transaction` decides whether the producer may take the step. This file carries out the result in the other
 //! state: it appends the batches, and at the end writes a marker to each partition and commits or discards the offsets
 //! of groups. All that happens within one entry, so a transaction needs no second phase and is never half committed.
+//!
+//! SQL and sources use these transactions too, under ids with their own prefixes. With `joins`, a write adds its
+//! partition or group to the transaction by itself. `seen` is an LSN that was applied before the request was sent, by
+//! which apply recognizes a delayed request. A *timeline* begins when a restore or a promotion has lost entries.
 
 use daybook_command::state_machine::EntryId;
 use daybook_command::{
@@ -192,6 +196,8 @@ impl ShardState {
     /// readers.
     fn end_if(&mut self, at: EntryId, time: TimestampMs, ending: Option<Ending>) {
         let Some(Ending { producer, epoch, commits, partitions, groups }) = ending else { return };
+        // A batch for a data shard (a further Raft group) arrives here later than it was sent. The recorded end keeps
+        // it from joining the next transaction.
         if self.derived.has_data_shards() {
             self.derived.transactions.write().note_end(producer, at.lsn);
         }

@@ -87,6 +87,8 @@ impl Watermarks {
         }
 
         let previous = marks.back().map_or(Lsn(0), |last| last.lsn);
+        // `timely` has the LSNs in which the proposer has found no late record. A watermark judges the records up to
+        // the next one. So the last but one is unused if both its LSN and that of its successor are in that range.
         if let Some(judged) = marks.iter_mut().nth_back(1)
             && timely.contains(&judged.lsn)
             && timely.contains(&previous)

@@ -24,10 +24,12 @@ pub struct GroupOffsets {
 #[derive(Debug, Default)]
 pub struct Groups {
     groups: BTreeMap<GroupId, Arc<GroupOffsets>>,
-    /// Offsets committed or removed since the last [`Self::take_recent`].
+    /// Offsets committed or removed since the last [`Self::take_recent`]. Apply takes these after each entry, to copy
+    /// them to `__consumer_offsets`.
     changed: BTreeMap<GroupId, BTreeSet<PartitionId>>,
     /// Earlier changes that are not yet in a checkpoint.
     unsaved: BTreeMap<GroupId, BTreeSet<PartitionId>>,
+    /// The offsets that open transactions will commit.
     pub(crate) pending: Pending,
 }
 

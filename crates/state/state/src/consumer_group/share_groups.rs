@@ -50,7 +50,8 @@ impl ShareGroups {
         self.groups.entry(group).or_default().insert(partition, state);
     }
 
-    /// Stores a state if the current state epoch is the one the writer expects.
+    /// Stores a state if the current state epoch is the one the writer expects. The *state epoch* numbers the resets of
+    /// a group's offsets, so that an earlier write cannot undo one.
     pub fn put(&mut self, put: &PutSharePartition, exists: impl Fn(PartitionId) -> bool) -> Result<(), ShareRefusal> {
         self.check(put, exists)?;
 

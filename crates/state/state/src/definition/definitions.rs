@@ -4,6 +4,10 @@
 //! A definition is stored as the text of its statement, with the names of those that it uses. Apply does not parse the
 //! text. It only keeps names unique and dependencies valid. For example, a table that a view uses can be dropped only
 //! with `CASCADE`.
+//!
+//! All kinds share one map of names. The schema `s` is stored as `s.`, its table `t` as `s.t`, and a table in `public`
+//! as `t`. The policy `p` of that table is `t (policy p)`. A *user* of a definition is another definition that depends
+//! on it.
 
 mod renames;
 mod rights;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::definition::definitions::check_size;
 
 const FORMAT_VERSION: u8 = 1;
-// These limits are rules of apply.
+// All members must refuse the same commands, so these limits can change only with a new version of the rules of apply.
 const SEQUENCES_MAX: usize = 64;
 const COLUMN_BYTES_MAX: usize = 1024;
 

@@ -33,6 +33,7 @@ pub struct SinkProgress {
 pub struct StoredSink {
     pub epoch: u32,
     pub progress: Bytes,
+    /// The first offsets that the sink has not delivered. Retention keeps the records from there on.
     pub needed: Option<NeededRecords>,
     /// The position of a sink that writes records or events to this cluster.
     pub position: Bytes,
@@ -41,13 +42,15 @@ pub struct StoredSink {
     pub flush_requested: Lsn,
     /// The last request to retry or skip.
     pub parked_edited: Lsn,
-    /// Set if entries were lost after `progress` was stored: the ends of the needed partitions in what remained.
+    /// Set if a restore or a promotion has lost entries after `progress` was stored: the ends of the needed partitions
+    /// in what remained.
     pub restored_ends: Option<Vec<Offset>>,
     /// How many offsets the sink still needed in topics that were deleted. It only grows.
     pub deleted_offsets: u64,
     #[codec(skip)]
     pub parked_count: u64,
-    /// The LSN of the last [`SinkChange::Mark`]. A restore moves it to the last entry that remained.
+    /// The LSN of the last [`SinkChange::Mark`], at which a sink that appends the rows of a view ends a batch. A
+    /// restore moves it to the last entry that remained.
     #[codec(with = Trailing)]
     pub mark: Option<Lsn>,
 }

@@ -6,8 +6,9 @@
 //! Invariant: steps are applied in order, each once. A step's command contains its records, so they are written exactly
 //! once.
 //!
-//! Invariant: at most one source captures a topic or remembers when it was complete. A dropped source stays here with
-//! step 0 while it remembers any.
+//! A source *captures* a topic if it writes the rows of a table to it. The topic is *complete* while it has all those
+//! rows, and is *released* when the source no longer writes it. Invariant: at most one source captures a topic or
+//! remembers when it was complete. A dropped source stays here with step 0 while it remembers any.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

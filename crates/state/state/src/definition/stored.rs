@@ -20,7 +20,8 @@ const FORMAT_VERSION: u8 = 2;
 pub const PUBLIC_SCHEMA: &str = "public.";
 /// The only property that apply interprets. Its value is the name of a topic to which only SQL may write.
 pub const SQL_ONLY_TOPIC_KEY: &str = "sql_only_topic";
-/// The property of a source or a sink that has not been resumed since a promotion. Its value is empty.
+/// The property of a source or a sink that has not been resumed since a *promotion*, in which a standby has taken over
+/// and paused them all. Its value is empty.
 const PAUSED_BY_PROMOTION_KEY: &str = "paused_by_promotion";
 const CONNECTION_SUFFIX: &str = " (connection)";
 /// The name of a user or a role has no control characters.

@@ -4,6 +4,9 @@
 //!
 //! A term is a 64-bit hash of a type or tag. A hash collision can cause an unnecessary refusal of a conditional append,
 //! which is allowed and very unlikely. Reads check the event itself.
+//!
+//! A *position* is the number of an event in the order of all events. A query has *items*. An event matches an item if
+//! it has all its tags and, if the item has types, one of them. It matches the query if it matches any item.
 
 use daybook_command::{AppendCondition, TermQuery};
 use daybook_kv::KvError;

@@ -6,6 +6,10 @@
 //! expected version and the ids.
 //!
 //! The rules are written down in `docs/reference/event-store.md`.
+//!
+//! A *soft-deleted* stream can be written again, and continues with its next version; `created_version` is its first
+//! version since then. A *tombstoned* stream is deleted permanently. `Imported` is the expectation of a source that
+//! copies a stream with its original versions. The id 0 means that an event has none.
 
 use daybook_command::{ActualVersion, ExpectedVersion};
 use daybook_record::event::DELETED;

@@ -1,8 +1,12 @@
 //! Keeps a list of the first event of each stream, in the order of their positions. KurrentDB's clients read the stream
 //! `$streams` to discover all streams, and it is computed from this list.
 //!
-//! An entry has the name of its stream, because a scavenge can remove the first record of a stream that still exists.
-//! Metadata streams and other streams whose names begin with `$` are not listed.
+//! An entry has the name of its stream, because a scavenge, which removes deleted events from the disk, can remove the
+//! first record of a stream that still exists. Metadata streams and other streams whose names begin with `$` are not
+//! listed.
+//!
+//! A *position* is the number of an event in the order of all events. The newest entries are in memory, in
+//! *generations*, until a checkpoint writes them to the index store.
 
 use std::ops::Range;
 

@@ -78,7 +78,7 @@ pub(crate) struct Generation {
     pub runs: Vec<Run>,
     /// Version in its stream of each event, in the order of positions.
     pub versions: Vec<Option<StreamVersion>>,
-    /// Positions by term, ascending.
+    /// The ascending positions of the events with each *term*, which is the hash of a type, a tag, a topic or an id.
     pub terms: HashMap<u64, Vec<Position>>,
     /// In the order of their positions.
     pub first_events: Vec<FirstEvent>,

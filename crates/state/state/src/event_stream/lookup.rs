@@ -4,6 +4,10 @@
 //!
 //! Memory is read first, under its lock, together with its first position. Older events are then read from the store. A
 //! generation released in between is already in the store.
+//!
+//! A stored value (a *chunk*) has many events, and its key names the first of them. A *run* is a series of events with
+//! consecutive positions and offsets in one partition. `Touched` has the events that one generation has added to a
+//! stream.
 
 use daybook_kv::{KvError, Space, Store};
 use daybook_types::codec::DecodeError;
@@ -184,7 +188,8 @@ impl StreamIndex {
         match order {
             Order::Ascending => {
                 let found = self.stored_ascending(from, memory_from, limit)?;
-                // The store has nothing if a new timeline has skipped all positions from `from` up to those in memory.
+                // The store has nothing if a restore or a promotion has skipped all positions from `from` up to those
+                // in memory.
                 if found.is_empty() { self.located(memory_from, order, limit) } else { Ok(found) }
             }
             Order::Descending => {

@@ -4,6 +4,10 @@
 //! retry is recognized. After the partitions have appended the batches, each event gets its version in its stream and
 //! its position in the order of all events, and is added to the index in memory. A checkpoint *freezes* that part, and
 //! writes it to the index store.
+//!
+//! `Facts` has what the index needs from a record: its stream, id, type, tags and expected version. The part in memory
+//! is a *generation*, in which `Touched` has a changed stream with its new events. A *term* is the hash of a type, a
+//! tag, a topic or an id. A *tombstone* is the event that deletes a stream permanently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -408,6 +412,8 @@ impl EventStreams {
         if let Some(name) = name {
             let touched = self.touch(memory, topic, name)?;
             let stream = &mut touched.stream;
+            // An event after a soft deletion recreates the stream, and a tombstone ends it. Both hide all earlier
+            // events.
             if !stream.is_tombstoned && (stream.settings.is_deleted() || fact.is_tombstone()) {
                 stream.created_version = stream.next;
                 stream.settings.truncate_before = None;
@@ -427,7 +433,8 @@ impl EventStreams {
             if !fact.is_tombstone() {
                 memory.active.first_events.extend(first_event);
             } else if METADATA_PREFIX.len() + name.len() <= STREAM_KEY_BYTES_MAX {
-                // This entry lists the stream as limited.
+                // SQL finds the streams with hidden events by the entries of their metadata streams
+                // (`limited_streams.rs`). A tombstone hides events too, so it creates that entry.
                 self.touch(memory, topic, &[METADATA_PREFIX.as_bytes(), name].concat())?;
             }
         } else {

@@ -3,6 +3,10 @@
 //! It decides whether a batch is appended: a retry of an idempotent producer gets its original answer, and a gap in its
 //! sequence numbers is refused. An accepted batch gets the next offsets, and is added to the *tail* in memory. The
 //! partition also applies trims and compactions, and collects its changes for the next checkpoint.
+//!
+//! If the partition is *spread*, its records are stored in a data shard, which is a further Raft group. This copy then
+//! keeps no bytes, and `decide` queues each change as a `Decision` for that shard. A batch that is `Staged` is already
+//! there, and only its header is offered here.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

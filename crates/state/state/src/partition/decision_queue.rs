@@ -1,8 +1,12 @@
 //! The queue in which the main shard keeps its instructions for one data shard.
 //!
-//! A data shard stores the records of some partitions, but the main shard makes all *decisions* about them, such as
-//! "append the next batch at offset 100". The leader of the data shard reads them from this queue, and *places* them in
-//! its own log. The main shard forgets a decision only when it learns that it is placed, so none is lost in a failover.
+//! A data shard is a further Raft group that stores the records of some partitions, but the main shard makes all
+//! *decisions* about them, such as "append the next batch at offset 100". The leader of the data shard reads them from
+//! this queue, and *places* them in its own log. The main shard forgets a decision only when it learns that it is
+//! placed, so none is lost in a failover.
+//!
+//! The data shard *stages* each new batch under a number. A batch is *ordered* when the main shard has made its
+//! decision.
 
 use daybook_command::{Decision, PlaceDecisions};
 use daybook_types::{BatchNumber, DecisionNumber, Lsn, Term};

@@ -47,7 +47,8 @@ pub struct Tail {
     pub compaction: CompactionBounds,
     /// Transactions that were aborted, as far as the log still has them.
     pub aborted: AbortedIndex,
-    /// Set in the main shard if the partition is spread. Its files and `batches` then end at [`Placement::from`].
+    /// Set in the main shard if the partition is *spread*, which means that a separate Raft group stores its later
+    /// records. Its files and `batches` then end at [`Placement::from`].
     pub placement: Option<Placement>,
 }
 

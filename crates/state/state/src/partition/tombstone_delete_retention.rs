@@ -19,6 +19,7 @@ const PASSES_MAX: usize = 2 * STEPS as usize;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 #[codec(version = FORMAT_VERSION)]
 pub struct Compaction {
+    /// Records below `to` may be compacted, and tombstones below `tombstones_below` may be removed.
     pub bounds: CompactionBounds,
     /// Passes still in their grace period, ordered by offset and time.
     #[codec(with = ToEnd)]

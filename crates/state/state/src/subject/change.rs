@@ -3,7 +3,8 @@
 //!
 //! The proposer has already parsed the schema and checked its compatibility, which would take too long here. Apply
 //! refuses the command if the subject has changed since then, and assigns the id of a new schema. A refused command
-//! changes nothing. The limits are part of the apply rules.
+//! changes nothing. All members must refuse the same commands, so the limits can change only with a new version of the
+//! rules of apply.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,6 +35,8 @@ impl Subjects {
     ) -> Result<Option<VersionAdded>, SubjectRefusal> {
         let name = command.subject.as_str();
         let mut subject = self.subjects.get(name).map(|subject| Subject::clone(subject)).unwrap_or_default();
+        // The *revision* counts the changes of the registry. `general_revision` is the last change that can concern any
+        // subject, such as a global setting or a permanent deletion.
         if subject.revision.max(self.general_revision) > command.read_at {
             return Err(SubjectRefusal::Outdated);
         }
@@ -94,6 +97,8 @@ impl Subjects {
     }
 
     fn store(&mut self, new: &NewVersion, lsn: Lsn) -> Result<SchemaId, SubjectRefusal> {
+        // `targets` are the ids of the schemas that it refers to. The `guid` is a hash of the schema, so that an equal
+        // schema gets the same id again.
         let targets = self.targets(&new.schema)?;
         self.source(&new.schema, &targets)?;
         let differs =

@@ -4,6 +4,10 @@
 //! older one are then refused, which is called *fencing*. Clients repeat requests whose answers were lost, so each rule
 //! also recognizes a retry. A step that ends a transaction returns an `Ending`, which the caller carries out in the
 //! partitions and groups.
+//!
+//! When the epochs of a producer id are exhausted, the transactional id *rotates* to a new producer id with epoch 0.
+//! `seen` in a command is an LSN that was applied before its request was sent. A request can be delayed on its way from
+//! another member, and `seen` shows whether it can be older than the producer's last end.
 
 use daybook_command::{
     AddToTransaction, EndTransaction, InitProducer, ProducerIdAllocated, TransactionRefusal, TransactionalProducer,

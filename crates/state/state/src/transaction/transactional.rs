@@ -28,8 +28,9 @@ pub struct Transactional {
     /// When anything last happened to it.
     pub updated: TimestampMs,
     pub phase: Phase,
-    /// The entry that ended its last transaction, or repeated that end. It is updated only where a delayed request or batch
-    /// is possible: for commands with `seen`, and with data shards.
+    /// The entry that ended its last transaction, or repeated that end. It is updated only where a delayed request or
+    /// batch is possible: for commands with `seen`, which is an LSN from before the request was sent, and for batches
+    /// that pass through a data shard.
     pub(crate) ended: Lsn,
     /// The last entry in which its producer sent offsets with `seen`.
     pub(crate) sent_offsets: Lsn,

@@ -104,8 +104,9 @@ impl Transactions {
         self.changed.remove(&id);
     }
 
-    /// Fences every producer, whatever its epoch. Open transactions time out at once, and the next initialization of a
-    /// transactional id takes a new producer id.
+    /// Fences the producers after a restore or a promotion, by raising each epoch to the highest one that a producer
+    /// can have. Open transactions time out at once, and the next initialization of a transactional id takes a new
+    /// producer id.
     pub fn fence_all(&mut self) {
         for (id, mut fenced) in self.by_id.clone() {
             fenced.epoch = fenced.epoch.max(LAST_EPOCH);

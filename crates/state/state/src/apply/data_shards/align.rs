@@ -10,6 +10,11 @@
 //!
 //! Either shard can have lost entries, so both states may change. In `recover`, the main shard is complete and keeps
 //! running, so only the replica changes.
+//!
+//! A *data shard* is a Raft group that stores the records of *spread* partitions; `replica` is its state on one member.
+//! It *stages* each new batch under a number. The main shard *orders* the batch, which means that it makes a numbered
+//! *decision* with its offsets. The replica then *places* that decision, and so appends the batch. `placement.from` is
+//! the first offset of a partition that is in the data shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -4,6 +4,10 @@
 //! or refused by the same rules as a direct append. It gets exactly one *decision*, "append at this offset" or
 //! "discard", which is queued for the data shard. Batches that were already ordered are skipped, so the command can be
 //! repeated.
+//!
+//! A data shard is a Raft group that stores the records of some partitions. In its queue, `ordered` is the number of
+//! the next batch to decide, and `decided` that of the next decision. With `placed`, the data shard reports up to where
+//! it has carried out the decisions, which can then be forgotten.
 
 use daybook_command::state_machine::EntryId;
 use daybook_command::{AppendRefusal, Appended, Decision, OrderBatches, Ordered, ShardRefusal, StagedHeader};
@@ -27,7 +31,8 @@ impl ShardState {
         let repeated =
             before.ordered.0.checked_sub(order.from.0).ok_or(ShardRefusal::Gap { expected: before.ordered })?;
         if repeated >= SKIPPED_BATCHES / 2 {
-            // It comes from a leader of the time before a recovery.
+            // A recovery of a data shard skips `SKIPPED_BATCHES` numbers. A command that is this far behind comes from
+            // a leader of the time before it.
             return Err(ShardRefusal::Stale);
         }
         if order.placed > before.decided {

@@ -7,6 +7,11 @@
 //!
 //! Invariant: afterwards the replica has the partitions of the main shard with the same ends, and has every record that
 //! was in its own log with a decision, or in a decision that the main shard still had.
+//!
+//! A data shard *stages* each new batch under a number. The main shard *orders* it, which means that it queues a
+//! numbered *decision* with the batch's offsets. Trims and changes of topics are decisions too. The replica *places*
+//! the decisions in their order, and the main shard then forgets them. So a replica that is behind can need decisions
+//! that no longer exist. The *outline*, which is the present state of the partitions in the main shard, replaces those.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -50,6 +50,8 @@ impl ShardState {
         };
         let begins_compaction = after.is_compacted() && before.is_some_and(|topic| !topic.settings.is_compacted());
 
+        // A topic that is spread later keeps its earlier (*unspread*) records in the main shard. Compaction cannot work
+        // across both shards, and a transaction must not have records in both.
         let cause = if !self.derived.has_data_shards() {
             SpreadConflict::NoDataShards
         } else if after.streams || after.internal || after.mirror_of.is_some() || catalog.is_reserved(name.as_str()) {

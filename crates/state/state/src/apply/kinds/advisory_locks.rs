@@ -3,8 +3,9 @@
 //! They come from functions such as `pg_advisory_lock`, and must survive a restart of a member, because their sessions
 //! can be on another one. All holders are stored as one value.
 //!
-//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
-//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
+//! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they
+//! have the same state. `state.derived` is the part of the state that readers share.
 
 use std::hash::Hash;
 use std::sync::Arc;

@@ -3,8 +3,9 @@
 //! The LSN says from where a restart must replay the log. The counter keeps a restart from giving out a producer id
 //! twice.
 //!
-//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
-//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
+//! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they
+//! have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

@@ -4,8 +4,9 @@
 //! them. One value has all data shards with their members and their progress. Each decision that its data shard may
 //! still need has its own key. Without data shards, nothing is stored.
 //!
-//! These are two *kinds* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
-//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
+//! These are two *kinds* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
+//! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they
+//! have the same state. `state.derived` is the part of the state that readers share.
 
 use std::hash::Hash;
 use std::sync::Arc;

@@ -56,7 +56,8 @@ impl ShardState {
     }
 
     /// Whether the command at `lsn` must be refused, because it has data that was read from `topic` before an erasure.
-    /// The WAL has that data in spite of the refusal, so the erasure gets a follow-up that replaces the WAL.
+    /// The WAL has that data in spite of the refusal, so the erasure gets a *follow-up*: a further erasure at `lsn`,
+    /// which is finished only when the WAL files up to there are gone.
     pub(crate) fn refuse_after_erasure(&mut self, lsn: Lsn, time: TimestampMs, topic: TopicId, read_at: Lsn) -> bool {
         if self.changed.erasures_of_entry.iter().any(|erasure| erasure.concerns(topic)) {
             return true;

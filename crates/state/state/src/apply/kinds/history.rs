@@ -3,8 +3,9 @@
 //! It says where each partition ended at earlier LSNs, in blocks that are stored under their first LSN. For each topic,
 //! it also says when the topic last lost records. The history is not part of the digest.
 //!
-//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
-//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
+//! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they
+//! have the same state. `state.derived` is the part of the state that readers share.
 
 use std::sync::Arc;
 

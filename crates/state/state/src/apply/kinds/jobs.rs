@@ -1,10 +1,12 @@
 //! Saves and restores the supervision of data shards.
 //!
-//! That is one value with the data shards that are down, the *jobs* that move replicas or remove members, and the
-//! replicas of the standbys. Only a main shard with data shards stores it.
+//! Data shards are further Raft groups that store some partitions. One value has those that are down, the *jobs* that
+//! move replicas or remove members, and the replicas of the *standbys*, which are the members in a second region. Only
+//! a main shard with data shards stores it.
 //!
-//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
-//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
+//! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they
+//! have the same state. `state.derived` is the part of the state that readers share.
 
 use std::hash::Hash;
 use std::sync::Arc;

@@ -3,8 +3,9 @@
 //! Apply refuses the writes of a member whose lease has ended, so their numbers must survive a restart. All leases are
 //! stored as one value.
 //!
-//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
-//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
+//! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they
+//! have the same state. `state.derived` is the part of the state that readers share.
 
 use std::hash::Hash;
 use std::sync::Arc;

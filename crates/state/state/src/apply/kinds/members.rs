@@ -2,8 +2,9 @@
 //!
 //! The list is one value. A node that was never part of a cluster stores nothing.
 //!
-//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
-//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
+//! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they
+//! have the same state. `state.derived` is the part of the state that readers share.
 
 use std::hash::Hash;
 use std::sync::Arc;

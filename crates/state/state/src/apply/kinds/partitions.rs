@@ -4,8 +4,9 @@
 //! transactions. A checkpoint also takes each *tail*, which is the batches that are still only in memory, so that the
 //! shard writes them to the segment files.
 //!
-//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
-//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
+//! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they
+//! have the same state. `state.derived` is the part of the state that readers share.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
@@ -33,7 +34,7 @@ use crate::partition::{
 const STATE: u8 = 0;
 /// The last byte of the key of a partition's compaction progress.
 const COMPACTION: u8 = 2;
-/// The last byte of the key of a spread partition's placement.
+/// The last byte of the key that says which data shard (a further Raft group) stores a partition's records.
 const PLACEMENT: u8 = 3;
 
 pub(super) struct PartitionsKind;

@@ -3,8 +3,9 @@
 //! A release that changes how a command is decided applies the change only from a new version on, so that old entries
 //! keep their outcomes. The restore fails if this program does not implement the stored version.
 //!
-//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
-//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
+//! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they
+//! have the same state.
 
 use std::hash::Hash;
 use std::sync::Arc;

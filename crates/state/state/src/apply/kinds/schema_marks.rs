@@ -3,8 +3,9 @@
 //! Tables use these *marks* to recognize a record that was written before its schema existed. Each partition has one
 //! value, which is a list of LSNs with offsets.
 //!
-//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
-//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
+//! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
+//! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they
+//! have the same state. `state.derived` is the part of the state that readers share.
 
 use bytes::Bytes;
 use daybook_kv::Space;

@@ -4,8 +4,9 @@
 //! records have arrived. Each is stored with the LSN at which it took effect, so that a record is judged as late in the
 //! same way whenever it is read.
 //!
-//! These are two *kinds* of state in the list of `kinds.rs`. A checkpoint writes each kind to the index store, a start
-//! reads it back, and members compare its hash, the *digest*, to check that they have the same state.
+//! These are two *kinds* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
+//! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they
+//! have the same state. `state.derived` is the part of the state that readers share.
 
 use std::hash::Hash;
 use std::sync::Arc;

@@ -2,7 +2,8 @@
 //!
 //! Definitions refer to each other by name, so one rename can change many. The definitions that use it get the new name
 //! in their dependencies. The row policies of a table and the members of a schema are renamed too, because their names
-//! contain the old one. All new names are checked before the first change.
+//! contain the old one. (The schema `s` is stored as `s.`, and its table `t` as `s.t`.) All new names are checked
+//! before the first change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

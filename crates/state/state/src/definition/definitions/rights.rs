@@ -13,7 +13,8 @@ use super::{Definitions, check_size, other_kind};
 use crate::definition::stored::key_has_role;
 use crate::definition::{Definition, PUBLIC_SCHEMA, SQL_ONLY_TOPIC_KEY};
 
-// These limits are rules of apply, and hold for each definition.
+// These limits hold for each definition. All members must refuse the same commands, so they can change only with a new
+// version of the rules of apply.
 const ROLE_BYTES_MAX: usize = 255;
 const GRANTEES_MAX: usize = 1000;
 /// Enough for a comment on each column of PostgreSQL's widest table.
@@ -88,6 +89,7 @@ impl Definitions {
             return self.changeable(name)?.set_property(key, value);
         }
 
+        // This property is indexed, and `restore` updates that index.
         let mut changed = Definition::clone(self.existing(name)?);
         changed.set_property(key, value)?;
         self.restore(changed);
@@ -96,7 +98,8 @@ impl Definitions {
 
     fn changeable(&mut self, name: &str) -> Result<&mut Definition, DefinitionRefusal> {
         match self.by_name.get_mut(name) {
-            // Its owner must not be able to change the schema, nor the reverse.
+            // An ordinary definition has the name `public.`, which also stands for the schema. The change is refused,
+            // so that the owner of either cannot change the other.
             Some(found) if name == PUBLIC_SCHEMA => Err(other_kind(found)),
             Some(found) => Ok(Arc::make_mut(found)),
             None if name == PUBLIC_SCHEMA => Ok(Arc::make_mut(&mut self.public_schema)),
