@@ -30,9 +30,10 @@ pub(crate) struct Chunk {
     pub next: Offset,
     /// Whether everything before `next` was removed from the partition.
     pub is_trimmed: bool,
-    /// Whether an offset before `next` has neither a record nor a marker.
+    /// Whether an offset before `next` has neither a record nor a transaction marker. Aborted records are no gap.
     pub has_gaps: bool,
-    /// How far the partition is to be compacted, as of a time after the read.
+    /// Compaction may have removed records below this offset. The value is from after the read, so it covers every gap
+    /// that compaction has left in this chunk.
     pub compacted_to: Offset,
 }
 
@@ -54,6 +55,7 @@ pub(crate) fn stable_end(cut: &PartitionCut) -> Offset {
     cut.open.first().map_or(cut.end, |(_, first)| *first)
 }
 
+/// Reads the first chunk of `offsets`, and removes the data that a running erasure has not yet removed from the files.
 /// `offsets` must not be empty, and `records_max` must not be 0.
 pub(crate) fn read(
     shard: &ShardClient,

@@ -14,6 +14,14 @@
 //! next attempt omits it. If the target has a higher epoch, the next attempt asks the log for one above that.
 //!
 //! [`Environment`] has what all sinks of a node share, and tells the supervisor which definitions to run.
+//!
+//! Terms:
+//!
+//! - The *lease* is the right of one member of the cluster to run this sink.
+//! - A *changelog* is the topic to which a materialized view writes its changes. It runs as a sink for which
+//!   `log.of_view` is set, and its state is shown with the view.
+//! - A *load* sends all rows of a table. A *captured* table is one that a source copies from a database.
+//! - `Fault::Incomplete` is not an error. It starts the next attempt without a report.
 
 mod after_restore;
 mod planning;
@@ -118,7 +126,9 @@ impl Connectors for Environment {
         sink.paused |= stored.is_paused_by_promotion();
 
         let shard = self.shard.under(lease);
-        // The log cannot lose the input of a view's changelog without losing its later records too.
+        // A sink waits until its entries are on disk, so that no target gets rows which a power failure could remove
+        // from the log. A changelog needs no such wait: its records follow their input in the same log, and would be
+        // lost with it.
         let shard = if stored.kind == DefinitionKind::Sink { shard.acknowledging(Stage::Durable) } else { shard };
         let log = SinkLog::new(shard, stored);
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
@@ -304,7 +314,9 @@ impl Runner {
             None => SeparateTargets::of_one(Box::new(TopicTarget::connect(log, specs.remove(0), &plans[0]).await?)),
         };
 
-        // Changes are kept only for the position of the sink, and no load could replace them for such a target.
+        // A view keeps its changes only from the position of the whole sink on, so an omitted table can lose them. A
+        // load would repair that, but not if the sink never loads, or if the target needs every change. Such a sink
+        // omits no table.
         let delivery = target.delivery();
         if omitted.is_some() && (self.sink.skips_load() || delivery.needs_every_change) {
             self.stopped.require_consistency();
@@ -451,7 +463,8 @@ impl Runner {
     /// Makes retention wait for a sink of appends that has never reached its target. After that, each
     /// position that the sink stores names the records that it still needs.
     ///
-    /// A growing result gets its first mark instead, so that a restore can tell which rows it had.
+    /// A sink that appends the result of a join or a window stores its first *mark* instead, which is an LSN at which a
+    /// batch of rows ends. A restore can then tell which rows the result had.
     async fn hold_records(&self) -> Result<(), Fault> {
         let stored = self.log.stored();
         if !stored.progress.is_empty() || self.sink.input.has_several_tables() {
@@ -473,6 +486,7 @@ impl Runner {
         self.log.update(change).await.map(drop)
     }
 
+    /// If the relation that the sink reads has gained columns, rebuilds the sink's own view of it with these columns.
     async fn add_columns(&self) -> Result<(), Fault> {
         match self.environment.views.add_sink_columns(&self.sink) {
             Ok(Some(change)) => self.log.shard.propose(change).await?.answer.map_err(TargetError::unavailable)?,

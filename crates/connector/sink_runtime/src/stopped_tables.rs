@@ -6,6 +6,8 @@
 //!
 //! Invariant: while a table is omitted, the sink has no committed position, so `WAIT FOR SINK` and `FINISH` wait. So do
 //! the erasures that concern that table.
+//!
+//! A *connection* is one attempt of the runner, from connecting to the target until the next fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -29,7 +31,8 @@ pub(crate) struct StoppedTables {
     tables: BTreeMap<SinkTableName, (SinkState, String)>,
     /// The tables that have failed before. A single failure can be temporary, so it stops no table.
     failed: BTreeSet<SinkTableName>,
-    /// The tables that were stopped without a failed connection. [`TABLES_MAX`] does not count them.
+    /// The tables that are stopped because their database gives their rows no replica identity. That is known without a
+    /// failed connection, so [`TABLES_MAX`] does not count them.
     unidentified: BTreeSet<SinkTableName>,
     /// When the first table stopped, and when the last one did.
     times: Option<(Instant, Instant)>,
@@ -37,7 +40,7 @@ pub(crate) struct StoppedTables {
 
 /// The tables that one connection omits.
 pub(crate) struct Omitted {
-    /// The ids of those that can have a progress.
+    /// The ids under which the log stores the progress of these tables. A table that could not be planned has none.
     pub ids: Vec<String>,
     pub state: SinkState,
     pub reason: String,

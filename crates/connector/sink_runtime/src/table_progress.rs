@@ -34,9 +34,11 @@ pub(crate) type ProgressOfTables = BTreeMap<String, TableProgress>;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TableProgress {
-    /// What the rows of its last load came from.
+    /// A hash of the input from which the rows of the last load were computed. If it changes, the table needs another
+    /// load.
     pub basis: Option<Basis>,
-    /// The last commit of this table that is known to have succeeded. The sink can be at a later LSN.
+    /// The version and the LSN of the last commit of this table that is known to have succeeded. Versions number the
+    /// writes of a sink, and increase across its connections. The sink as a whole can be at a later LSN.
     pub version: WriteVersion,
     pub lsn: Lsn,
     pub load: LoadState,
@@ -70,10 +72,13 @@ impl TableProgress {
         if self.is_behind { self.lsn } else { self.lsn.max(sink_lsn) }
     }
 
-    /// Takes over a commit that the target has, and that the log has announced but not confirmed. Returns false if the
-    /// target lacks a confirmed commit.
+    /// Advances to `found`, the position that the target stores for this table. Before a commit, the sink *announces*
+    /// its LSN in the log, and afterwards it *confirms* the commit there. After a crash between the two, `found` is
+    /// ahead of `self`. Returns false if the table cannot continue at `found`, for example because the target lacks a
+    /// confirmed commit.
     pub fn continue_at(&mut self, found: &SinkPosition) -> bool {
-        // After other connections, the log can no longer tell whether it has announced that commit.
+        // If the table is behind, later connections have announced commits without it. The log can then no longer tell
+        // whether it has announced `found`, so only the confirmed commit is accepted.
         if found.version <= self.version || self.is_behind {
             return found.version == self.version;
         }
@@ -103,7 +108,8 @@ impl StoredTables {
         let DeliveryProgress { tables: mut recent, basis, committed, .. } = from_json(&stored.progress)?;
         let Report { tables: settled, .. } = from_json(&stored.report)?;
 
-        // The changelog of a view stores only these values.
+        // A view that writes its changes to a topic runs as a sink too. It stores no list of tables, only the basis and
+        // the position of the whole sink.
         if let Some(SinkPosition { version, lsn, .. }) = committed.filter(|_| basis.is_some() && recent.is_empty()) {
             recent.insert(
                 ONLY_TABLE.to_owned(),
@@ -146,7 +152,8 @@ impl StoredTables {
             return Ok(());
         }
 
-        // A cursor contains a key. It stays in the progress, so that it disappears with the end of its load.
+        // A cursor contains the key of a row, which may have to be erased later. It stays in the progress, so that it
+        // disappears with the end of its load.
         let has_cursor = |table: &TableProgress| matches!(table.load, LoadState::Running { cursor: Some(_), .. });
         self.settled.extend(self.recent.extract_if(.., |_, table| !has_cursor(table)));
         self.settled.retain(|_, table| *table != UNKNOWN);

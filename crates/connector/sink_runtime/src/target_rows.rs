@@ -3,6 +3,9 @@
 //! `VERIFY SINK` needs this, and so does a *load*, which sends a whole table again. The caller *takes* each row of the
 //! input, and learns whether the target has it with the same value. The rows that remain at the end exist only in the
 //! target. Only ids and digests are kept, and they move to a temporary store on disk when they are many.
+//!
+//! [`Contents`] is the interface by which a target lets the sink read it back. Each kind of target chooses the bytes of
+//! the *id* and of the value of a row, for example a Redis key and its JSON text.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -5,6 +5,13 @@
 //!
 //! The *changelog* of a materialized view, which is a topic with its changes, uses this target too. Its records have
 //! headers with their LSN, and it keeps its position in the topic (see `view_changelog`).
+//!
+//! Two flags concern changelogs. `log.of_view` is set if the sink is the changelog that belongs to a view, and
+//! `is_changelog` says that the rows have the format and the guarantees of a changelog. A *step* is one atomic update
+//! of the view.
+//!
+//! A *load* writes all rows again. It first reads the topic back through [`Contents`], so that it can omit the equal
+//! rows, and write tombstones for the keys that the input no longer has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -140,7 +147,8 @@ async fn create(shard: &ShardClient, spec: &TargetSpec) -> Result<(), Fault> {
     Ok(created.map_err(TargetError::invalid)?)
 }
 
-/// What an erasure needs to know about the records that the sink is about to write.
+/// The topics from which the sink's records are computed. The log stores this list with the target topic, so that the
+/// erasure of a person from one of these topics can follow the data.
 pub(crate) fn derived_from(shard: &ShardClient, plan: &SinkPlan) -> DerivedFrom {
     let (mut from, derivation) = match &plan.feed {
         SinkFeed::View(keyed) => (keyed.view.derived_from(Derivation::Rows), Derivation::Rows),

@@ -18,6 +18,10 @@
 //!
 //! Invariant: at a commit, all tables that have been loaded are at the same LSN, unless the progress says that they are
 //! behind.
+//!
+//! The *basis* of a table is a hash of the input from which the rows in the target were computed. If it changes, the
+//! table needs a load, unless a replaced view provides the difference to its predecessor. A *parked* row is one that
+//! the target has refused. A connection *omits* the tables that have failed repeatedly, and these are then *behind*.
 
 mod changes;
 mod check_target;
@@ -262,6 +266,8 @@ impl Upserts {
         }
         self.writer.commit().await?;
 
+        // There is a rule only if the target is a topic of this cluster. It erases all values that the topic has now,
+        // so every current row must be written again before the rule is proposed.
         let rule = due.rule(&self.shard);
         if rule.is_some() {
             self.writes_all = true;
@@ -331,7 +337,9 @@ fn basis_of(view: &KeyedView, connection: &Connection, table: usize) -> Basis {
     basis_with(view.identity(), view, connection, table)
 }
 
-/// Includes the option `format` and the labels, because unchanged rows would otherwise keep the earlier ones.
+/// Computes the basis for the view with this `identity`. It includes the option `format`, and the `labels`, which are
+/// the names by which the target knows the table and its columns. Without a load after their change, unchanged rows
+/// would keep the earlier format or names.
 fn basis_with(identity: u64, view: &KeyedView, connection: &Connection, table: usize) -> Basis {
     let format = connection.options.text("format").unwrap_or_default();
     let notation = format!("{format}{}", connection.tables[table].labels);

@@ -9,6 +9,10 @@
 //! that position. Otherwise the sink compares the topic with the view, and writes the differences.
 //!
 //! Invariant: when a connection reads the position, all appends of earlier connections are applied or never will be.
+//!
+//! The *basis* is a hash of the input from which the rows are computed. If the stored basis differs from the present
+//! one, the sink *loads*, which is that comparison. `sent` is the highest LSN whose rows the topic can have, and
+//! `held_after` tells the view which changes it must keep for the changelog.
 
 use std::sync::Arc;
 
@@ -137,7 +141,9 @@ pub(crate) fn end_offsets(cut: &Cut) -> i64 {
     cut.partitions().map(|(_, cut)| cut.end.0).sum()
 }
 
-/// Blocks, because a run is cancelled at a wait. Its proposal could then follow those of the next run.
+/// Appends the batches, and blocks the thread instead of awaiting. The supervisor cancels a run at any `await`. A
+/// cancelled proposal could still enter the log after those of the next run, which would break the invariant of this
+/// file.
 fn append(shard: &ShardClient, batches: Vec<AppendBatch>) -> Result<(), Fault> {
     if batches.is_empty() {
         return Ok(());

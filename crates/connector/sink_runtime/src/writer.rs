@@ -17,6 +17,10 @@
 //!
 //! One pass through these steps is a *round*. In a busy sink, one entry both confirms a round and announces the next
 //! one. See `docs/design/sinks.md`.
+//!
+//! Each connection has a higher *epoch* than the one before. The *version* of a write is that epoch and a counter. A
+//! *load* sends all rows of a table. An *origin* is the partition and the offset from which an appended row comes. The
+//! *generation* is part of the id of such a row, and changes when offsets can be used again.
 
 mod check_target;
 mod resume;
@@ -425,6 +429,7 @@ impl TargetWriter {
     async fn commit_writes(&mut self, mut writes: Uncommitted) -> Result<(), Fault> {
         self.check_appends().await?;
         self.position.version = self.next_version()?;
+        // `delivering` tells the next connection which parked rows to remove if it finds this commit in the target.
         if self.parking.has_changes() {
             self.progress.delivering = Some((self.position.version, self.parking.delivered()));
             self.save().await?;
@@ -487,6 +492,7 @@ impl TargetWriter {
         }
     }
 
+    /// Stores the progress and the changes of the parked rows in the log, unless nothing has changed.
     pub async fn save(&mut self) -> Result<(), Fault> {
         self.progress.tables = self.tables.recent().clone();
         self.progress.has_lost_records = self.parking.rows().any(Parked::is_loss);
@@ -502,6 +508,8 @@ impl TargetWriter {
         self.tables.settle(&self.connection.log).await
     }
 
+    /// For a sink that appends records, the offsets from which retention must keep them: the committed position, or an
+    /// earlier parked row.
     fn needed(&self) -> Option<NeededRecords> {
         let Input::Records(topic) = self.input else { return None };
         let mut from = Vec::from_iter(self.progress.committed.as_ref()?.offsets.iter().copied().map(Offset));

@@ -5,6 +5,10 @@
 //! `ReplacingMergeTree`, in which every row has a key and a version. A repeated or late insert then does not change
 //! what a query with `FINAL` returns. The key of an appended row is its origin in the log. The position of the sink is
 //! stored after the rows, and in the same way.
+//!
+//! Each connection of the sink has a higher *epoch*, and a version is that epoch followed by a counter. A connection
+//! *claims* the table by storing its epoch, and stops when it finds a higher one. A *load* sends all rows again, and
+//! then deletes those with earlier versions. The keys whose new rows were refused (*parked*) keep their earlier rows.
 
 mod client;
 mod renamed_key;
@@ -124,7 +128,8 @@ impl Target for ClickHouse {
         self.flush().await?;
         self.keep_rows(parked, version).await?;
 
-        // These deletes are older than the load, so they cannot hide its rows. Of equal versions, the last insert counts.
+        // Delete every row that the load has not written. These deletes get a version just below that of the load, so
+        // they cannot hide its rows. Of equal versions, the last insert counts.
         let table = &self.table.name;
         let before = version.0.saturating_sub(1);
         let key: String = self.table.key.iter().map(|name| format!("{name}, ")).collect();

@@ -6,6 +6,11 @@
 //! numbered by its *epoch*, writes through its own alias, and the next one removes that alias.
 //!
 //! There are no transactions. The position of the sink is stored after the documents, in another index.
+//!
+//! A *claim* begins a connection: it stores the new epoch, and returns the stored position. A sink either keeps one
+//! document for each key (*upserts*), or *appends* rows, whose ids come from their place in the log. Only appends can
+//! go to a data stream or an alias, which `rolls_over` to new indexes. Through [`Contents`], the runtime reads the
+//! index back to compare it with the input.
 
 mod bulk;
 mod client;

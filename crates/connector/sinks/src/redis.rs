@@ -8,6 +8,9 @@
 //! Redis can lose recent writes in a restart or a failover. So the state of the first slot also has the position of the
 //! sink, and each slot's number of writes at that position. A slot with a lower number has lost writes, and the sink
 //! repairs it.
+//!
+//! For example, slot 7 had 40 writes at the stored position, and has 38 after a failover. The next connection then
+//! reports no position, so a sink of upserts runs a *load*, which sends all rows again.
 
 mod layout;
 mod nodes;
@@ -59,9 +62,10 @@ struct RedisTarget {
     epoch: Epoch,
     /// The number of writes of each slot that the sink can use.
     writes: BTreeMap<Slot, u64>,
-    /// The slot with the position.
+    /// The *home* slot, whose state key has the position.
     home: Slot,
-    /// A slot of each node, preferably the one that was written last. A node loses its latest writes first.
+    /// For each node, the slot whose number of writes is checked to notice a loss on that node. It is the slot that was
+    /// written last, because a node loses its latest writes first.
     probes: BTreeMap<usize, Slot>,
     /// The slots that were written since the last commit.
     uncommitted: BTreeSet<Slot>,
@@ -136,7 +140,8 @@ impl Target for RedisTarget {
         let state: BTreeMap<String, String> = self.nodes.run(read).await?.pop().unwrap_or_default();
         let committed = |slot: &Slot| state.get(&slot.to_string()).and_then(|count| count.parse().ok()).unwrap_or(0);
 
-        // The next commit corrects every recorded number, whether writes were lost or only not committed.
+        // A slot can have fewer writes than the position records, or more, which were not committed. In both cases, the
+        // next commit must store its present number.
         let others = self.writes.iter().filter(|(slot, writes)| **slot != self.home && **writes != committed(slot));
         self.uncommitted = others.map(|(slot, _)| *slot).collect();
         self.has_earlier_ttl = state.get("ttl").filter(|ttl| !ttl.is_empty()) != self.layout.ttl_ms.as_ref();
@@ -149,7 +154,8 @@ impl Target for RedisTarget {
     }
 
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
-        // Appends cannot be repeated, so all of them wait for the position.
+        // An append would be duplicated if it were sent again after a crash. So appends stay pending, and one script
+        // writes them together with the position.
         if self.layout.mode == SinkMode::Upsert {
             self.flush().await?;
         }

@@ -6,6 +6,9 @@
 //!
 //! An appended row always has the same id. An upsert gets a new id with each version: a receiver that ignored a repeated
 //! upsert could keep an older value that was sent between the two.
+//!
+//! A *load* sends all rows again. Its end is announced by the event `load.completed`, after which the receiver can
+//! delete the rows with older versions. That event lists as `kept` the keys whose new rows were refused (*parked*).
 
 mod sign_and_send;
 

@@ -4,6 +4,10 @@
 //! the restore, making the target equal to that table would delete 900 correct rows. So the sink first waits until its
 //! sources have caught up. If no source can bring the lost writes back, the target is their only copy, and the sink
 //! waits for an operator.
+//!
+//! A *captured* table is one that a source copies from a database. A *load* sends all rows of the input, and deletes
+//! the other rows of the target. The log sets `restored_ends` in the state of a sink if a restore has lost entries
+//! since the sink last stored its progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -47,8 +51,9 @@ impl Runner {
         Ok(())
     }
 
-    /// The tables whose target can have commits that a restore has lost, and whose input no source can bring back. A target
-    /// without a position cannot show that it has none.
+    /// The indexes of the tables whose target can have commits that a restore has lost, and whose input no source can
+    /// bring back. `found` is the position that the target stores, and the progress in the log `is_behind` it if the
+    /// log does not know that commit. A target that stores no position is always assumed to have such commits.
     pub(super) fn tables_with_lost_writes(
         &self,
         connection: &Connection,
@@ -111,7 +116,8 @@ impl Runner {
                     self.log.shard.wait_applied(caught_up.lsn).await;
                     return Ok(());
                 }
-                // Only a later round can find that the comparison has ended.
+                // The source has caught up, but is still copying or comparing one of our tables. It answers for the
+                // time `since`, so that time must advance before it can report the end of that work.
                 since = Instant::now();
             }
 

@@ -171,8 +171,9 @@ impl Environment {
         (kind.targets)(spec).map_err(Fault::from)?.iter().try_for_each(|target| connection.check_target(target))
     }
 
-    /// Returns the directory for the local files of a sink. Its files can contain keys. An erasure changes the name, so
-    /// that every member removes them.
+    /// Returns the directory for the local files of a sink. These files can contain the keys of rows, so they must not
+    /// outlive an erasure. An erasure rebuilds the sink's input, which gives the directory another name. Every member
+    /// then removes the old directory as unused.
     pub fn scratch_of(&self, sink: &SinkDefinition) -> PathBuf {
         let suffix = self.views.sink_rebuilt_at(sink).map(|lsn| format!("-{lsn}")).unwrap_or_default();
         self.scratch.join(format!("{}{suffix}", sink.id))
@@ -185,7 +186,8 @@ impl Environment {
 
 /// Two tables with one target would delete each other's rows.
 fn refuse_shared_targets(kind: &TargetKind, specs: &[TargetSpec], given: &TargetOptions) -> Result<(), SqlError> {
-    // If a table keeps the `given` options, its rows name it, as the events of a webhook do.
+    // `name_target` leaves the options of a table unchanged if tables may share a target. That is so for a webhook,
+    // whose events name their table.
     let named = specs.iter().filter(|spec| spec.options != *given);
 
     let mut tables = BTreeMap::new();

@@ -9,6 +9,21 @@
 //!
 //! If the history of a table no longer reaches back far enough, there is a *gap*, and all rows of that table are sent
 //! again.
+//!
+//! Terms of this file:
+//!
+//! - A *step* is one atomic update of a view, which can cover several LSNs. Its changed keys are usually merged with
+//!   those of the other steps of the round. They stay separate if the target `needs_every_change`, and for a
+//!   *changelog*, which is the topic to which a view writes its changes.
+//! - A *parked* key is one whose row the target has refused. A *load* sends all rows of a table.
+//! - The *basis* of a table is a hash of the input from which the rows in the target were computed.
+//!
+//! Three LSNs say how far the sink is:
+//!
+//! - `sent_up_to` of a table: its changes up to there are sent. It is `None` while the table waits for a load.
+//! - `writer.position.lsn`: all tables are sent up to there, so the next commit stores this LSN.
+//! - `writer.progress.sent`: the target can have rows up to there, also from an earlier connection. The writer
+//!   *announces* this LSN in the log before it sends such rows.
 
 use std::collections::HashMap;
 
@@ -47,6 +62,7 @@ impl Upserts {
     pub(super) async fn next_lsn(&self) -> Result<CommonLsn, Fault> {
         let reached = self.tables.iter().filter_map(|table| Some(table.sent_up_to?.max(table.view.view.latest())));
         let mut lsn = reached.fold(self.writer.progress.sent.max(self.writer.position.lsn), Lsn::max);
+        // A user waits for the sink to reach a recent LSN, so the round must not end where the views happen to be.
         if self.writer.is_awaited() {
             lsn = lsn.max(self.shard.applied());
         }
@@ -57,6 +73,7 @@ impl Upserts {
             let changed = Vec::from_iter(changed.map(|(table, _)| &table.view));
             changed.iter().for_each(|view| view.request(lsn));
 
+            // A single table need not agree with others, so any LSN from `lsn` on will do.
             if let ([_], [only]) = (&self.tables[..], &changed[..]) {
                 return Ok(CommonLsn { lsn: when_readable(&only.view, || only.latest(lsn)).await?, is_changed });
             }
@@ -96,8 +113,10 @@ impl Upserts {
                 steps => steps?,
             };
             if let Some(last) = steps.last_mut() {
+                // The number of a key says how many rows it has gained. A key that is only retried has gained none.
                 last.keys.extend(due.into_iter().map(|key| (key, 0)));
-                // A changelog reads up to the latest step at which its view has no failing rows.
+                // A changelog does not stop at `lsn`. It reads up to the latest step at which the query of its view
+                // fails for no row.
                 if self.tables[table].view.is_changelog() {
                     changes.lsn = last.lsn;
                 }
@@ -107,6 +126,7 @@ impl Upserts {
         self.sent_earlier = None;
 
         let started = self.tables.iter().filter(|table| table.sent_up_to.is_some());
+        // Fail if a source is still copying a table that we have begun to send. Its missing rows would become deletes.
         check_complete(&Vec::from_iter(started.map(|table| &table.captured)), &self.shard, lsn)?;
         if self.writer.connection.target.delivery().needs_every_change {
             changes.steps.sort_by_key(|(_, step)| step.lsn);
@@ -120,7 +140,8 @@ impl Upserts {
             self.handle_gap(table, cause)?;
         }
 
-        // One entry then announces all steps.
+        // Raise `progress.sent` to the last step now. The first write then announces all steps with one entry of the
+        // log, instead of one entry for each step.
         if !steps.iter().all(|(_, step)| step.is_empty()) {
             steps.iter().for_each(|(_, step)| self.writer.progress.note_sent(step.lsn));
         }
@@ -132,6 +153,7 @@ impl Upserts {
             self.send_step(table, step).await?;
             self.tables[table].sent_up_to = Some(reached);
 
+            // A long round commits in parts, but only where all tables have been sent up to the same LSN.
             let ends_lsn = steps.peek().is_some_and(|(_, next)| next.lsn > reached);
             if ends_lsn && reached > self.writer.position.lsn && self.writer.is_full() {
                 self.writer.position.lsn = reached;
@@ -139,13 +161,20 @@ impl Upserts {
             }
         }
 
+        // The lookups have cached which keys have changed after `lsn`. That is valid for this round only.
         self.tables.iter_mut().for_each(|table| table.later_keys = LaterKeys::default());
         self.writer.position.lsn = lsn;
         Ok(has_read)
     }
 
+    /// The keys of `table` that have changed after `after`, up to `lsn`. Fails with a gap if sending these would not
+    /// make the target equal to the view.
     async fn changed_keys(&mut self, table: usize, after: Lsn, lsn: Lsn) -> Result<Vec<ChangedKeys>, Fault> {
+        // `next_basis` is set if the view was replaced, and its changes include the difference to the earlier view.
         let basis = self.tables[table].next_basis.or(self.writer.tables.get(self.id(table)).basis);
+        // In the first round, the target can have uncommitted rows of an earlier connection: from any LSN up to the
+        // first value, and from the second. If a step has skipped such an LSN, it can lack keys to correct, which is a
+        // gap.
         let sent = self.sent_earlier.unwrap_or([after; 2]);
         let view = &mut self.tables[table].view;
         let steps = when_readable(&view.view.clone(), || view.changed_keys(after, lsn, sent)).await?;
@@ -165,7 +194,8 @@ impl Upserts {
             ))
             .into());
         }
-        // Another load is running, so these writes cannot be committed. The next connection begins without them.
+        // A load can begin only when its table has no uncommitted writes and no running load. Here the round is inside
+        // a load, and cannot commit them. So the connection ends, and the next one begins without these writes.
         if self.writer.has_uncommitted_writes(table) || self.tables[table].load.is_some() {
             return Err(Fault::Gap(cause));
         }

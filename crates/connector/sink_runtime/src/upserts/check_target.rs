@@ -15,6 +15,10 @@
 //! a cursor for each table, which is the key at which the checks continue.
 //!
 //! Invariant: a load removes the cursor of its table from the report, because an erasure can have removed the key in it.
+//!
+//! A *load* sends all rows of a table again. A row that the target refuses is *parked* for a retry, until a user
+//! removes it with `ALTER SINK … SKIP`. `reloads` counts the statements `ALTER SINK … RELOAD`, each of which resets the
+//! count of losses.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -153,6 +157,7 @@ impl Upserts {
     }
 
     fn can_check(&self, table: usize) -> bool {
+        // A changelog is a topic with the changes of a view, and a sink that skips its load sends only changes.
         let should_have_all_rows = !self.tables[table].view.is_changelog() && !self.writer.connection.skips_load;
         should_have_all_rows && !self.unloaded.contains(&table) && !self.is_given_up(table)
     }

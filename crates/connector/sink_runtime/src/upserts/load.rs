@@ -18,6 +18,10 @@
 //!
 //! The changelog topic of a view must not repeat a row, so it omits step 3. It loads the rows of one LSN, and the view
 //! keeps the later changes for it.
+//!
+//! `sent_up_to` is the LSN up to which the changes of a table are sent, and `catch_up` performs step 3. The *basis* of
+//! a table is a hash of the input from which its rows are computed. A table `can_wait` if the sink has never committed
+//! it, so that the other tables may continue without it.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Instant;
@@ -128,6 +132,7 @@ impl Upserts {
     async fn load(&mut self, table: usize, part_began: &mut Instant) -> Result<bool, Fault> {
         let connection = &self.writer.connection;
         let stored = self.writer.tables.get(self.id(table)).clone();
+        // A sink that skips its load still loads after `ALTER SINK … RELOAD`, which `reloads` counts.
         let is_requested =
             stored.basis.is_some() || self.writer.progress.last_commit().is_none() && connection.reloads > 0;
         if connection.skips_load && !is_requested {
@@ -187,6 +192,8 @@ impl Upserts {
         let version = self.writer.next_version()?;
         self.store_basis(table, LoadState::Running { version, cursor: None });
         self.writer.progress.note_sent(scan.lsn);
+        // The load sends every row, so it replaces the parked rows of this table. Those that still fail are parked
+        // again.
         self.writer.parking.deliver_where(|_, parked| parked.row.table() == Some(&id));
         self.writer.save().await?;
 
@@ -250,6 +257,8 @@ impl Upserts {
             return false;
         }
 
+        // Do not commit while a table whose load has not begun can have old rows in the target. A reader would see
+        // these beside the newer rows of other tables.
         let has_earlier_rows = |other: &usize| {
             let claimed = &connection.tables[*other];
             let was_written = claimed.had_position || !self.writer.tables.can_wait(&claimed.id);
@@ -264,6 +273,8 @@ impl Upserts {
             self.remove_stale_rows(table, old_rows).await?;
         }
 
+        // A target that cannot be scanned removes the rows that are older than the load by itself. It gets the parked
+        // keys, because their earlier rows must stay.
         let upserts = self.writer.parking.rows().filter(|parked| !parked.is_delete);
         let of_table = upserts.filter_map(|parked| parked.row.as_upsert()).filter(|(id, _)| *id == self.id(table));
         let keys = Vec::from_iter(of_table.map(|(_, key)| key.clone()));

@@ -3,6 +3,10 @@
 //! The keys come from the changes of a view, or from the scan of a *load*, which sends a whole table. A key without a
 //! row becomes a delete. A key is *parked*, which sets it aside with a reason, if several rows have it or if a value
 //! does not fit its column. A load leaves out the rows that the target already has.
+//!
+//! A *step* has the keys that have changed up to one LSN, each with the number of rows that it has gained. A lookup
+//! returns for each key its *count*, which is the number of rows that have it. *Old rows* are those that the target had
+//! before a load. The load deletes those whose keys it does not meet, which are called *stale*.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +22,7 @@ use crate::target_rows::{Comparison, expected_rows};
 
 /// Limits one lookup, because it holds the lock of the view while it undoes the changes after its LSN.
 const LOOKUP_KEYS_MAX: usize = if cfg!(test) { 50 } else { 16_384 };
-/// A round with more keys sends them in parts, because held changes can have more keys than fit into memory.
+/// A step with more keys is sent in parts, because the keys of a long backlog may not fit into memory.
 const PART_KEYS_MAX: usize = if cfg!(test) { 1000 } else { 128 * 1024 };
 const SHARED_KEY: &str = "several different rows have this key; correct them, or choose a key that identifies a row";
 const TOO_MANY_ROWS: &str = "too many rows have the same key; choose columns that identify a row with the option key";
@@ -87,7 +91,8 @@ impl Upserts {
         let KeyRows { rows, counts } = found;
         let keys = &self.writer.connection.tables[table].keys;
         let mut batch = self.writer.batch(rows, lsn);
-        // A view can lack a row only because of a placeholder, so an unfit key is never deleted.
+        // A value that does not fit its column is stored as a placeholder, and a view may lack the row only for that
+        // reason. Such a key is therefore parked, and never deleted.
         batch.deletes = (0..counts.len()).map(|row| counts[row] == 0 && !refused.contains_key(&row)).collect();
 
         if !keys.counts_rows() {
@@ -123,6 +128,8 @@ impl Upserts {
                 let keys = &keys[first..keys.len().min(first + LOOKUP_KEYS_MAX)];
                 let found = when_readable(&view.view, || view.rows_of_step(&step, keys, later_keys)).await?;
 
+                // If a key has gained all the rows that it has now, it had none before, and so the target does not have
+                // it.
                 let had_no_rows = |(count, gained): (&usize, &i64)| knows_target && *count as i64 == *gained;
                 let is_new = found.counts.iter().zip(&gained[first..]).map(had_no_rows).collect();
                 first += found.counts.len();
@@ -148,6 +155,7 @@ impl Upserts {
         let upserts = all.filter(|row| !batch.deletes[*row] && pass != Pass::Deletes);
         let mut chosen = Vec::from_iter(deletes.chain(upserts));
 
+        // A new change replaces the parked row of its key. If it is refused too, it is parked again.
         if !self.writer.parking.is_empty() {
             for row in &chosen {
                 let id = RowId::upsert(self.id(table), keys[*row].clone());

@@ -3,6 +3,9 @@
 //! It counts the missing, different and extra rows, and can repair a table by sending it again. The sink writes nothing
 //! while it compares a table, so both sides are at the same LSN. After a restore of Daybook, the same comparison finds
 //! out whether the sink would undo newer writes in the target.
+//!
+//! A *load* sends all rows of a table again, and deletes the other rows of the target. A *round* sends the latest
+//! changes. `losses` counts how often a table's target has lost rows, and a repair resets these counts.
 
 use arrow::array::RecordBatch;
 use daybook_connector_api::sink::{Contents, TargetError};
@@ -181,7 +184,8 @@ impl Upserts {
             add_example(found, prefix, kind, &row.id);
         }
 
-        // The target can have an earlier version of such a row.
+        // A row that cannot be written counts as different if the target has an earlier version of it, and otherwise as
+        // missing.
         let outdated = stored.take_keys(contents, &batch, &unwritable).await?;
         found.different += outdated;
         found.missing += unwritable.len() as u64 - outdated;

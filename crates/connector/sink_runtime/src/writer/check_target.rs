@@ -22,7 +22,8 @@ const INTERVAL_DEFAULT: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// A pause is at least this many times as long as the check before it, so a slow target is checked less often.
 const PAUSE_FACTOR: u32 = 20;
-/// The cursors of the checks are written to the log once in this many intervals.
+/// A sink of upserts checks a few keys at a time. The keys at which it continues, its *cursors*, are written to the log
+/// once in this many intervals.
 const SAVE_INTERVALS: u32 = 6;
 
 /// The times of the checks of one connection.
@@ -103,7 +104,8 @@ impl TargetWriter {
                  daybook.parked_rows with ALTER SINK … SKIP. If rows are removed on purpose, set check_interval = 'off'"
                 ),
             )?;
-            // Until the next commit, the target would report the loss to each new connection.
+            // Make the next commit happen even without rows. Until then, the target would report the loss to each new
+            // connection.
             self.note_written(0, 0);
         }
         self.check_appends().await?;

@@ -14,6 +14,11 @@
 //! A sink that appends records continues at the offsets in the target. After a restore of the log, new records can get
 //! offsets that the target has already seen. The sink then begins a new *generation*, a number that is part of the id
 //! of each row, so that the target does not take these records for duplicates.
+//!
+//! Before a commit, the sink *announces* its LSN in the log, and afterwards it *confirms* the commit there.
+//! `progress.is_behind(found)` means that the target has a commit which the log has never announced. `restored_ends` is
+//! set if a restore has lost entries since the progress was stored. A *parked* row is one that the target has refused,
+//! and an *omitted* table is one that this connection leaves out because it keeps failing.
 
 use std::collections::BTreeSet;
 
@@ -112,10 +117,13 @@ impl TargetWriter {
             }
 
             let skips_load = writer.connection.skips_load;
+            // If the input was replaced by another view, and the difference between the two is known, the sink sends
+            // that difference instead of a load.
             let is_handed_over = known.load == LoadState::Complete
                 && known.basis.is_some_and(|earlier| skips_load || bases.contains(&earlier))
                 && views[index].continue_earlier_input(reached);
 
+            // A sink that sends only changes loads only after `ALTER SINK … RELOAD`, which `reloads` counts.
             let has_same_rows = match known.basis {
                 Some(earlier) if skips_load && known.load == LoadState::Complete => earlier.reloads == basis.reloads,
                 earlier => (earlier == Some(*basis) || is_handed_over) && stored.restored_ends.is_none(),
@@ -134,14 +142,16 @@ impl TargetWriter {
         writer.leave_omitted_tables_behind(stored.restored_ends.is_some());
         writer.forget_other_tables();
 
-        // A commit can have reached only some tables. A row that stays parked is sent again soon.
+        // A commit can have reached only some tables, so only the lowest version proves that a parked row was
+        // delivered. A delivered row that stays parked does no harm, because it is sent again soon.
         let versions = writer.connection.tables.iter().map(|table| writer.tables.get(&table.id).version);
         writer.settle_parked(versions.min().filter(|_| writer.connection.omitted.is_none()).unwrap_or_default());
         Ok(writer)
     }
 
     pub(super) fn new(connection: Connection, stored: &StoredSink, input: Input) -> Result<Self, Fault> {
-        // A target that has lost commits, or is a new one, may be empty. The sink handles that by its position.
+        // `has_appended` makes the sink report an empty target as emptied by a user. A target that is new or has lost
+        // commits may be empty too, but its position already shows that, so the flag is cleared.
         let mut progress: DeliveryProgress = from_json(&stored.progress)?;
         let found = connection.tables.first().and_then(|table| table.found.as_ref()).map(|found| found.version);
         progress.has_appended &= found >= progress.committed.as_ref().map(|committed| committed.version);

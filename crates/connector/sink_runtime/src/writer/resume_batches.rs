@@ -6,6 +6,10 @@
 //!
 //! Delivered rows are not kept. If the target and the log disagree, the sink therefore continues, and adds a notice to
 //! its refused rows, which says which rows the target can lack or have twice.
+//!
+//! A position has the LSN of a mark, the number of the next row as its only offset, and a `version` that increases with
+//! each commit. `known` is the position in the log, and `found` is that in the target. The *generation* is part of the
+//! id of each row. It changes when the log has lost entries, because the same numbers can then mean other rows.
 
 use daybook_command::SinkChange;
 use daybook_connector_api::sink::{Origin, SinkPosition};
@@ -128,6 +132,8 @@ impl TargetWriter {
             return None;
         }
 
+        // The target has a commit that fits no batch in the log. Continue after the last mark that it has passed. Rows
+        // can repeat unless that mark is exactly where the restored log ends.
         let marks = [restored_at, batch.map(|batch| batch.end)].into_iter().flatten();
         self.position.lsn = marks.filter(|mark| *mark <= found.lsn).fold(self.position.lsn, Lsn::max);
         self.position.offsets = vec![last.0];

@@ -5,6 +5,11 @@
 //!
 //! In a table that a sink has created, this file also renames and widens columns. ClickHouse allows neither for the
 //! sorting key.
+//!
+//! The table's comment stores which column of the input each column has, by ids that survive renames. If a key column
+//! of the input is renamed, it keeps its old name here, and the new name becomes an `ALIAS` column. The table
+//! `daybook_sinks` stores for each target which sink owns it, and its *position*, which says how far that sink has
+//! written.
 
 use std::collections::BTreeMap;
 

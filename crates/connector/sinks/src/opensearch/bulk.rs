@@ -2,6 +2,9 @@
 //!
 //! An answer with the status 200 can contain failed items, so each item is examined. If the document is the cause, only
 //! its row is refused. If the server is overloaded, the item is sent again. Any other failure ends the connection.
+//!
+//! A refused row is *parked*: the runtime sets it aside for a retry, and continues with other rows. A `WriteVersion`
+//! increases with each write of the sink, and is sent as the external version of the document.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

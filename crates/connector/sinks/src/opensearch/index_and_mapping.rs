@@ -80,13 +80,15 @@ impl Index {
             client.send(Method::PUT, &path, &json!({"properties": properties})).await?.check()?;
         }
 
-        // This refuses settings with which a loss could not be repaired.
+        // Only the error matters here. It refuses a data stream or an alias that could lose confirmed writes in a
+        // crash.
         Histories::read(client, name).await?;
         index.rolls_over = !indexes.contains_key(name);
         Ok(index)
     }
 
-    /// Replaces `history` with the present one. Returns whether the documents of the earlier one still exist.
+    /// Replaces `history` with the present one. A *history* consists of ids of the index that change when it is
+    /// deleted, restored or may have lost writes. Returns whether the documents of the earlier history still exist.
     ///
     /// A snapshot also restores the alias, so writes alone would not reveal the loss.
     pub async fn follow_history(&self, client: &Client, history: &mut Option<History>) -> Result<bool, TargetError> {

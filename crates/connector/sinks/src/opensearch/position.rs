@@ -25,7 +25,8 @@ pub(super) struct PositionDocument {
 pub(super) struct OpenSearchState {
     pub sink: Option<String>,
     pub epoch: Epoch,
-    /// The history to which the position belongs.
+    /// Identifies the contents of the index for which the position is valid. It changes if the index is replaced or
+    /// restored.
     pub history: Option<History>,
     pub position: Option<String>,
 }

@@ -27,7 +27,8 @@ pub(super) async fn register(nodes: &Nodes, spec: &TargetSpec, layout: &Layout) 
     Ok(())
 }
 
-/// Returns the overlapping fields if the sink may take over all of them. The state key decides about an equal name.
+/// Returns the fields of other sinks that overlap this sink's keys. Fails unless this sink may take over all of them.
+/// An equal name is not checked here, because the key with the sink's position already names its owner.
 pub(super) async fn check_overlaps(
     nodes: &Nodes,
     spec: &TargetSpec,
