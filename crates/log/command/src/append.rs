@@ -1,6 +1,8 @@
 //! The command that appends one record batch to one partition, as for a Kafka Produce request outside a transaction.
 //! Apply answers with the assigned offsets or with a refusal. Larger commands, such as the commit of a SQL transaction,
 //! contain it too.
+//!
+//! *Apply* is the step in which every member executes the commands of a committed entry of the log.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, DecodeError, Layout, Reader, Rest, Shared, Writer};

@@ -23,7 +23,8 @@ pub struct CompactedTo {
     pub done_to: Offset,
 }
 
-/// Compaction has removed all records of some appends, so the LSNs of these appends are no longer needed.
+/// A topic with several partitions remembers the LSN of each append, so that tables can order the records of different
+/// partitions. This command forgets the LSNs of appends whose records compaction has all removed.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct ForgetAppends {
     pub partition: PartitionId,

@@ -4,6 +4,9 @@
 //! has a *plan* for each: the members that should hold it. Each new plan has the next *generation* number. The leader
 //! of the data shard carries out the plan, and reports its term and its voters with `ReportShard`. Two further commands
 //! let an operator continue after a data shard has lost its majority.
+//!
+//! The *main shard* is shard 0, which all members have. It *orders* the batches that a data shard has stored, by giving
+//! them offsets in the order of their `BatchNumber`. A *spread* partition is one whose records are in a data shard.
 
 use std::ops::Range;
 

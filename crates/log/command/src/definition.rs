@@ -82,7 +82,8 @@ pub struct ChangeDefinitions {
     pub changes: Vec<DefinitionChange>,
 }
 
-/// One change to the SQL definitions. The variants after `Alter` do not change `altered` of any definition.
+/// One change to the SQL definitions. Each definition stores the LSN of its last change as `altered`. The variants
+/// after `Alter` do not advance that LSN for any definition.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 #[codec(closed)]
 pub enum DefinitionChange {

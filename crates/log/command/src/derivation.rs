@@ -47,7 +47,8 @@ pub enum Derivation {
 }
 
 impl DerivedFrom {
-    /// Adds a topic whose data was read without what the erasures up to `read_at` remove. The earliest read counts.
+    /// Adds a topic from which data was read. The reader had applied the log up to `read_at`, so only a later erasure
+    /// can concern that data. Of several reads, the earliest one counts.
     pub fn add(&mut self, topic: &str, derivation: Derivation, read_at: Lsn) {
         let mut key = (topic.to_owned(), derivation);
         if derivation == Derivation::File && !self.0.contains_key(&key) && self.files().count() >= FILES_MAX {

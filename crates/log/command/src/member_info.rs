@@ -3,6 +3,9 @@
 //! Each member reports its client addresses, its region and its version to the leader, which stores them with
 //! `PutMember`. Every member can then tell clients where the others are. Which members vote is stored by consensus, not
 //! here.
+//!
+//! A *standby* is a member in a second region, which does not vote. The *apply rules* are the version of the code that
+//! executes commands. A *scavenge* removes the bytes of deleted events from the disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -13,11 +13,12 @@ use thiserror::Error;
 use crate::declare::EstimatedSize;
 use crate::{AdvanceRefusal, CommitOffsets, CreateTopic, TopicRefusal};
 
-/// A step of a Kafka source. It is applied in the order of its fields, or refused as a whole.
+/// One *step* of a Kafka source: the records and group offsets that it has fetched, with its progress after them. It is
+/// applied in the order of its fields, or refused as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct AdvanceMirror {
     pub source: String,
-    /// As in [`crate::AdvanceSource`].
+    /// One more than the last accepted step, so that a late or repeated step has no effect.
     pub step: u64,
     /// `None` keeps the stored progress.
     pub progress: Option<Bytes>,

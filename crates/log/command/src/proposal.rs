@@ -6,6 +6,11 @@
 //!
 //! A refusal by apply is a normal answer. A `ProposeError` means that there is no answer, for example because this
 //! member does not lead or its disk is full.
+//!
+//! A *shard* is one replicated log, and its *proposer* is the task that turns proposals into entries. A [`Stage`] says
+//! how far a write has come, from `Accepted` (in this process) over `Written` (in the leader's operating system) and
+//! `Durable` (synced on a quorum) to `Applied`. A proposal is *fenced* if it names a term, outside of which it is
+//! refused.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -276,6 +281,7 @@ impl<A> Future for Pending<A> {
         let (lsn, _, mut answer) =
             ready!(Pin::new(&mut self.answer).poll(context)).unwrap_or(Err(ProposeError::Unknown))?;
         let stage =
+            // `enqueue` appends `SyncLog` to force an fsync. Its outcome is not part of the caller's answer.
             answer.pop_if(|last| matches!(last, Outcome::SyncLog(()))).map_or(Stage::Applied, |_| Stage::Durable);
         // Apply returns one outcome of the right kind per command. Without it, the result is not known.
         let answer = (self.unpack)(answer).ok_or(ProposeError::Unknown)?;

@@ -55,7 +55,8 @@ pub enum SinkChange {
     /// Removes one parked row, or all. The answer is their number.
     #[codec(tag = 7)]
     Skip { id: Option<u64> },
-    /// Makes the views of the sink end a step at this entry, on every member. The answer is its LSN.
+    /// Makes the views of the sink end an update exactly at this entry, on every member. A sink that appends the rows
+    /// of a join or a window thus gets the same batches after a failover. The answer is the LSN of the entry.
     #[codec(tag = 8)]
     Mark { epoch: u32 },
     /// The output of a sink that appends events, with its position. The sink has omitted the events whose

@@ -1,8 +1,13 @@
 //! The three commands of a write to a *spread* partition, whose records are stored in a data shard instead of on all
 //! members. Only the main shard may assign offsets, so such a write involves two logs.
 //!
-//! A data shard *stages* the batch, the main shard *orders* its header, and the data shard *places* that decision.
-//! Batches and decisions are numbered, so a repeated or late order or placement changes nothing.
+//! The *main shard* is the log that all members have. Batches and decisions are numbered, so a repeated or late command
+//! changes nothing. The steps are:
+//!
+//! 1. [`StageBatch`] stores the batch in the data shard, without offsets.
+//! 2. [`OrderBatches`] brings its header to the main shard, which assigns offsets or refuses it. The result is a
+//!    *decision*, such as "append the oldest staged batch at offset 100".
+//! 3. [`PlaceDecisions`] carries out that decision in the data shard, after which consumers can read the batch.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, Rest};
@@ -25,7 +30,7 @@ pub struct StageBatch {
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct StagedTransaction {
     pub id: TransactionalId,
-    /// As in [`crate::AppendToTransaction`].
+    /// Whether the batch adds its partition to the transaction (KIP-890). Otherwise it must have been added before.
     pub joins: bool,
     /// The LSN of the main shard when the batch arrived. It is refused if a transaction of `id` has ended since then.
     pub seen: Lsn,

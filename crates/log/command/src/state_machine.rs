@@ -2,6 +2,10 @@
 //!
 //! `daybook-state` implements [`StateMachine`]; `daybook-shard` calls it, in its file `apply.rs`. The contract is in this
 //! crate so that the state and its readers depend on neither the WAL nor consensus.
+//!
+//! A *checkpoint* stores the state as of one entry, so that a restart need not apply the whole log. Records go to the
+//! files of their partitions, and all other state goes to the *index store*, an embedded key-value store. Until then,
+//! the new batches of a partition are in memory, in its *tail*.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -4,6 +4,11 @@
 //! Transactions take no locks while they run. Instead, the command has *conditions*, such as "no record after offset 40
 //! has one of the keys that I write". Apply refuses the commit if a concurrent writer has violated one. The records of
 //! a large transaction are written earlier, in a Kafka transaction that this command ends.
+//!
+//! The keys are not compared in apply. The session compares them up to `checked_to` before it proposes the command, and
+//! sends their hashes for the records that arrive meanwhile. A *reservation* gives one transaction its topics for a
+//! short time, so that it can succeed against frequent writers. A *derivation* notes from which topics the written data
+//! comes, so that an erasure can follow it.
 
 use daybook_types::codec::{Codec, Each, ToEnd};
 use daybook_types::{Lsn, Offset, TopicId};
@@ -44,8 +49,9 @@ pub struct CommitWrites {
     pub reservation: Option<ReserveTopics>,
     /// For each table with a watermark, the earliest event time of its new rows in microseconds. It must not be late.
     pub event_times: Vec<(WatermarkId, i64)>,
-    /// The topics in which all records of the transaction are before `checked_to`. A producer's later record replaces them
-    /// anyway, so their conditions concern only SQL transactions.
+    /// The topics in which the transaction has already written all its records, with earlier commands and before
+    /// `checked_to`. A later record of a Kafka producer follows them and replaces them anyway, so in these topics only
+    /// the records of SQL transactions are a conflict.
     #[codec(with = ToEnd)]
     pub staged_topics: Vec<TopicId>,
 }

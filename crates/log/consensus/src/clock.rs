@@ -122,7 +122,9 @@ impl ShardClock {
             return;
         }
 
-        // The time of the log never decreases, so only a time that is too early can be corrected later.
+        // There is no agreement, so choose the safest clock: prefer one that a majority has confirmed earlier, then one
+        // that is not behind the log, and then the earliest. The time of the log never decreases, so only a time that
+        // is too early can be corrected later.
         let safest = samples.iter().min_by_key(|sample| {
             (!sample.is_confirmed, self.is_behind_log(sample.offset_ms, elapsed_ms), sample.offset_ms)
         });

@@ -20,6 +20,8 @@
 //!
 //! - If a majority has lost its connection to the leader, the election starts without waiting for the timeout.
 //! - A member that is unfit to lead, for example because its disk is full, lets the others campaign first.
+//!
+//! A *data shard* is a further Raft group with the records of some partitions, whose offsets shard 0 assigns.
 
 use std::sync::Arc;
 

@@ -4,6 +4,10 @@
 //! The shard's main task uses it to propose entries, to read who leads, and to request checkpoints and *purges*, which
 //! free the start of the log. This file has the state and these basic operations. Other files add methods for
 //! elections, members and reads.
+//!
+//! A member has *caught up* when it has applied an entry that it proposed after its start. A *probe* is a regular
+//! request that asks a voter where its log ends. The *gate* can make apply wait for another shard, and `fitness` has
+//! the reasons why this member should not lead.
 
 use std::sync::Arc;
 
@@ -56,13 +60,14 @@ pub struct Consensus<M: ApplyTarget> {
 /// What this member knows in addition to openraft.
 #[derive(Default)]
 pub(crate) struct Local {
-    /// See [`Consensus::replays_to`].
+    /// The entry up to which a restarted learner applies its log without a leader, or 0.
     pub replays_to: Lsn,
     /// The last term in which this member has given up its leadership. openraft follows once the disk allows it.
     pub resigned: Term,
     pub is_handing_over: bool,
     /// Whether this member starts no election.
     pub abstains: bool,
+    /// Whether the WAL can lack entries that this member has acknowledged, after damage or a power failure.
     pub may_have_lost_writes: bool,
     /// The cause of `may_have_lost_writes` is damage.
     pub is_log_incomplete: bool,

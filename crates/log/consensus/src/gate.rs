@@ -1,6 +1,7 @@
 //! Makes apply wait until an [`ApplyGate`] admits the next committed entry.
 //!
-//! Only a standby waits here. Its shards receive their logs separately, and one must not apply an entry that refers to
+//! Only a *standby* waits here, which is a member in a second region that may have to take over from exactly the state
+//! that it has applied. Its shards receive their logs separately, and one must not apply an entry that refers to
 //! entries which another still lacks. Meanwhile the member stores a limited number of further entries. No checkpoint
 //! can begin during the wait, so a stop must be able to end it.
 

@@ -231,7 +231,8 @@ fn sync_log(wal: &Wal, witness: &Witness, has_other_voter: Option<bool>) -> io::
 
     let stored = match has_other_voter {
         None => Ok(()),
-        // A founder that receives its log again passes the time when it was alone.
+        // Without another voter, the witness is removed. But the first member of a group was once alone, and meets that
+        // old membership when it receives a lost log again. Its witness must then stay.
         Some(false) if witness.get().is_some_and(|known| !known.is_log_incomplete) => witness.remove(),
         Some(_) => witness.sync(),
     };
@@ -303,7 +304,8 @@ fn needs_sync(entry: &RaftEntry, wal: &Wal) -> bool {
             !wal.syncs_every_append()
                 && commands.entry.commands.iter().any(|command| matches!(command, Command::SyncLog(_)))
         }
-        // A founder that forgot a change of members would lead alone after a power failure.
+        // If the first member of a group lost this entry in a power failure, it would believe that it is alone, and
+        // lead.
         EntryPayload::Membership(_) => true,
         EntryPayload::Blank => false,
     }
@@ -390,6 +392,7 @@ impl RaftLogStorage<Types> for LogStore {
     {
         let entries: Vec<RaftEntry> = entries.into_iter().collect();
         let has_other_voter = self.has_other_voter(&entries);
+        // A member has a witness only while its group has another voter. Create it before the entry that adds one.
         if has_other_voter == Some(true) && self.witness.get().is_none() {
             self.on_disk(|wal, witness| {
                 wal.sync().map_err(io::Error::other)?;

@@ -6,6 +6,9 @@
 //! lost only if that probe arrives.
 //!
 //! A snapshot is not sent here. The follower pulls a checkpoint outside of consensus.
+//!
+//! A *call* is one numbered exchange with the member, here a whole stream of appends. There are two *lanes*, so that
+//! heartbeats do not wait behind entries. The `purge_point` is the last entry that the leader is removing from its log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -226,7 +229,9 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
         self.overdue.get_or_insert(Overdue::Probing(self.progress_at));
     }
 
-    /// The first append of a call is a probe or a heartbeat. A member that forwards has clients that wait for commits.
+    /// Whether `request` only reports a commit, and may wait for the next append. The first append of a call may not,
+    /// because it finds the end of the member's log or is a heartbeat. Nor may one for a member that has recently
+    /// forwarded commands, because its clients wait for that commit.
     fn may_delay(&self, request: &AppendEntriesRequest<Types>) -> bool {
         let Link { peers, to, .. } = &*self.link;
         let is_old = |at: Instant| at.elapsed() >= peers.options.heartbeat_interval;

@@ -94,7 +94,7 @@ pub(crate) struct Machine<M> {
     target: M,
     applied: Option<LogId>,
     membership: StoredMembership,
-    /// LSN of the last checkpoint.
+    /// The last entry and the members of the last checkpoint.
     checkpoint: Option<(LogId, StoredMembership)>,
     flush: Option<JoinHandle<io::Result<()>>>,
     log: LogStore,
@@ -131,7 +131,8 @@ impl<M: ApplyTarget> Machine<M> {
         self.membership.voter_ids().count() > 1 && self.membership.voter_ids().any(|voter| voter == member.to_u64())
     }
 
-    /// On a learner, records that the entry is about to become visible. `learner_restart.rs` has the reason.
+    /// On a learner, records in the *witness*, a small file beside the WAL, that the entry is about to become visible.
+    /// After a restart without a leader, the learner can then apply its log up to there again.
     fn note_in_witness(&self, at: EntryId) -> io::Result<()> {
         if self.membership.get_joint_config().iter().any(|voters| voters.contains(&self.log.member)) {
             return Ok(());
@@ -173,7 +174,8 @@ impl<M: ApplyTarget> RaftStateMachine<Types> for Machine<M> {
                 return Err(io::Error::other(cause));
             }
 
-            // From the first deferred entry on, all are taken from the log.
+            // To limit memory, the log store delivers the later entries of a long range without their commands. From
+            // the first such *deferred* entry on, all are read from the log again.
             if reread.is_none() && matches!(&entry.payload, EntryPayload::Normal(commands) if commands.is_deferred) {
                 reread = Some(self.log.stream((id.index(), u64::MAX)));
             }
@@ -182,7 +184,8 @@ impl<M: ApplyTarget> RaftStateMachine<Types> for Machine<M> {
                 entry = stored.ok_or_else(|| io::Error::other(format!("entry {} is not in the log", lsn_of(&id))))?;
             }
 
-            // Before the witness, because a restart applies the entries that it names at once.
+            // A standby waits here until its other shards have what the entry refers to. This must precede the note in
+            // the witness, because a restart applies the noted entries without that wait.
             if let EntryPayload::Normal(commands) = &entry.payload {
                 self.gate.pass(&commands.entry).await?;
             }

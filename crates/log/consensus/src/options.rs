@@ -18,6 +18,8 @@ use crate::budget_share::BudgetShare;
 /// node without peers.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
+    /// Identifies this member's data directory. A node whose directory was emptied has another one, so it cannot vote
+    /// twice.
     pub incarnation: u32,
     /// Where other members reach this one. At most 1,024 bytes.
     pub address: Arc<str>,
@@ -35,11 +37,12 @@ pub struct ClusterOptions {
     /// The WAL may lack entries that this member acknowledged, as after a power failure with `wal.sync=os`. Until the
     /// member has caught up, it votes only for the longest log. Pass it at every start until `caught_up` was reported.
     pub may_have_lost_writes: bool,
-    /// Set if another log refers to the entries of this one.
+    /// Set for a data shard, to whose entries shard 0 refers. No member may be elected that lacks those entries.
     pub floor: Option<ElectionFloor>,
     /// Set if apply may have to wait for another shard.
     pub gate: Option<Arc<dyn ApplyGate>>,
-    /// Divides the kept log, the memory for entries and records, and the expected speed of links.
+    /// This shard's share of the limits that several shards of a node have in common: the kept log, the memory for
+    /// entries and records, and the expected speed of links.
     pub share: BudgetShare,
     pub execution: Execution,
 }

@@ -4,6 +4,10 @@
 //! starts openraft, and the tasks that watch elections, leadership and clocks. A single node elects itself at once.
 //! Every start begins a new term, so an entry that a power failure has lost is never replaced by another one with the
 //! same term and LSN.
+//!
+//! The *witness* is a small file outside the WAL, with a copy of the vote and the last acknowledged entry. The `target`
+//! applies the committed entries. In `StartMode::Follow`, the member never leads, and gets its entries from the bucket
+//! of another cluster.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -147,8 +151,9 @@ impl<M: ApplyTarget> Consensus<M> {
             let members = BTreeMap::from([(id, BasicNode::new(&self.options().address))]);
             self.raft.initialize(members).await.map_err(|error| self.stopped(&error))?;
         } else if self.is_only_voter() && self.reaches_floor(self.last_entry()) {
-            // No other member can lead, so do not wait for an election timeout. An older copy of a replica can be from
-            // a time when it had no other voters.
+            // No other member can lead, so do not wait for an election timeout. But an old copy of a data shard's
+            // replica can be from a time when it was alone. So the log must also reach the *floor*: the last entry of
+            // this shard to which shard 0 refers.
             self.raft.trigger().elect(false).await.map_err(|error| self.stopped(&error))?;
         } else {
             return Ok(());

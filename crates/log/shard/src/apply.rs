@@ -22,7 +22,8 @@ pub(crate) type Engine = Consensus<Applier>;
 
 /// Flushes per `checkpoint_bytes`.
 const FLUSHES_PER_CHECKPOINT: usize = 4;
-/// A tail is flushed if it has at least `checkpoint_bytes` divided by this. Smaller ones are not worth a write.
+/// The records of a partition that are only in memory are its *tail*. A tail is flushed if it has at least
+/// `checkpoint_bytes` divided by this. Smaller ones are not worth a write.
 const FLUSHED_TAILS_MAX: usize = 1024;
 
 /// The state machine, and the stores that receive its checkpoints.

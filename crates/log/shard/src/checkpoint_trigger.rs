@@ -7,6 +7,10 @@
 //!
 //! A single node no longer needs the entries before its checkpoint. But a follower that is behind, a backup or the
 //! upload to the bucket may still read them. They are kept for these readers up to a limit, and are then *purged*.
+//!
+//! A *flush* moves records from memory to their files between checkpoints, without making them durable. `archived` is
+//! the last entry that was copied to the bucket. In `StartMode::Follow`, the server only applies the log that another
+//! cluster has uploaded, and cannot write entries of its own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -123,6 +127,7 @@ impl CheckpointTrigger {
     pub async fn purge(&self, consensus: &Engine, status: &Status) -> Result<(), Stopped> {
         let options = consensus.options();
         let keep_bytes = options.share.of(self.space.limit_kept_log(options.log_keep_bytes));
+        // The last entry that no reader needs. `None` keeps everything, up to the limit below.
         let wanted = if self.holds.load(Ordering::Acquire) > 0 {
             None
         } else if status.is_alone {

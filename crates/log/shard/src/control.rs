@@ -99,8 +99,8 @@ impl ShardControl {
         self.admission.is_other_full.swap(is_full, Ordering::Relaxed)
     }
 
-    /// Says whether the shard can do without this member. If it can, the member stores no records while its disk is full.
-    /// Otherwise it uses its margin, so that a deletion can be committed.
+    /// Says whether a majority has disk space without this member. If so, the member stores no records while its disk
+    /// is full. Otherwise it uses the last free bytes that it normally spares, so that a deletion can be committed.
     pub fn set_dispensable(&self, is_dispensable: bool) {
         self.admission.is_dispensable.store(is_dispensable, Ordering::Relaxed);
     }

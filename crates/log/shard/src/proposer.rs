@@ -24,6 +24,10 @@
 //! - Proposals enter the log in the order in which they were accepted, also across a change of leader.
 //! - After consensus has refused an entry, no later entry of that term succeeds.
 //! - The time of an entry is never before that of the previous one.
+//!
+//! A member has *caught up* when it leads, or has applied an entry that it has proposed after its start. In
+//! `StartMode::Follow`, the server is a read-only *follower of a bucket*: it applies the log that another cluster has
+//! uploaded.
 
 use std::sync::Arc;
 

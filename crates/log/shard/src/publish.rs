@@ -20,6 +20,7 @@ pub(crate) struct Publisher {
     crash: Crash,
     /// The gauges describe shard 0. Replicas of data shards are counted by their supervisor.
     pub sets_gauges: bool,
+    /// Whether this member has applied everything that was committed when it started.
     pub caught_up: bool,
     /// The applied LSN at the last two samples, which are an election timeout apart. A member in sync has the older one.
     samples: [Lsn; 2],

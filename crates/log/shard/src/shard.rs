@@ -221,7 +221,8 @@ async fn begin(
     let clock = Arc::new(ShardClock::new(clock, log_time.get()));
     let checkpoint_bytes = options.checkpoint_wal_bytes;
     let flusher = Flusher::new(files, wal.sync_policy(), cluster.share.clone());
-    // A repair takes partition files as proof that there was a checkpoint.
+    // No records may be moved to partition files before the first checkpoint, because a repair of the log takes such
+    // files as proof that there was one.
     flusher.set_paused(raft_meta.is_none());
 
     let crash = Crash::default();

@@ -4,6 +4,9 @@
 //! truncated to those lengths, because later bytes are from an unfinished checkpoint or a flush. The *WAL* must
 //! continue the checkpoint without a gap, so that the shard can apply the later entries again. This file also defines
 //! the paths below a shard's directory.
+//!
+//! A *flush* moves records from memory to segments between checkpoints. The *witness* is a small file with the last
+//! entry that the member has acknowledged. It exists only while the shard has another voter.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -8,6 +8,9 @@
 //!
 //! Free segments are renamed or removed oldest first, each durably before the next, so a power failure never leaves a
 //! gap in the log. A file is reused only after that, so its old name never refers to new content.
+//!
+//! An *erasure* must remove the bytes of old entries from the disk, and a reused file would keep them. So it begins a
+//! new segment, and all earlier ones are removed instead of reused.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;

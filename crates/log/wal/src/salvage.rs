@@ -6,6 +6,13 @@
 //!
 //! The entries are copied to a new segment before the old segments are removed. Its numbers leave a gap, so after a
 //! crash between the two steps the log still counts as damaged, and the same entries are found again.
+//!
+//! A *record* is an entry, or a note about a truncation or a purge. Each has a sequence number, and in `synced` the
+//! highest number that was durable when it was written. A gap after the last durable record is a *torn tail*: an
+//! unfinished write, which is no loss. The *hard state* is the file with Raft's vote.
+//!
+//! For example, the checkpoint ends at LSN 10. If the entries 7 and 8 are damaged, and 9 to 14 are intact, then 11 to
+//! 14 are kept and nothing is lost. If entry 12 is damaged, only 11 is kept, and the loss is 12 to 14.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -295,7 +302,9 @@ impl Replay {
         match (header.what, header.log_id) {
             (RecordType::Entry, Some(id)) if id.1 < first => self.ends_at(Some(id)),
             (RecordType::Entry, Some(id @ (term, lsn))) => {
-                // Replacing an earlier entry takes two records and a new term.
+                // The missing records could have replaced the entry that we have kept before this one. That takes two
+                // records, a truncation and an entry, and a new term. So one missing record, or an unchanged term,
+                // rules it out.
                 let is_previous = |previous: LogId| self.missing <= 1 || previous.0 == term;
                 let keep = (lsn.0 - first.0) as usize;
                 // After a snapshot was installed, the log can still have entries of another history.
@@ -320,7 +329,8 @@ impl Replay {
             }
             (RecordType::Truncate, last) => self.ends_at(last),
             (what, through) => {
-                // Each missing record was at most one entry.
+                // A purge or a mark. Each missing record before it was at most one entry, so they lose nothing if even
+                // that many entries end within the checkpoint.
                 let are_covered = after(self.last).0.saturating_add(self.missing) <= first.0;
                 if are_covered && (self.missing == 1 || what == RecordType::Purge) {
                     self.last = self.last.map(|(term, lsn)| (term, Lsn(lsn.0 + self.missing)));

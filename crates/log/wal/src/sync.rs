@@ -3,6 +3,9 @@
 //! Writers continue during an fdatasync, and the next one covers all their writes. A failed sync is never retried: the
 //! kernel may have discarded the dirty pages, so a retry could falsely succeed. Any failure poisons the log until it is
 //! reopened.
+//!
+//! A *segment* is one file of the WAL. A new one can be *provisional*: it has a temporary name until this thread has
+//! synced its header. Tests can run a log without threads, and a task then does this work.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;

@@ -5,6 +5,10 @@
 //! unnecessary. One background thread syncs, and another prepares the next file.
 //!
 //! Lock order: writer, index, then the syncer's or the spares' lock. Callbacks run without any lock.
+//!
+//! A *spare* is a prepared file that can become the next segment. The *hard state* is Raft's term and vote. A *torn
+//! tail* is the fragment of a write that a crash has interrupted. An *erasure* removes the bytes of old entries from
+//! the disk, which a purge alone does not do, because files are reused.
 
 mod verify;
 

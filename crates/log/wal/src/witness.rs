@@ -24,7 +24,7 @@ const FILE_BYTES: usize = 96;
 /// The content of a witness.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Witnessed {
-    /// A second copy, of at most 30 bytes. Empty if there is none.
+    /// A second copy of Raft's term and vote, of at most 30 bytes. Empty if there is none.
     pub hard_state: Bytes,
     /// The log must reach this entry, unless it is not synced and power failed.
     pub acknowledged: Option<(Term, Lsn)>,

@@ -6,6 +6,10 @@
 //!
 //! Invariants: records are written in the order of their numbers, each directly behind the one before; a segment gets
 //! its final name only once its header is durable; the index learns of a record only once its write has succeeded.
+//!
+//! A *segment* is one file. It begins in a *spare*, which is a file of zeros or old data that was prepared in advance,
+//! or else in a *provisional* file, which has a temporary name until its header is synced. A *mark* is a record without
+//! content, which only confirms that the earlier ones are durable.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -123,6 +127,7 @@ impl WalWriter {
             assert!(record.payload_bytes() <= PAYLOAD_BYTES_MAX, "a payload of {} bytes", record.payload_bytes());
             next = Some(record.lsn.next());
         }
+        // This segment began without a spare, and one is ready now. Change to it, because its syncs are faster.
         if self.is_new_file && self.wants_zeros() && self.shared.spares.is_ready() {
             self.next_segment(0)?;
         }

@@ -6,6 +6,10 @@
 //! previous checkpoint lacks are transferred, but their files are written whole, so they keep no erased data. Verifying and restoring never write to the directory.
 //!
 //! Each data shard has a subdirectory of the same form, with its log in place of the views.
+//!
+//! The *index store* is the key-value store with all state other than records. It is saved as *pages*, which are lists
+//! of its entries. The server *pins* a checkpoint to keep it readable during the transfer. A *data shard* is a further
+//! log with the records of some partitions.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;

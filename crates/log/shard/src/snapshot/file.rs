@@ -5,6 +5,9 @@
 //! can have grown since the checkpoint.
 //!
 //! The rest of this file has the file operations of a copy, whose errors name the path.
+//!
+//! The *index store* is the key-value store with all state other than records. For each partition it has the *file
+//! ends*: the list of its segments with their valid lengths.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

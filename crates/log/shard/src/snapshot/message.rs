@@ -6,6 +6,9 @@
 //!
 //! Requests are *sealed*: they have a format version and a checksum. Backups and the objects in a bucket use the same
 //! envelope.
+//!
+//! The *index store* is the key-value store with all state other than records, and is divided into *spaces*. A segment
+//! that has moved to the bucket leaves a *chunk list* on the disk, which names the objects with its bytes.
 
 use std::ops::Range;
 

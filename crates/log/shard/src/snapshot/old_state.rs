@@ -8,6 +8,9 @@
 //! - While the old shard is open, its files are only read and linked.
 //! - An old file is deleted only if the snapshot does not contain it, and fits only without it. A shard that opens
 //!   afterwards reports the file as damaged, so an interruption never leads to a wrong answer.
+//!
+//! The *index store* is the key-value store with all state other than records. `missing_index` is the size of the new
+//! one if there was no room to store it, and otherwise 0.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -100,6 +103,8 @@ impl OldState<'_> {
             return Ok(());
         }
 
+        // A member without any old segments can free nothing, so it needs the full margin. Any other member can close
+        // its shard, and then counts the obsolete segments and the old index store as free space.
         let is_new = self.is_open && demand.equal + demand.extended + demand.obsolete == 0;
         let needed = if is_new {
             (demand.missing + missing_index + MARGIN_BYTES).max(free + 1)
@@ -167,7 +172,8 @@ impl OldState<'_> {
         Ok(demand)
     }
 
-    /// Omits chunk lists, which are small and keep their chunks in the bucket.
+    /// The old segment files that the snapshot cannot use. This omits the chunk lists, which name the objects of a
+    /// segment in the bucket. They are small, and keep those objects from being deleted.
     fn obsolete_files(&self, files: &[WantedFile]) -> Result<Vec<(PathBuf, u64)>, DiskError> {
         let mut obsolete = HashMap::new();
         for dir in list(&self.dir.join(PARTITIONS_DIR))?.iter().filter(|dir| dir.is_dir()) {

@@ -5,6 +5,10 @@
 //! A pin consists of open scans of the index store and hard links to the segment files. The bytes that a checkpoint has
 //! recorded never change, so a link is as good as a copy. Pinning takes no lock that the shard needs: if a checkpoint
 //! interferes, the attempt is repeated.
+//!
+//! The *index store* is the key-value store with all state other than records. It is sent in *pages*, which are lists
+//! of its entries. A segment that has moved to the bucket leaves a *chunk list* on the disk, which names the objects
+//! with its bytes. A *data shard* is a further log, whose pin a backup reads through the pin of shard 0.
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -283,7 +287,8 @@ impl Pins {
         links: &Links,
     ) -> Result<(Entries<KvError>, Vec<IndexEntry>, Partitions), SnapshotError> {
         let scan = |space| kv.scan(space, &[]).map(move |entry| entry.map(|(key, value)| (space, key, value)));
-        // Every checkpoint changes the LSN in this space.
+        // Every checkpoint changes the LSN in this space. If it is the same before and after the other scans were
+        // opened, they all see one checkpoint.
         let meta = || scan(Space::Meta).collect::<Result<Vec<_>, _>>();
         let before = meta()?;
         let all = all_entries(kv);

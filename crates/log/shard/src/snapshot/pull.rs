@@ -3,6 +3,10 @@
 //!
 //! Local bytes are used only if the sender reports the same hash for them. Equal names prove nothing, because members
 //! roll and rewrite their segments independently.
+//!
+//! The *index store* is the key-value store with all state other than records. The sender has *pinned* the checkpoint,
+//! so that it stays readable. A segment that has moved to the bucket leaves a *chunk list* on the disk, which names the
+//! objects with its bytes. The *old state* is the shard directory that a snapshot replaces.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
