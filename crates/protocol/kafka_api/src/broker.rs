@@ -2,6 +2,10 @@
 //!
 //! [`Broker`] is shared by all connections. It leads to the log, the group coordinators, the quotas and the options of
 //! this node. [`Caller`] describes one request: the signed-in user, the connection, and the version of the API.
+//!
+//! `shards` leads to the log. `uploads` limits the memory of large requests that are still arriving, `constraints`
+//! checks produced records against the constraints of SQL tables, and `removals` protects the records that views still
+//! need. `on_shard` limits the connections that run on the thread of the log to save wake-ups.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -157,7 +161,8 @@ impl Broker {
     }
 }
 
-/// False if a follower redirects the request, answers it without the log, or waits for a barrier in the handler.
+/// Whether a follower answers this API from its own state, and so must catch up first. That is not so if it redirects
+/// the request, answers it without the log, or catches up in the handler.
 fn reads_local_state(api: ApiKey) -> bool {
     use ApiKey::*;
     let is_of_member =

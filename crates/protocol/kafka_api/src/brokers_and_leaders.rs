@@ -8,6 +8,10 @@
 //! Other members do not list a serving member or a standby, because a producer asks any listed broker for its id and for
 //! metadata, and would wait for a slow one. A standby that has lost the primary region
 //! describes a cluster of one broker, which leads all partitions and serves only reads.
+//!
+//! The *main shard* is the Raft log that all members have. A partition is *spread* if a *data shard*, a further Raft
+//! group on three members, stores its records. A *serving member* only answers queries. A *standby* is a member in a
+//! second region, and gets a vote only in a *switchover* to that region.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

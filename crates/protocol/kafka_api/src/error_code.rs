@@ -81,7 +81,6 @@ pub(crate) fn of_access_change(error: &ChangeError) -> ErrorCode {
         ChangeError::Refused(AccessRefusal::Invalid { .. }) => ErrorCode::InvalidRequest,
         ChangeError::Refused(_) => ErrorCode::PolicyViolation,
         ChangeError::FirstUser => ErrorCode::SecurityDisabled,
-        // Kafka's code for a feature that the cluster's metadata version does not have.
         ChangeError::Propose(error) => of_propose_to_controller(error),
     }
 }

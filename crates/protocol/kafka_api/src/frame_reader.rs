@@ -1,8 +1,9 @@
 //! Splits the bytes of a connection into requests.
 //!
-//! Each request gets a buffer of exactly its size, because batches sliced from it stay in the log's tail and keep the
-//! whole buffer alive. Small requests are read several at a time through a per-thread buffer; the rest of a large
-//! request is read directly into its own buffer. Beyond the usual size of a request, that buffer grows as bytes arrive.
+//! Each request gets a buffer of exactly its size, because the log keeps its newest batches in memory as slices of that
+//! buffer, which keeps all of it alive. Small requests are read several at a time through a per-thread buffer; the rest
+//! of a large request is read directly into its own buffer. Beyond the usual size of a request, that buffer grows as
+//! bytes arrive.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

@@ -86,8 +86,9 @@ impl Server {
         self.broker.constraints.get_or_init(|| checker);
     }
 
-    /// Makes requests fail if they would remove the input of a table or a view that the voters lack, and wait for the
-    /// readers of the records that they remove.
+    /// Connects the tables and views, whose `holds` say which records they still need. A request that deletes records
+    /// then waits for these readers. It fails if it would remove the input of a table or a view that the voting members
+    /// lack.
     pub fn guard_removals(&self, holds: Arc<dyn daybook_upkeep::Holds>) {
         self.broker.removals.connect(holds);
     }

@@ -67,7 +67,8 @@ impl LocalClient {
             version: head.version,
             connection: u64::MAX,
             software: Arc::default(),
-            // Callers get the real leaders in every version.
+            // KafkaJS is recognized by its version of ApiVersions, and is told that one member leads all partitions.
+            // This value keeps local callers from being taken for it.
             api_versions_version: Arc::new(0.into()),
             delayed: Arc::default(),
         };

@@ -65,7 +65,7 @@ impl Filter {
     }
 }
 
-/// An open node enforces no rules, so it answers like a Kafka broker without an authorizer.
+/// A node without users is *open*: it enforces no rules, so it answers like a Kafka broker without an authorizer.
 pub(super) fn check_enabled(broker: &Broker) -> Result<(), Refusal> {
     let message = "there are no users, so every client has full access; run `daybook user create NAME --admin` first";
     if broker.access.is_open() { Err(Refusal::new(ErrorCode::SecurityDisabled, message)) } else { Ok(()) }

@@ -85,7 +85,8 @@ fn plan(
     }
 }
 
-/// Refuses the trims that would remove the input of a table or a view that the voters lack.
+/// Refuses the trims that would remove the input of a table or a view that the voting members lack. If such a view is
+/// only on members that serve queries, it could not be built again after their loss.
 async fn refuse_needed_records(broker: &Broker, planned: &mut [Result<TrimPartition, ErrorCode>]) {
     let topics = Vec::from_iter(planned.iter().flatten().map(|trim| trim.partition.topic));
     let refused = broker.removals.refused(broker.shards.of_metadata(), Removal::Trim, &topics).await;

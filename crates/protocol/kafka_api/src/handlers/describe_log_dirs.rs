@@ -45,6 +45,7 @@ fn described(broker: &Broker, topic: &Topic, indexes: impl IntoIterator<Item = i
     let partition = |index| {
         let main = broker.shards.of_topic(topic.id);
         let id = topic.partition(index)?;
+        // A partition with a `placement` is stored in a data shard, which only some members have.
         if main.placement(id).is_some_and(|placement| main.replica(placement.shard).is_none()) {
             return None;
         }

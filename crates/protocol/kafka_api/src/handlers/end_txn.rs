@@ -23,9 +23,12 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: EndTxnRequ
         producer: transactional::producer(&request.transactional_id, request.producer_id, request.producer_epoch),
         commits: request.committed,
         bumps_epoch,
+        // Without a new epoch for each transaction, a delayed copy of this request could end the next one. So the log
+        // refuses it as `Overtaken` if the producer has ended a transaction after the entry `seen`.
         seen: (!bumps_epoch).then(|| caller.delayed.seen()),
     };
-    // Durable records are aborted if their commit is lost.
+    // With `wal.sync=os`, a producer can ask for an fsync of its records with `daybook-ack=durable` in its client id.
+    // Its commit then needs one too, because the records would be aborted if a power failure lost the commit.
     let stage = if produce::stage::is_durable(&caller.client_id) { Stage::Durable } else { Stage::Applied };
     let shard = broker.shards.of_transaction(&end.producer.transactional_id).acknowledging(stage);
     match transactional::apply(&shard, caller, end).await {

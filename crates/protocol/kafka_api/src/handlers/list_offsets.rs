@@ -129,7 +129,8 @@ async fn answer(
         Isolation::Committed => ends.stable_offset,
     };
     let at_end = |offset: Offset| Found { offset: offset.0, timestamp: -1, leader_epoch: leader_epoch.0 };
-    // The older records of a partition that was spread later are in the main shard.
+    // A partition can have moved to a data shard, which is a further Raft group, while its older records have stayed in
+    // the main shard. So ask the shards that hold its start and its end.
     let holders = || [ends.start_offset, ends.end_offset].into_iter().filter_map(|at| shard.holder(partition, at));
     let tiered = || holders().filter_map(|holder| Some(holder.files().get(partition)?.tiered_offsets()));
 

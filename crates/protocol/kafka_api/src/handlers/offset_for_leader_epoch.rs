@@ -3,6 +3,9 @@
 //! An election never truncates the log, because an offset exists only once it is committed. The log end offset is therefore
 //! returned for every epoch of the current timeline. The end must be confirmed, because that of a follower can be behind
 //! what the client has read. An epoch from before a restore or a promotion ends where the next timeline began.
+//!
+//! A *timeline* is one branch of the cluster's history. A new one begins when a backup is restored, or in a
+//! *promotion*, in which a *standby* in a second region takes over. Both can lose records that a client has read.
 
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;

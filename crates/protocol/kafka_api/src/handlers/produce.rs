@@ -12,6 +12,11 @@
 //!
 //! All partitions of a request that one shard stores are in one entry, unless they have very many events to index. As in
 //! Kafka, a partition that fails validation does not affect the others.
+//!
+//! The *main shard* is the log that all members have. Its leader can also write the batches of spread partitions
+//! *inline*, in its own entries. That is used for the HTTP API, and for KafkaJS, which is told that one member leads
+//! all partitions. A *slot* is one partition of a request, and a *part* is the share of its commands that goes into one
+//! entry.
 
 mod check;
 mod check_thread;
@@ -140,6 +145,7 @@ pub(crate) async fn begin(
     let main = broker.shards.of_whole_request();
     let transport = if is_single_leader(main, caller, ApiKey::Produce) { Transport::Inline } else { Transport::Staged };
     let mut waiting = check_request(checker, broker, caller, &request, transport).await;
+    // The leader of a data shard can be behind in the main shard, and not know a new topic or right yet.
     if waiting.has_refusal() && can_lead_behind(main) {
         main.catch_up().await?;
         waiting = check_request(checker, broker, caller, &request, transport).await;
@@ -252,7 +258,8 @@ impl Waiting {
             earlier: Vec::new(),
             proposal: Proposal::None,
             replicas: 0,
-            // Only acks=1 allows an early answer. A mirror copies the headers of records, and must keep its own guarantee.
+            // Only acks=1 allows an early answer. A mirroring tool copies the headers of records, including one that
+            // asks for an early stage, and must keep the guarantee of its own acks=all.
             stage: if acks == 1 { Stage::Accepted } else { Stage::Applied },
         }
     }

@@ -45,7 +45,8 @@ pub(super) async fn apply(broker: &Broker, caller: &Caller, commands: Vec<Comman
     results
 }
 
-/// The topic that `command` takes from its views, by deleting it or by turning off its streams.
+/// The topic that would no longer be an input of views after `command`, because it is deleted or stops being an event
+/// topic. That is refused while the voting members lack such a view, because it could not be built again.
 fn removed_input(catalog: &Catalog, command: &Command) -> Option<TopicId> {
     match command {
         Command::DeleteTopic(delete) => Some(delete.id),
@@ -86,7 +87,8 @@ async fn propose(broker: &Broker, catalog: &Catalog, commands: &[&Command]) -> V
     results
 }
 
-/// An estimate for [`EntryParts`].
+/// Estimates how long apply needs for `command`, roughly in partitions. [`EntryParts`] begins a new entry when the sum
+/// is too high.
 fn work(catalog: &Catalog, command: &Command) -> usize {
     /// Parsing the configs of a topic.
     const COMMAND: usize = 16;
@@ -159,7 +161,8 @@ pub(super) async fn create_with_defaults(
     Ok(())
 }
 
-/// In a cluster with data shards, a plain topic is spread unless the client decides otherwise.
+/// Makes the command that creates `topic`. If the cluster has *data shards*, which are Raft groups on three members
+/// each, an ordinary topic is *spread* over them unless the client decides otherwise.
 pub(super) fn creation(broker: &Broker, mut topic: CreateTopic) -> Command {
     let main = broker.shards.of_metadata();
     if main.has_data_shards() && !main.catalog().is_reserved(topic.name.as_str()) {

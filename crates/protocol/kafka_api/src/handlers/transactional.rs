@@ -39,6 +39,7 @@ pub(super) async fn apply<T>(
         error => error_code::of_propose_to_coordinator(&error),
     })?;
 
+    // The connection remembers this point, so that the log can recognize a delayed copy of an earlier request.
     caller.delayed.note_answer(shard);
     answer.map_err(|refusal| error_code::of_transaction(&refusal))
 }

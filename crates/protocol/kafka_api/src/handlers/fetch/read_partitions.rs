@@ -4,6 +4,11 @@
 //! The records are not decoded. They are returned as references to memory or to ranges of files, with each partition's
 //! end offsets and aborted transactions. A partition is *spread* if a data shard stores its records. Its offsets are
 //! still decided by the main shard, so the two can briefly disagree.
+//!
+//! The *main shard* is the log that all members have, and the `holder` of an offset is the local shard that has its
+//! records. A read is *relayed* if this member fetches the records from any replica, for a client to which it pretends
+//! to lead all partitions. Records are *hot* if they can be read without waiting for a disk. A *standby* is a member in
+//! a second region.
 
 use std::sync::Arc;
 use std::time::Instant;

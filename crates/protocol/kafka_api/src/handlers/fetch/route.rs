@@ -3,6 +3,11 @@
 //! The partition must exist, and the client must have the right to read it. The leader of the partition serves it, or
 //! names a follower in the client's rack (KIP-392). Other members usually refuse it, so that the client asks the
 //! leader.
+//!
+//! A partition is *spread* if a *data shard*, a Raft group on three members, stores its records. All others are in the
+//! *main shard*, which every member has. KafkaJS loses records with several leaders, so it is told that the leader of
+//! the main shard leads everything. That member then *relays* its reads of spread partitions. A *standby* is a member
+//! in a second region, which serves reads by itself when it has lost the leader.
 
 use daybook_auth::Operation;
 use daybook_handle::ShardHandle;

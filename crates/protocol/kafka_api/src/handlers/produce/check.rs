@@ -4,6 +4,10 @@
 //! for a compacted topic. Decompressing is expensive, so the records of a compressed batch are inspected only if the
 //! topic or the batch requires it. A batch for an event topic also gets limits on the work of indexing it, because all
 //! other writers wait for that.
+//!
+//! In an *event topic* (`settings.streams`), each record is an event of the stream that its key names. [`Facts`] are
+//! the parts of such a record that are indexed: its stream, its tags and its expected version. The *stage* says how far
+//! the write must have come before the producer is answered.
 
 use std::collections::HashSet;
 
@@ -110,6 +114,7 @@ pub(super) fn check(
 
     check_timestamps(settings, &header, now)?;
     let mut stage = stage::of_client(&caller.client_id)?;
+    // A header can choose the stage only in an uncompressed batch.
     if has_headers && header.compression() == Compression::None {
         stage = stage::of_records(&batch, stage)?;
     }

@@ -53,6 +53,7 @@ impl BatchChecker {
             .is_ok_and(|header| header.compression() != Compression::None && needs_records(&topic.settings, &header));
         // Compressing costs many times more than decompressing, so it always gets another thread.
         let is_converted = BatchHeader::read(&records).is_ok_and(|header| topic.settings.compression.converts(&header));
+        // The check of rights in an event topic can read from the disk, which must not block the listener's thread.
         let can_block = is_converted || super::stream_rights::can_block(&caller.identity, catalog, topic);
         if !can_block && !is_decompressed && stored_bytes <= STORED_BYTES_MAX {
             self.inline_bytes += stored_bytes;

@@ -3,6 +3,9 @@
 //! Such a batch is first *staged*: its data shard commits the bytes, without offsets. The main shard then orders it,
 //! and assigns the offsets. Only then is the producer answered. [`SpreadWrites`] collects the batches of one request by
 //! data shard, submits them, and returns the answers in the order of the request.
+//!
+//! A *data shard* is a Raft group on three members, and the *main shard* is the log that all members have. The leader
+//! of a data shard has a [`Stager`], which takes the batches.
 
 use bytes::Bytes;
 use daybook_command::{AppendRefusal, Appended, ProposeError, StageBatch, StagedTransaction};
@@ -45,7 +48,8 @@ impl SpreadWrites {
         of_shard.replicas = of_shard.replicas.max(replicas);
     }
 
-    /// Records in each transactional batch which transactions had ended when it arrived. It cannot join a later one.
+    /// Stores the applied LSN in each transactional batch as `seen`. The main shard refuses the batch if a transaction
+    /// of its producer has ended after that LSN, so a delayed batch cannot join a later transaction.
     pub async fn bind_to_transactions(&mut self, main: &ShardHandle) -> Result<(), ProposeError> {
         let is_first = |each: &StageBatch| {
             each.transaction.as_ref().is_some_and(|of| !has_written(main, &of.id, each.partition, &each.batch))

@@ -2,6 +2,13 @@
 //!
 //! Daybook has more such *stages* than Kafka's `acks` can express, from `accepted` to `applied`. A producer chooses one
 //! with a suffix of its client id, or with a header of its records.
+//!
+//! The stages are, in order: `accepted` (in this process), `written` (in the leader's operating system), `durable`
+//! (synced on a majority), `replicated`, `committed`, and the default `applied` (visible to readers). The first two
+//! answer earlier, and only with `acks=1`. `durable` forces an fsync even with `wal.sync=os`.
+//!
+//! [`Stage::and`] gives the stage that satisfies two requests: the later one, except that `durable` wins over all. The
+//! header is ignored in a compressed batch.
 
 use std::sync::LazyLock;
 
@@ -20,7 +27,7 @@ pub(super) fn of_client(client_id: &str) -> Result<Stage, Refusal> {
     }
 }
 
-/// Whether the client id asks for the stage `durable`.
+/// Whether the client id asks for the stage `durable`. The commit of such a producer's transaction needs an fsync too.
 pub(crate) fn is_durable(client_id: &str) -> bool {
     matches!(of_client(client_id), Ok(Stage::Durable))
 }
