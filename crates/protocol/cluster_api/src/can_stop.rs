@@ -4,6 +4,10 @@
 //! A member can stop if every shard keeps a majority with all its data without it. Shard 0 records the voters, but only
 //! the members know whether their replicas work at this moment. So this file asks all of them, and passes their answers
 //! to [`Safety`], which has the rule.
+//!
+//! Shard 0 is the log that all members have. A *data shard* is a further Raft group on three members, each of which has
+//! a *replica* of it. A *serving member* only answers queries, and never votes. `awaits_copies` is set when a member
+//! joins with an empty directory or loses a replica, until it is ready.
 
 use std::time::Duration;
 

@@ -4,6 +4,9 @@
 //! An operator's request, such as a removal, is repeated across an election. Each member also *registers* every two
 //! seconds: it sends its addresses and its version to the leader. From the answer, it learns if it was removed while it
 //! was away, or if a copy of it is running.
+//!
+//! The *member port* is where the members call each other. A *data shard* is a further Raft group beside shard 0, which
+//! is `local.main`. A *serving* member never votes, and a *switchover* moves the votes to another region.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -4,6 +4,14 @@
 //!
 //! The leader marks each member as dispensable or not. A full member that is dispensable falls behind. If a full member is
 //! needed, the leader refuses records, and that member uses its margin for the other entries.
+//!
+//! The *margin* is the free space that a member spares when it counts its disk as full. The leader learns about disks
+//! from the *reports* of the members, and sends its marks back with them.
+//!
+//! This file also frees a member that cannot apply shard 0. Shard 0 has the *plan* that says which members should have
+//! a replica of each data shard, and a member that is stuck would never learn that it can delete one. So it reports its
+//! replicas, each with the *incarnation* that identifies that copy, and the leader answers with those that are
+//! obsolete.
 
 use daybook_command::{MemberId, MemberStatus, Role};
 use daybook_membership::{ReplicaAction, replica_action};
@@ -45,8 +53,9 @@ impl LocalShard {
         let data_shards = map.active().filter_map(|(_, info)| Some(&info.report.as_ref()?.voters[..]));
         mark_dispensable(reports, &voters, &data_shards.collect::<Vec<_>>(), is_new_leader);
 
-        // A full member may not receive the plan that frees its disk. This map has the plan that created each replica,
-        // because that required a read barrier, and an incarnation that was dropped never returns.
+        // Keep only the replicas that the member must delete. The leader's map cannot be too old for that: a member
+        // creates a replica only after a read barrier has confirmed its plan, and an incarnation that was dropped never
+        // returns.
         for report in reports {
             let node = NodeId(report.node);
             report.incarnations.retain(|shard, incarnation| {

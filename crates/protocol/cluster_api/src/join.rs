@@ -1,8 +1,8 @@
 //! The first start of a node with `--join`: it asks the cluster to admit it, and gets its node id from the leader.
 //!
-//! The node stores a random *incarnation* before it asks. If the answer is lost, its next attempt has the same one, and
-//! gets the same id. If no member answers, the start fails. It never founds a cluster of its own, which would silently
-//! split the data.
+//! The node stores a random *incarnation*, a number that identifies its data directory, before it asks. If the answer
+//! is lost, its next attempt has the same one, and gets the same id. If no member answers, the start fails. It never
+//! founds a cluster of its own, which would silently split the data.
 
 use std::time::{Duration, Instant};
 

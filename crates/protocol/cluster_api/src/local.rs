@@ -3,6 +3,10 @@
 //!
 //! The member port opens before most of these have started, so the node fills them in later. Other files add methods to
 //! this type, for the requests that they answer.
+//!
+//! The *member port* is where the members call each other. The *member file* has what this node must know before its
+//! log is open, such as the addresses of the others. `replicas` are its copies of *data shards*, which are further Raft
+//! groups with the records of some partitions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};

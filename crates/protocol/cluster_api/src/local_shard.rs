@@ -3,6 +3,10 @@
 //! to this type.
 //!
 //! A replica can be reopened only after every reference to it is dropped, so its requests end when it stops.
+//!
+//! Shard 0 is the log that all members have. A *data shard* is a further Raft group, which stores the records of some
+//! partitions on three members. The copy on each of them is a *replica*. A *report* has the facts that a member sends
+//! to the leader outside of the log, such as a full disk.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -24,7 +28,7 @@ use crate::reports::ReceivedReports;
 use crate::send_rate::SendRate;
 use crate::snapshot::SnapshotTarget;
 
-/// A member has many replicas, so each does its periodic work less often than shard 0.
+/// A member can have replicas of many data shards, so each does its periodic work less often than shard 0.
 const REPLICA_INTERVAL_FACTOR: u32 = 8;
 
 pub struct LocalShard {

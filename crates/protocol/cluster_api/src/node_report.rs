@@ -2,6 +2,10 @@
 //!
 //! It has the facts that are not in the log because they differ between members: the state of its views and sources,
 //! which outside systems it can reach, and how far it has carried out scavenges and erasures. `reports.rs` sends it.
+//!
+//! A *scavenge* removes the bytes of deleted events. `locations` says how far erasures have come in each place where
+//! this member stores data. `abilities` says which work this member could run, such as a source, so that work can move
+//! away from a member on which it fails.
 
 use daybook_handle::WorkKind;
 use parking_lot::Mutex;

@@ -3,6 +3,10 @@
 //! most.
 //!
 //! Nothing changes until the chosen member has written its plan to its member file. It then restarts to carry it out.
+//!
+//! A *standby* is a member in a second region that receives all shards, but does not vote. Its shards receive their
+//! logs separately, and refer to each other: shard 0 assigns the offsets of the batches in a data shard. A [`Prefix`]
+//! is the part of the history for which a standby has all of them.
 
 mod bucket_log;
 mod fence;
@@ -87,7 +91,8 @@ impl Local {
             let replica = main.replica(shard)?.handle;
             let order = main.order_progress(shard)?;
 
-            // Both shards continue, so the smaller side of each comparison is read first.
+            // The two fit if the data shard has carried out only decisions that shard 0 has made, and has the entry to
+            // which shard 0 refers. Both shards continue, so the smaller side of each comparison is read first.
             let placed = replica.stage_progress().borrow().placed;
             let needed = *order.borrow();
             Some(placed <= needed.decided && needed.at <= replica.applied())

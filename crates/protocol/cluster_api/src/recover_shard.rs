@@ -4,6 +4,11 @@
 //!
 //! Any member asks the remaining replicas what they lack, and records the choice in shard 0. The member of the chosen
 //! replica then changes its files.
+//!
+//! A *data shard* is a Raft group that stores the records of some partitions. Shard 0 assigns their offsets, so it
+//! knows which records should exist. Its *recovery plan* is what a replica must do to agree with shard 0 again, and
+//! yields the lost offsets. The *floor* of elections is the last entry of the data shard to which shard 0 refers. A
+//! *standby* has a replica that never votes.
 
 use std::collections::BTreeSet;
 use std::io::{self, Error};

@@ -3,6 +3,9 @@
 //! that repair theirs.
 //!
 //! A damaged member keeps voting and keeps serving its intact records, so that damaged members can repair each other.
+//!
+//! If no intact copy fits a segment, or if the *index store* with all other state is damaged, the member must replace
+//! its whole state with a snapshot. This file then sets `needs_snapshot`.
 
 use std::collections::HashMap;
 use std::ops::Range;

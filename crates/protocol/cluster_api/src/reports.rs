@@ -3,6 +3,10 @@
 //! Four times a second, each follower sends its *report* to the leader of the shard. The answer has the reports of all
 //! members, with the leader's view of who is in sync. The reports are not written to the log, so an idle cluster writes
 //! nothing, and a new leader collects them again.
+//!
+//! A member's progress of compaction is reported, because the shard may forget an aborted transaction only when every
+//! member has removed its records. `follow_full_members` acts on the leader's decision whether the shard can do without
+//! a member whose disk is full.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,7 +53,9 @@ impl LocalShard {
                 is_running = changed => if is_running { failures = 0 } else { return },
                 result = self.report_to_leader(of_node) => {
                     tracing::debug!(?result, "cannot report to the leader");
-                    // A new leader answers only after a majority has its entries, for which it may need this member.
+                    // A new leader answers only after a majority has its entries, for which it may need this member. So
+                    // after some failures, this member stops assuming that it may refuse entries because of a full
+                    // disk.
                     failures += 1;
                     if failures >= FAILED_REPORTS_MAX {
                         self.follow_full_members(&[]);
@@ -159,7 +165,8 @@ impl LocalShard {
 
     fn own_report(&self, of_node: NodeReport<'_>) -> Report {
         let status = self.shard.status().borrow().clone();
-        // A new member that replayed the whole log would forget aborted transactions before it had removed their records.
+        // Report compaction only if the log is purged, so that a new member must begin with a snapshot. If it replayed
+        // the whole log, it would forget aborted transactions before it had removed their records.
         let is_final =
             status.is_log_purged && status.caught_up && status.snapshot_needed.is_none() && !self.is_damaged();
         Report {

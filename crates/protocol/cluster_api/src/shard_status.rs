@@ -2,6 +2,9 @@
 //!
 //! Shard 0 records the planned members and the last reported leader of each data shard. But a shard that is down cannot
 //! report that. So each member also describes its own replicas when it is asked, and this file combines both.
+//!
+//! A *data shard* is a Raft group that stores the records of some partitions on three members. On its leader, the
+//! *stager* takes new batches. It refuses to start if the logs of the data shard and of shard 0 contradict each other.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -3,6 +3,9 @@
 //!
 //! A pull only fills the incoming directory. The running shard is never switched to it: the next start installs it.
 //! If the snapshot fits only in place of the old files, the shard is closed first.
+//!
+//! The sender *pins* a checkpoint, which keeps it readable during the transfer. The *index store* is the part of it
+//! with all state other than records. The `tier` is the bucket, whose segments need not be copied.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};

@@ -8,6 +8,9 @@
 //! While the secret is being changed, some members have the old one, some have both, and later some have only the new one.
 //! The caller therefore sends a proof for each of its secrets, and the listener answers with one that
 //! both have.
+//!
+//! In a *promotion*, a member of a second region takes over after the first region is lost, and begins a new history. A
+//! member that has missed it is *fenced*: the others refuse it until it has adopted that history.
 
 use std::fmt;
 use std::time::Duration;

@@ -35,7 +35,8 @@ impl Network {
 }
 
 impl Credentials {
-    /// The same secret without the identity of a member. Such a caller is admitted on any timeline.
+    /// The same secret without the identity of a member. Such a caller is admitted on any *timeline*, that is, even if
+    /// only one side knows that a standby region has taken over.
     pub fn without_member(&self) -> Self {
         Self { member: None, origin: self.own_address(), ..self.clone() }
     }

@@ -5,6 +5,10 @@
 //!
 //! The bucket has only committed entries, whereas the last entries of a member can be from a replaced leader. If the
 //! bucket does not continue them, the download begins after the last *applied* entry, and replaces the rest of the log.
+//!
+//! The *bucket* is the object storage to which the leader uploads its log. In a *promotion*, a *standby*, which is a
+//! member in a second region, takes over after the first region is lost. The bucket can then have later writes than the
+//! standby.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

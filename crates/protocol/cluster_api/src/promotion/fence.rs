@@ -4,6 +4,10 @@
 //!
 //! A running member learns it in its first handshake with the new timeline. That is too late for a region that starts
 //! again as a whole, because it could elect a leader first. A voter therefore asks before it opens its log.
+//!
+//! A *timeline* is one branch of the history, and each promotion begins a new one. A member of an earlier timeline is
+//! *fenced*. `Remembered` is the content of the member's own file, with the addresses of the other members. The
+//! *baseline* describes the state at the promotion, so that a fenced member can find the writes that only it has.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -86,7 +90,8 @@ async fn ask_all(credentials: &Credentials, remembered: &Remembered) -> Result<O
             return Ok(Some(Later { address, credentials: Credentials { promotions, ..credentials.clone() } }));
         }
 
-        // A running voter has passed this check itself.
+        // A standby that answers without a later promotion shows that there was none. So does a running voter, because
+        // it has passed this check itself.
         is_fenced |= is_later;
         is_confirmed |= remembered.standbys.contains(&address) || (is_running && remembered.voters.contains(&address));
     }

@@ -3,6 +3,10 @@
 //! Before it, the standbys are asked how much of the log they have, and one is told to begin. Afterwards, a returning
 //! member of the old region asks what the promotion has kept, so that it can save its lost writes, and delivers the
 //! erasures that were lost. The tags are part of the protocol between members.
+//!
+//! A [`Prefix`] describes the part of the history that a standby can keep: the last entry of shard 0 for which its data
+//! shards have all batches. Its `gaps` are the data shards that do not fit that entry. The *baseline* describes the
+//! state at the promotion. A *timeline* is the branch of history that a promotion begins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Error};
@@ -182,7 +186,7 @@ impl LocalShard {
             return Err(changed());
         }
 
-        // A standby that has not received the map yet must not count as one without gaps.
+        // A new standby may not know any data shards yet. It must not count as one without gaps.
         if state.derived().members().get(prefix.node).is_none() {
             return Err(Error::other("it has not received the state of the cluster"));
         }
