@@ -46,6 +46,7 @@ impl<T, U: Message + Default> Decoder for BoundedCodec<T, U> {
     type Error = Status;
 
     fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        // `run_sized` keeps the work for a large message from delaying other connections.
         run_sized(message.remaining(), || decode_within(message, EXPANDED_BYTES_MAX)).map(Some)
     }
 }

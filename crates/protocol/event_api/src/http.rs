@@ -4,6 +4,9 @@
 //! documents (RFC 9457). Each module declares its routes.
 //!
 //! Everything a peer can make large has a maximum in `limits`.
+//!
+//! A *stream* is a named sequence of events, which are numbered by their *versions*. Each event also has a *position*,
+//! which is its number in the order of all events.
 
 mod append;
 mod event_json;

@@ -1,4 +1,5 @@
-//! Publishes a category of events as a Linked Data Event Stream, LDES 1.0 (`docs/reference/ldes.md`).
+//! Publishes a category of events as a Linked Data Event Stream, LDES 1.0 (`docs/reference/ldes.md`). A *category* is
+//! all streams whose names begin with the same word, such as `order-1` and `order-2`.
 //!
 //! That is a standard by which clients replicate a data set over plain HTTP: they follow links between pages of
 //! JSON-LD. A complete page never gets new events, so caches can keep it. This file has the routes.
@@ -52,6 +53,8 @@ async fn page(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let publication = Publication::open(store.for_caller(client.0.clone()), &category).await?;
+    // After a restore to an earlier point, the same positions get other events. The names of pages then end with a dot
+    // and the id of the new *timeline*, so that an old link is not answered with other events.
     let (range, timeline) = positions.split_at(positions.find('.').unwrap_or(positions.len()));
     let range = PageRange::parse(range).ok_or_else(|| {
         Problem::not_found("unknown-page", format!("page {positions:.50} does not exist; begin at /ldes/{category}"))

@@ -3,8 +3,9 @@
 //! Such an application has no streams. It reads the events that match a query of types and tags, makes a decision, and
 //! appends on the condition that no further event matches that query.
 //!
-//! Events appended through this protocol have no stream. Reads see every event of the store, from any writer. Positions
-//! start at 1 in this protocol.
+//! Events appended through this protocol have no stream, unless the client uses tracking (`tracking.rs`). Reads see
+//! every event of the store, from any writer. A *position* is the number of an event among all events. Positions start
+//! at 1 in this protocol, and at 0 in the store.
 
 mod append;
 mod error_code;
@@ -80,7 +81,8 @@ impl Service {
         Ok(store)
     }
 
-    /// Makes the following read see all acknowledged appends.
+    /// Makes the following read see all acknowledged appends. A standby that has lost the primary region skips this,
+    /// and serves what it has.
     async fn catch_up(&self) -> Result<(), Status> {
         self.store
             .shard()

@@ -77,6 +77,7 @@ pub(crate) fn with_whole_messages(routes: Routes, message_bytes_max: usize) -> R
 
 fn whole_messages(request: Request, message_bytes_max: usize) -> Request {
     let memory = RequestMemory::of(&request);
+    // These calls collect all their messages for one append, so the memory stays reserved until the call ends.
     let keeps_messages = matches!(request.uri().path().rsplit('/').next(), Some("Append" | "AppendSession"));
 
     request.map(|body| {
@@ -139,10 +140,12 @@ impl WholeMessages {
         whole
     }
 
+    /// The length of the complete messages at the start of `received`.
     fn whole_bytes(&self, received: &[u8]) -> usize {
         let mut rest = received;
         while let Some(([_, length @ ..], after)) = rest.split_first_chunk::<PREFIX_BYTES>() {
             let length = u32::from_be_bytes(*length) as usize;
+            // Pass an oversized message on at once. The service then refuses it by its prefix, so it is never buffered.
             if length > self.message_bytes_max {
                 return received.len();
             }

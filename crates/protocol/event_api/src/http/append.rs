@@ -3,6 +3,10 @@
 //! A request can state the version that it expects each stream to have. A *condition* makes the append fail if an event
 //! with certain types and tags exists. This file converts the JSON into an append of the event store, and its result
 //! into the response. A retry of an earlier append gets the status 200 instead of 201.
+//!
+//! An append is normally answered when it is applied. A client can ask for the answer at an earlier *stage* of the
+//! write, and then gets the status 202 without versions. The *token* in a full answer names the entry in the log, so
+//! that a later read on any member can wait for it.
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, Uri};

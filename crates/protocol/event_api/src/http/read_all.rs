@@ -1,4 +1,5 @@
-//! The HTTP routes that read the events of all streams, in the order of their positions.
+//! The HTTP routes that read the events of all streams, in the order of their positions. A *position* is the number of
+//! an event in the order of the whole store.
 //!
 //! A request can filter by category, stream, type and tags, in its URL or, for a long query, in its body. The response
 //! is one page, with the position at which the next begins. If the client asks to follow new events, `subscribe.rs`
@@ -182,6 +183,8 @@ fn filter(parameters: &Parameters, query: Option<Query>) -> Result<Filter, Probl
         stream_regex: regex(parameters, "stream_regex")?,
         type_prefixes: words("type_prefix")?,
         type_regex: regex(parameters, "type_regex")?,
+        // The order of all events still has those of deleted and truncated streams, until they are removed from the
+        // disk. A query by types and tags omits them.
         without_hidden: !query.items.is_empty(),
         query,
         without_system: !parameters.flag("system", true)?,

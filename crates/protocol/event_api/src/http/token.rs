@@ -53,6 +53,9 @@ pub async fn wait(api: &Api, parameters: &Parameters, headers: &HeaderMap) -> Re
         );
         return Err(Problem::unprocessable(detail));
     }
+    // After a restore to an earlier point, the same number can belong to another entry. So a token also names its
+    // *timeline*, the branch of the history in which it was written, and is refused if the restore has discarded its
+    // write.
     let lsn = api.store.shard().timelines().check(token.entry).map_err(|cause| {
         let detail = format!("the write of token {token} does not exist here: {cause}");
         Problem::new(StatusCode::GONE, "lost-write", "the token belongs to another history", detail)

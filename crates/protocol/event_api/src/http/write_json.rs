@@ -32,6 +32,7 @@ pub fn page(out: &mut Vec<u8>, recorded: &[Recorded], rest: &impl Serialize) {
 
 /// Appends a list of events.
 pub fn events(out: &mut Vec<u8>, recorded: &[Recorded]) {
+    // `run_sized` keeps the work for a large response from delaying other connections.
     run_sized(recorded.iter().map(Recorded::bytes).sum::<usize>() / WRITTEN_BYTES_PER_PARSED, || {
         list(out, recorded, write_event)
     });

@@ -4,6 +4,9 @@
 //! KurrentDB's system projections store these streams as links. Here they are not stored: a read builds the links from the events
 //! of the category or type. The revision of a link is the position of its event, so revisions increase with gaps, and a client
 //! can resume after any of them. A hidden event has no link, whereas KurrentDB keeps a link that does not resolve.
+//!
+//! A *category* is the part of a stream's name before the first hyphen, and a *position* is the number of an event
+//! among all events. An event is *hidden* if it is still stored, but its stream was deleted or truncated.
 
 use bytes::Bytes;
 use daybook_event_store::{Filter, Recorded, StreamName};

@@ -1,5 +1,7 @@
 //! KurrentDB's operations and monitoring services. Only scavenges are supported; the other calls return an error that
 //! names the alternative.
+//!
+//! A *scavenge* is a job that removes the events of deleted and truncated streams from the disk.
 
 use daybook_event_store::{EventStore, ScavengeState, StartScavengeError};
 use futures::stream::BoxStream;

@@ -49,6 +49,7 @@ pub fn server(
 
 /// The routes of [`server`], to be mounted beside others on one port.
 pub fn routes(store: EventStore, subscriptions: ServiceHandle<Subscriptions>, options: Options) -> Routes {
+    // The wrapper receives each message completely, within a shared memory budget, before the service decodes it.
     with_whole_messages(Routes::new(server(store, subscriptions, options)), DEFAULT_MESSAGE_BYTES_MAX)
 }
 
@@ -173,6 +174,8 @@ impl PersistentSubscriptions for Service {
     }
 
     async fn restart_subsystem(&self, _request: Request<Empty>) -> Result<Response<Empty>, Status> {
+        // The listener has already checked the right to this call, and audits it (see `grpc_methods.rs`). The call
+        // concerns all groups, so an error has no name to report.
         let name = SubscriptionName::new("", "");
         self.subscriptions()?.restart().await.map_err(|error| refusal::of_manage(&error, &name))?;
         Ok(Response::new(Empty {}))

@@ -91,7 +91,8 @@ pub(super) async fn read_virtual(
 pub(super) fn all_from(from: StreamFrom, direction: Direction) -> AllFrom {
     match (from, direction) {
         (StreamFrom::Start, Direction::Forwards) => AllFrom::Start,
-        // This would return only the first event, whose position is unknown for a virtual stream.
+        // In KurrentDB, this read returns only the first event. The position of that event is unknown for a virtual
+        // stream, so this reads backwards from position 0, which returns nothing.
         (StreamFrom::Start, Direction::Backwards) => AllFrom::Position(Position(0)),
         (StreamFrom::End, _) => AllFrom::End,
         (StreamFrom::Version(version), Direction::Forwards) => AllFrom::Position(Position(version.0)),

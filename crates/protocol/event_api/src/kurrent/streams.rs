@@ -34,6 +34,7 @@ impl Streams for Service {
         // A client that prefers a follower accepts that it lags.
         let accepts_lag = match request.metadata().get("requires-leader") {
             Some(value) => value == "false",
+            // A client without a preference accepts it only on a standby that has lost the primary region.
             None => self.store.shard().serves_without_leader(),
         };
         if !(accepts_lag && self.store.shard().follows()) {

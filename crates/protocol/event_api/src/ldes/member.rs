@@ -2,6 +2,9 @@
 //!
 //! The data is published as a literal. If it is simple enough that every client can parse it, it is also published as a
 //! graph. The metadata, tags and headers of the event are not published.
+//!
+//! The graph needs a `data_context`: the JSON-LD context that the topic's config `daybook.ldes.context` gives for the
+//! data.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

@@ -3,6 +3,9 @@
 //! The root page describes the stream and its retention. Every page is a *node* of a tree, and has either events or
 //! *relations*, which are links to the pages for smaller ranges of positions. All links are relative, so they also work
 //! behind a proxy.
+//!
+//! A *category* is all streams whose names begin with the same word, such as `order-1` and `order-2`. A *position* is
+//! the number of an event among all events of the store.
 
 use std::sync::Arc;
 
@@ -21,7 +24,9 @@ pub(crate) struct Publication {
     /// Limited to the rights of the client.
     pub store: EventStore,
     pub topic: Arc<Topic>,
-    /// Ends the name of each page, because cached pages can have the events of a lost timeline. Empty in the first timeline.
+    /// The suffix of each page's name. A restore to an earlier point begins a new *timeline*, in which the same
+    /// positions get other events. The suffix keeps caches from returning the pages of the old one. It is empty in the
+    /// first timeline.
     pub timeline: String,
     data_context: Option<Value>,
 }

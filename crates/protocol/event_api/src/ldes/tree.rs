@@ -1,8 +1,8 @@
 //! Divides the events of a Linked Data Event Stream (LDES) into a tree of pages.
 //!
 //! Clients and caches store the links to pages, so a page must keep its meaning when events are removed. Each page is
-//! therefore a fixed range of positions, such as `512-768`. A leaf has 256 positions, and the other pages link to
-//! smaller ranges.
+//! therefore a fixed range of *positions*, the numbers of events in the order of the whole store, such as `512-768`. A
+//! leaf has 256 positions, and the other pages link to smaller ranges.
 //!
 //! A page is complete when the store has passed the end of its range, because a position is never assigned later. Every
 //! page that can still change is reached from the root through such pages only, so a client can resume at the root.
@@ -71,11 +71,13 @@ impl PageRange {
                 let max = width as usize;
                 let page = store.read_all(from, Direction::Forwards, &filter, max, max).await?;
 
-                // A standalone stream of the category is in another topic, with other configs.
+                // A *standalone* stream, whose name has no hyphen between a category and an id, can match the filter.
+                // But it is stored in another topic with other configs, so its events are not published.
                 content.events = page.events;
                 content.events.retain(|event| event.partition.topic == topic.id && event.position < self.to);
 
-                // Large events end a read early.
+                // Large events end a read early. The rest of the range then becomes a smaller page, to which this one
+                // links.
                 if let AllFrom::Position(next) = page.next
                     && next < assigned.to
                 {
@@ -86,7 +88,9 @@ impl PageRange {
         Ok(content)
     }
 
-    /// The last part can extend beyond this range. Parts that have only skipped positions are omitted.
+    /// Divides this range into aligned parts of `width` positions. The last part can extend beyond this range. A part
+    /// is omitted if it lies completely in `gaps`, the positions that the store has skipped and never given to an
+    /// event.
     fn split(self, width: u64, gaps: &PositionGaps) -> Vec<Self> {
         let mut parts = Vec::new();
         let mut next = gaps.first_from(self.from);

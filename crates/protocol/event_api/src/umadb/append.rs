@@ -3,6 +3,10 @@
 //!
 //! If the client repeats a request whose answer was lost, its own earlier events make the condition fail. This file
 //! recognizes that by their ids, and returns the original answer instead of an error.
+//!
+//! UmaDB is another event store, whose gRPC protocol Daybook serves. Its positions start at 1 and the store's at 0, and
+//! `shown` converts to the client's form. With *tracking*, a request also says how far the client has processed another
+//! system, its *source* (`tracking.rs`).
 
 use daybook_event_store::{AllFrom, Append, AppendError, Condition, Direction, EventStore, Filter, NewEvent, Recorded};
 use tonic::Status;
@@ -23,6 +27,7 @@ pub(super) async fn append(store: &EventStore, request: v1::AppendRequest) -> Re
     if let Some(tracking) = &wanted.tracking {
         return tracking::append(store, &wanted, tracking).await;
     }
+    // Without events, there is nothing to write, but the client still learns whether its condition holds.
     if wanted.events.is_empty() {
         return match wanted.first_match(store).await? {
             Some(found) => Err(of_append(AppendError::ConditionFailed { position: found.position })),

@@ -1,4 +1,8 @@
-//! Errors as UmaDB's clients decode them: a status code, and an `ErrorResponse` in the details, which takes precedence.
+//! Converts the errors of the event store for the clients of UmaDB, another event store whose gRPC protocol Daybook
+//! serves.
+//!
+//! An error has a gRPC status code, and an `ErrorResponse` in its details. The clients choose their exception by the
+//! details if there are any.
 
 use bytes::Bytes;
 use daybook_auth::Denied;
@@ -11,7 +15,8 @@ use super::event::shown;
 use crate::proto::umadb::v1::ErrorResponse;
 use crate::proto::umadb::v1::error_response::ErrorType;
 
-/// A condition or the order of a source's positions was not met: clients raise their integrity error.
+/// The error for an append whose condition has failed, or whose position in an upstream system is not higher than the
+/// stored one (see `tracking.rs`). Clients raise their integrity error for it.
 pub(super) fn integrity(message: String) -> Status {
     status(Code::FailedPrecondition, ErrorType::Integrity, message)
 }

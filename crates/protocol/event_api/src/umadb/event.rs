@@ -1,4 +1,5 @@
-//! Converts events, queries and positions between the protocol and the store.
+//! Converts events, queries and positions between the gRPC protocol of UmaDB (another event store) and Daybook's store.
+//! A *position* is the number of an event among all events. It starts at 1 in the protocol, and at 0 in the store.
 //!
 //! Metadata entries are stored as record headers of the same name. Reserved names get a prefix, which is removed on
 //! reading. Metadata is therefore returned unchanged, and the headers of other writers are visible too.
@@ -32,7 +33,8 @@ pub(super) fn position(number: u64) -> Option<Position> {
     number.checked_sub(1).map(Position)
 }
 
-/// The number of the last event of a store with this end.
+/// The *head*, which is the client's number for the last event. `end` is the store's position after that event. An
+/// empty store has no head.
 pub(super) fn head(end: Position) -> Option<u64> {
     Some(end.0).filter(|count| *count > 0)
 }

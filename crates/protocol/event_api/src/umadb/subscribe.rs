@@ -13,7 +13,8 @@ use super::event::{position, query, sequenced};
 use super::read::{cut, message_bytes};
 use crate::proto::umadb::v1;
 
-/// Checkpoints are not sent to clients, so they can be rare.
+/// The store reports a *checkpoint*, which says how far it has searched, at this interval. This protocol has no message
+/// for them, so they can be rare.
 const CHECKPOINT_INTERVAL: usize = 100_000;
 
 pub(super) fn answers(
@@ -50,6 +51,7 @@ impl Following {
             self.take(followed);
         }
         let mut bytes: usize = self.waiting.iter().map(message_bytes).sum();
+        // Fill the message with the events that are available without waiting.
         while self.waiting.len() < self.events_max && bytes <= self.bytes_max && !self.ended {
             let Some(followed) = self.subscription.next().now_or_never() else { break };
             bytes += self.take(followed);
@@ -61,7 +63,8 @@ impl Following {
         Some(Ok(v1::SubscribeResponse { events }))
     }
 
-    /// Bytes that this adds to a message.
+    /// Handles the next item of the subscription. Returns the bytes that it adds to a message, which are 0 unless it is
+    /// an event.
     fn take(&mut self, followed: Option<Result<Followed, ReadError>>) -> usize {
         match followed {
             Some(Ok(Followed::Event(recorded))) => {

@@ -3,9 +3,9 @@
 //! With each append, the client names that system, its *source*, and the position that it has reached there. The append
 //! is refused unless the position is higher than the stored one.
 //!
-//! Events appended with a source position are stored in that source's stream, with the last read version as the
-//! expected version. The position therefore only increases, and changes in the same entry as the events. The position
-//! of a source is that of its stream's last event.
+//! Each source has a stream, `umadb-<source>`, which stores the events that are appended with its position. An append
+//! first reads the end of that stream, and succeeds only if the stream is still unchanged. The position therefore only
+//! increases, and is stored atomically with the events. The position of a source is that of its stream's last event.
 
 use daybook_event_store::{
     Append, AppendError, Direction, EventStore, Expected, NewEvent, ReadError, StreamAppend, StreamFrom, StreamName,
@@ -76,6 +76,7 @@ pub(super) async fn append(
         match crate::uploads::append_sized(append, |append| store.append(append)).await {
             Ok(_) if wanted.events.is_empty() => return Ok(0),
             Ok(appended) => return Ok(appended.last_position.map_or(0, shown)),
+            // Another client has written to the source's stream since it was read, so check the position again.
             Err(AppendError::Conflict(_)) => {}
             Err(AppendError::ConditionFailed { position }) => {
                 let before = wanted.recorded_before(store).await?;

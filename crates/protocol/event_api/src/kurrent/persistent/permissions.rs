@@ -1,4 +1,5 @@
-//! The access rules of persistent subscriptions.
+//! The access rules of persistent subscriptions. Such a subscription is a work queue: a named *group* of consumers
+//! shares the events of a *source*, such as one stream or all events.
 //!
 //! A group reads as the node, because its consumers can be different users. So a call needs a permission on the group's name
 //! and READ on its source, and every delivery is checked for its consumer.

@@ -213,7 +213,8 @@ impl HeldEventIds {
 
 /// How events are presented to this client.
 struct Show {
-    /// The virtual stream, if the group consumes one.
+    /// The name of the virtual stream, if the group consumes one. These are `$ce-<category>` and `$et-<type>`, which
+    /// are not stored. Their events are sent with links that are built during the read.
     stream: Option<Virtual>,
     follow_links: bool,
     id_form: IdForm,
