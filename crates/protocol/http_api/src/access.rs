@@ -1,6 +1,11 @@
 //! The routes behind `daybook user`, `daybook role`, `daybook token` and `daybook acl`, and their documents (`docs/reference/security/http.md`).
 //!
-//! Any member accepts them. [`daybook_auth::Identity`] authorizes and audits each change.
+//! Any member of the cluster accepts them. [`daybook_auth::Identity`] authorizes and audits each change, which is why
+//! most handlers here have no check of their own. Lists use `confirmed_state`, which includes the changes that other
+//! members have acknowledged.
+//!
+//! An *ACL* is an access rule in Kafka's form: it allows or denies one operation on the resources with certain names. A
+//! *grant* is a privilege that SQL's `GRANT` has given.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -142,7 +147,8 @@ async fn alter_user(client: Client, Json(change): Json<UserChange>) -> Answer<Ch
 }
 
 async fn put_user(client: Client, change: UserChange, must_exist: bool) -> Answer<ChangedUser> {
-    // `put_user` decides. This only saves the work of hashing.
+    // `Identity::put_user` below makes the real check of the rights. This early one only avoids hashing a password for
+    // a client that would be refused.
     if change.name != client.name() {
         client.authorize(Operation::Alter, Resource::CLUSTER)?;
     }
@@ -254,6 +260,8 @@ async fn create_acls(client: Client, Json(documents): Json<Vec<AclDocument>>) ->
 async fn delete_acls(client: Client, Json(documents): Json<Vec<AclDocument>>) -> Answer<Vec<AclDocument>> {
     let written = parse_acls(documents)?;
     let state = client.access().confirmed_state().await?;
+    // A rule for a table is stored with the resolved name, such as `salaries` for `public.salaries`. So look for the
+    // rule as it is written, and then with that name.
     let stored = |acl: Acl| {
         let names = [Some(acl.clone()), client.access().resolve_rule(acl).ok()];
         names.into_iter().flatten().find(|acl| state.acl_index().contains(acl))

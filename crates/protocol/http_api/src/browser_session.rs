@@ -29,7 +29,8 @@ const LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// A further sign-in ends the user's oldest session.
 const USER_SESSIONS_MAX: usize = 32;
 const SESSIONS_MAX: usize = 10_000;
-/// Anyone may be able to become an end user. Their sessions must not keep the staff from signing in.
+/// An *end user* is a customer of an application, who signs in with that application's JWT. Anyone may be able to
+/// become one, so their sessions must not keep the operators from signing in.
 const SESSIONS_FOR_END_USERS_MAX: usize = SESSIONS_MAX / 2;
 
 /// The addresses of the node's listeners.
@@ -42,7 +43,7 @@ pub struct Addresses {
 }
 
 pub(crate) struct Sessions {
-    /// Has the port, because a browser shares cookies between the ports of a host.
+    /// The name contains the number of the port, because a browser shares cookies between the ports of a host.
     cookie_name: String,
     open: Mutex<HashMap<u128, Session>>,
 }

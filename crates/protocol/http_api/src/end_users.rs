@@ -1,4 +1,5 @@
-//! The rules of the listener for end users, which an application can open to the internet.
+//! The rules of the listener for end users, which an application can open to the internet. An *end user* is a customer
+//! of that application. It has no account in Daybook, and signs in with a JSON Web Token (JWT).
 //!
 //! It shares the router of the HTTP port, but serves only the routes that are declared for end users, and accepts only
 //! their JWTs. So a stolen password, API token or cookie is useless there, and passwords cannot be guessed there.
@@ -71,6 +72,7 @@ impl AddressLimit {
 impl AddressPermit {
     /// Counts the request until its response has been sent or dropped.
     pub fn hold_during(self, response: Response) -> Response {
+        // The closure changes nothing. It only makes the body own the permit, so that both are dropped together.
         let owner = move |error: axum::Error| {
             let _permit = &self;
             error

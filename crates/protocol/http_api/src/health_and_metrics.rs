@@ -2,6 +2,9 @@
 //!
 //! `/healthz` fails if a shard has crashed, so that the process is restarted. `/readyz` fails while the node should get
 //! no clients, and gives the reason. `/metrics` has all metrics in the text format of Prometheus.
+//!
+//! A *shard* is one replicated log with the state that is built from it. A node is ready only if all shards in
+//! `OperatorOptions` are.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -29,7 +32,8 @@ pub struct OperatorOptions {
 /// A shard and its durability setting.
 #[derive(Clone)]
 pub struct ShardView {
-    /// Whether the node is ready without a leader, as a standby is.
+    /// Whether the node is ready without a leader. A standby is, because it can serve reads in a second region after
+    /// the primary one is lost.
     pub needs_no_leader: Arc<dyn Fn() -> bool + Send + Sync>,
     pub status: StatusWatch,
     /// The value of `wal.sync`, which defines what an acknowledgement means.

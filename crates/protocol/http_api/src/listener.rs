@@ -43,7 +43,7 @@ const CONNECTION_REQUESTS_MAX: u32 = 65_536;
 /// A connection that starts this many requests without a sign-in is asked to finish. Each of them occupies memory for as
 /// long as the client does not read its response.
 const EARLY_REQUESTS_MAX: u32 = 128;
-/// It is closed at this many, or after this further time.
+/// If it still has not signed in, the connection is closed at this many requests, or after this further time.
 const CLOSING_REQUESTS_MAX: u32 = 512;
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The HTTP/2 flow-control window of a connection, in bytes.
@@ -77,7 +77,8 @@ pub struct PortOptions {
     pub oidc: Option<Arc<OidcProvider>>,
     /// TLS, and the limits before sign-in.
     pub transport: Transport,
-    /// See [`daybook_handle::ShardHandle::is_outdated`].
+    /// Becomes true when this member has served reads without a leader for too long, so that it may not know of revoked
+    /// rights. Connections that have carried data are then closed. See [`daybook_handle::ShardHandle::is_outdated`].
     pub is_outdated: watch::Receiver<bool>,
 }
 
@@ -231,11 +232,14 @@ async fn serve(
         .initial_stream_window_size(REQUEST_WINDOW_BYTES)
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT);
+    // `Admission` signs in and routes the requests of this connection. Until the first sign-in, `PacedStream` below
+    // reads it slowly, so that the limits on early requests can take effect.
     let admission = Arc::new(Admission::new(site, remote, callers));
     let shared = Arc::clone(&admission);
     // Not a layer of the router, which would allocate several times for each request.
     let service = tower::service_fn(move |request: Request<_>| {
-        // A gRPC client needs the reset, which ends its half of a streaming call.
+        // HTTP/2 resets a request whose body is dropped unread, for example after a refusal. `DiscardOnDrop` avoids
+        // that by reading the rest. But a gRPC client needs the reset, which ends its half of a streaming call.
         let request = if request.version() == Version::HTTP_2 && !is_grpc(request.headers()) {
             request.map(|body| Body::new(DiscardOnDrop::new(body)))
         } else {

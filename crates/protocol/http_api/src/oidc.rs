@@ -90,6 +90,7 @@ async fn finish(
     Query(returned): Query<OidcReturn>,
 ) -> Result<WithCookie<Done>, Problem> {
     let access = client.access();
+    // `staff` has the settings by which the claims of a person become a user with roles.
     let (provider, staff) = request.oidc.as_ref().zip(access.staff()).ok_or(OidcError::NotConfigured)?;
 
     let attempt = cookies(&headers, ATTEMPT_COOKIE).filter_map(attempt_in).find(|each| each.state == returned.state);

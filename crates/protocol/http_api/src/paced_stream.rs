@@ -2,6 +2,9 @@
 //!
 //! HTTP/2 starts all requests that it can read before its task yields, and a request needs only 12 bytes. The pauses let
 //! the limit on requests without a sign-in take effect first.
+//!
+//! That limit is in `listener.rs`. `Admission` is the state of the connection that knows whether a sign-in has
+//! happened.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -19,9 +19,10 @@ pub(crate) enum ClientKind {
     Grpc,
     /// Reads the fields of Confluent's errors.
     Registry,
-    /// Has its own form for signing in. A challenge would open the browser's dialog.
+    /// The web console, which has its own form for signing in. The header `WWW-Authenticate` would open the browser's
+    /// dialog.
     Console,
-    /// Can sign in only with a token.
+    /// A customer of an application, on the separate port for such users. It can sign in only with a token.
     EndUser,
     Other,
 }
@@ -58,8 +59,9 @@ pub(crate) enum HttpRefusal {
 }
 
 impl HttpRefusal {
-    /// The refusal of a member that has not caught up, and so can lack users, tokens and roles. Clients do not repeat a
-    /// request after a final refusal. The failure is still counted and limited, so that passwords cannot be guessed.
+    /// Adapts this refusal for a member that has not caught up, and so can lack users, tokens and roles. Credentials
+    /// that seem wrong get a temporary error, because clients do not repeat a request after a final refusal. The
+    /// failure is still counted and limited, so that passwords cannot be guessed.
     pub fn while_starting(self) -> Self {
         match self {
             Self::SignIn(SignInError::Required | SignInError::Expired | SignInError::Malformed { .. }) => self,

@@ -2,6 +2,14 @@
 //!
 //! The body of a request is not read before its client has signed in, except for a few bytes on a public route. After a refusal it
 //! may be discarded.
+//!
+//! The terms of this file:
+//!
+//! - An *application* is a web page of another origin that is listed in `http.allowed_origins`.
+//! - An *end user* is a customer of an application, who signs in with a JWT. There is a separate port for them.
+//! - A member is *outdated* when it has served reads without a leader for too long. Rights may have been revoked
+//!   meanwhile, so it then serves only the public routes and those *for operators*, which show or repair the cluster.
+//! - The *action* of a route is the name under which its requests are recorded in the audit topic.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -200,6 +208,7 @@ impl Admission {
             true => self.sign_in_application(from, authorization).await?,
             false => self.sign_in(from, authorization, request.headers()).await?,
         };
+        // An earlier sign-in, such as that of a session, may no longer be valid.
         caller.admit()?;
         self.count_connection(&caller)?;
         self.remote.signed_in();
@@ -231,6 +240,7 @@ impl Admission {
             audit(&caller, action, uri.path(), &response);
             response
         };
+        // A separate task completes the change and its audit record even if the client disconnects.
         Ok(detached(audited).await.into_response())
     }
 

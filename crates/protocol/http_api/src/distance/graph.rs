@@ -1,7 +1,11 @@
 //! The HTTP route for the console's diagram of the flow of data: from sources through topics, tables and views to sinks
 //! and consumer groups. Each node has its rate, and each reader its status.
 //!
-//! A large graph is reduced to the worst readers with some of their neighbors, and then the busiest topics.
+//! A *reader* is anything that processes records and can fall behind, such as a view, a sink or a consumer group. Its
+//! *distance* is its lag and status. Both come from a *sample*, the latest measurement of this member.
+//!
+//! A large graph is reduced to the readers in the worst state with some of their neighbors, and then the busiest
+//! topics.
 
 use std::collections::{HashMap, HashSet};
 
@@ -130,6 +134,8 @@ fn links<'a>(sample: &'a Sample, readers: impl Iterator<Item = &'a Reader>) -> V
     links
 }
 
+/// Orders the nodes so that the end of the list can be cut off: each reader with some of its neighbors, and then the
+/// remaining topics. Both inputs must begin with their most important item.
 fn by_importance<'a>(
     readers: impl Iterator<Item = Key<'a>>,
     topics: impl Iterator<Item = Key<'a>>,
@@ -148,6 +154,7 @@ fn by_importance<'a>(
     with_neighbors.chain(topics).filter(|key| seen.insert(*key)).collect()
 }
 
+/// The lag of `reader` in the topic `input`, or its overall lag if `input` is not one of its topics.
 fn distance_from(reader: &Reader, input: Key<'_>) -> Distance {
     reader
         .topics

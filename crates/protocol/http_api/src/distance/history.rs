@@ -48,7 +48,8 @@ pub(crate) async fn show(
                 HistoryOf::Topic(topics::find(&sampler, &sample, &user, Operation::Describe, &topic)?.name)
             }
             (None, Some(kind), Some(name)) => {
-                // The history of a group includes the topics that were hidden from this user.
+                // `find` returns an owned copy if it has removed topics that the user may not describe. The history of
+                // a group still includes those topics, so it then needs the right to describe the cluster.
                 if let Cow::Owned(reduced) = readers::find(&sample, &user, kind, &name)?
                     && matches!(reduced.subject, Subject::Group(_))
                 {

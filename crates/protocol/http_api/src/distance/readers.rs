@@ -4,6 +4,8 @@
 //! One lists the readers, worst first, and one shows the partitions of a single reader. A third lists what is *stuck*
 //! until an operator acts, with a command for each item. All use the latest measurement of this member, without what
 //! the client may not see.
+//!
+//! In the code, that measurement is the *sample*, and a *distance* is a reader's lag together with its status.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,7 @@
 //! The HTTP routes that show where writes go: the rate of each topic, the rates of its partitions, and its most
 //! frequent keys. Operators use them to find out why one partition is much busier than the others.
+//!
+//! The numbers come from the *sample*, which is the latest of the measurements that the `Sampler` of this member takes.
 
 use daybook_auth::{Identity, Operation, Resource};
 use daybook_distance::{FrequentKey, PartitionLoad, Sample, TopicLoad};
@@ -77,7 +79,8 @@ pub(crate) async fn keys(
     .await?
 }
 
-/// A topic that is newer than the sample has no partitions yet. A denial does not reveal whether the topic exists.
+/// Returns the measurements of a topic, if `user` may do `operation` on it. A topic that is newer than the sample has
+/// no partitions yet. A denial does not reveal whether the topic exists.
 pub(crate) fn find(
     sampler: &Sampler,
     sample: &Sample,

@@ -64,6 +64,7 @@ impl Agent {
         Ok(format!("{{{}}}", fields.join(",")))
     }
 
+    /// Sends one request through the router, and returns its response as JSON that is shortened to `bytes_max`.
     async fn send(&self, call: &RouteCall, bytes_max: usize) -> Result<String, String> {
         let request = Request::builder()
             .method(call.method.clone())

@@ -57,7 +57,8 @@ pub enum InvalidOidcOptions {
     Client(#[from] reqwest::Error),
 }
 
-/// The provider at which the staff signs in.
+/// The provider at which the *staff* signs in: the people who use the console, as opposed to the customers of an
+/// application.
 pub struct OidcProvider {
     options: OidcOptions,
     issuer: IssuerUrl,
@@ -68,7 +69,9 @@ pub struct OidcProvider {
     exchanges: Semaphore,
 }
 
-/// The random values of one sign-in, in base64url.
+/// The random values of one sign-in, in base64url. `state` ties the provider's answer to the browser that began,
+/// `nonce` ties the ID token to this sign-in, and `verifier` is the secret without which the code cannot be exchanged
+/// (PKCE).
 pub(crate) struct Attempt {
     pub state: String,
     pub nonce: String,

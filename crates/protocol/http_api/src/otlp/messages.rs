@@ -14,8 +14,10 @@ use serde::de::DeserializeOwned;
 use self::json::{hex, number, plain};
 use crate::otlp::ExportError;
 
-/// An empty message has two or three bytes in a request, and up to 300 in memory. Each limit admits a collector's
-/// default batch of 8,192 spans with 40 attributes each.
+/// These limit the memory of a decoded request, because an empty message has two or three bytes in a request, and up to
+/// 300 in memory. A *token* is one key, length or value in Protobuf, an *item* is a span or a log record, and a
+/// *container* is a JSON object or array. Each limit admits a collector's default batch of 8,192 spans with 40
+/// attributes each.
 const PROTOBUF_TOKENS_MAX: usize = 4_000_000;
 const PROTOBUF_ITEMS_MAX: usize = 200_000;
 const JSON_CONTAINERS_MAX: usize = 1_000_000;
@@ -67,7 +69,8 @@ macro_rules! messages {
 }
 
 messages! {
-    // A request of either signal. Its items are counted, and need no memory.
+    // The structure that requests with traces and with logs share. It is decoded first, to count the items without
+    // using memory for them.
     Outline { 1 resources: Vec<ResourceOutline>, (message, repeated), "plain"; }
     ResourceOutline { 2 scopes: Vec<ScopeOutline>, (message, repeated), "plain"; }
     ScopeOutline { 2 items: Vec<()>, (message, repeated), "plain"; }

@@ -2,7 +2,9 @@
 //! topic, creates the topic if needed, converts the request on one of a limited number of threads, and appends the
 //! records to the log.
 //!
-//! All records of a request are in one entry. A failed request has therefore written nothing, unless its outcome is unknown.
+//! All records of a request are in one entry of the replicated log, which is applied atomically. A failed request has
+//! therefore written nothing, unless its outcome is unknown. A *signal* is OpenTelemetry's word for a kind of data,
+//! here traces or logs.
 
 use std::num::NonZero;
 use std::sync::Arc;
@@ -111,6 +113,7 @@ impl OtlpReceiver {
     async fn topic(&self, client: &Identity, name: TopicName) -> Result<Arc<Topic>, ExportError> {
         let main = self.shards.of_metadata();
         let resource = Resource::topic(name.as_str());
+        // Another member may just have created the topic, so apply all acknowledged changes before deciding.
         if main.catalog().topic(name.as_str()).is_none() {
             main.catch_up().await?;
         }
@@ -147,6 +150,7 @@ impl OtlpReceiver {
     }
 }
 
+/// Refuses a topic with a config under which these records would be lost, or would bypass a check.
 fn check_configs(Topic { name, settings, .. }: &Topic) -> Result<(), ExportError> {
     let conflicts = [
         // Compaction would keep one span of each trace.

@@ -29,7 +29,7 @@ use crate::otlp::{Encoding, ExportError, Signal};
 pub(crate) const PROTOBUF: &str = "application/x-protobuf";
 pub(crate) const GRPC: &str = "application/grpc";
 
-/// Before and after decompression.
+/// The maximum size of a request, both before and after decompression.
 const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_AFTER_SECONDS: i64 = 1;
@@ -49,7 +49,7 @@ pub(crate) struct Payload {
     is_gzip: bool,
 }
 
-/// Both signals use the same field numbers.
+/// The response for traces and for logs, which use the same field numbers.
 #[derive(Message)]
 struct ExportResponse {
     #[prost(message, optional, tag = 1)]
@@ -194,7 +194,7 @@ async fn read_body(body: Body, memory: &mut Upload) -> Result<Bytes, ExportError
     Ok(bytes.into())
 }
 
-/// In lower case, and without parameters.
+/// The value of a header in lower case, and without parameters such as `charset`.
 fn header_value(headers: &HeaderMap, name: &str) -> String {
     let value = String::from_utf8_lossy(headers.get(name).map(HeaderValue::as_bytes).unwrap_or_default());
     value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()

@@ -2,6 +2,9 @@
 //!
 //! Each handler gets a [`Call`], which is one request: its client, the subject and version in its path, and its query
 //! parameters. Its methods read the body, check the client's rights, and record a change in the audit topic.
+//!
+//! A *subject* is a named list of versions of a schema, such as `orders-value`. A deleted version is only marked, until
+//! it is deleted permanently.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -155,12 +158,14 @@ impl Call {
         Ok(names)
     }
 
-    /// Whether a list includes an item.
+    /// Whether a list includes an item, given whether it is marked as deleted. The parameters `deleted` and
+    /// `deletedOnly` decide.
     pub fn lists(&self, is_deleted: bool) -> bool {
         if self.flag("deletedOnly") { is_deleted } else { !is_deleted || self.flag("deleted") }
     }
 
-    /// A schema in the requested format.
+    /// Returns a schema in the format that the parameter `format` asks for. `at` is the subject and version to name in
+    /// the response.
     pub async fn document(&self, id: SchemaId, at: Option<(&str, SchemaVersion)>) -> Result<SchemaDocument, ApiError> {
         let found = self.shard.schema(SchemaKey::Id(id)).ok_or(RegistryError::UnknownSchema)?;
         let (subject, version) = at.map(|(subject, version)| (subject.to_owned(), version)).unzip();
@@ -195,6 +200,7 @@ impl Call {
                 self.caller.audit_change(action, resource, result.as_ref().err().map(|error| error as &dyn Display));
             }
 
+            // The error must not name a topic that the client may not describe.
             if let Err(RegistryError::InUse { topic }) = &mut result {
                 topic.take_if(|name| !self.caller.allows(Operation::Describe, Resource::topic(name)));
             }

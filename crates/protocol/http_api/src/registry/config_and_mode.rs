@@ -1,4 +1,5 @@
-//! The routes `/config` and `/mode` of the schema registry, for one subject or for the whole registry.
+//! The routes `/config` and `/mode` of the schema registry, for one subject or for the whole registry. A *subject* is a
+//! named list of versions of a schema.
 //!
 //! The *config* has the level of compatibility that a new schema must meet. The *mode* says whether schemas can be
 //! registered, are read-only, or are being imported with their own ids. A subject without its own value uses that of
@@ -19,6 +20,7 @@ use crate::registry::error_code::{
 
 pub async fn config(call: Call) -> Reply<ConfigDocument> {
     let state = call.read_subject().await?.state;
+    // The config and the mode are stored together. A subject that has set at most its mode has no config.
     if state.own_settings == only_mode(state.own_settings) && !shows_defaults(&call) {
         return Err(ApiError::new(NO_SUBJECT_CONFIG, "the subject has no config of its own; use defaultToGlobal=true"));
     }

@@ -84,6 +84,8 @@ async fn find(call: &Call) -> Result<(SchemaId, Vec<Arc<str>>), ApiError> {
         subjects.retain(|name| call.caller.allows_subject(Operation::Read, name));
         exists.then_some((id, subjects))
     };
+    // Consumers ask for schemas often, so the local state answers if it can. Only otherwise, wait for the changes that
+    // this member has not applied yet.
     if let Some(found) = find_here().filter(|(_, subjects)| !subjects.is_empty()) {
         return Ok(found);
     }

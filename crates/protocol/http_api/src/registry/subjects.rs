@@ -21,6 +21,7 @@ use crate::registry::error_code::{ApiError, INVALID_SCHEMA};
 pub async fn list(call: Call) -> Reply<Vec<String>> {
     let mut names = call.readable_subjects().await?;
     names.retain(|name| {
+        // A subject counts as deleted if all its versions are, because `false` is less than `true`.
         let is_deleted = call.shard.inspect_schemas(|all| all.versions(name).iter().map(|each| each.is_deleted).min());
         is_deleted.is_some_and(|is_deleted| call.lists(is_deleted))
     });

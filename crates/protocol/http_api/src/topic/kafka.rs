@@ -11,6 +11,8 @@ use daybook_listen::route::{Problem, detached};
 use crate::topic::TopicApi;
 
 impl TopicApi {
+    /// Runs the handler of `request` with the rights of `client`. `version` is the version of that Kafka request. A
+    /// separate task completes the change and its audit record even if the HTTP client disconnects.
     pub(crate) async fn call<R>(&self, client: &Identity, version: i16, request: R) -> Result<R::Response, Problem>
     where
         R: Request<Response: Send> + Send + 'static,

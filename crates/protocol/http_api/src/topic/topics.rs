@@ -147,7 +147,8 @@ async fn show(State(api): State<TopicApi>, client: Client, Path(name): Path<Stri
     let topic = api.topic(&client, Operation::Describe, &name).await?;
 
     blocking(move || {
-        // The right to a topic includes its tables, unless a rule denies another name of the same records.
+        // The right to a topic includes its tables, unless a rule denies another name of the same records: the table
+        // itself, or for a topic of events, the category of streams with the same name.
         let is_category = topic.settings.streams && !name.starts_with('_');
         let alias = if is_category { Resource::category(&name) } else { Resource::topic(&name) };
 

@@ -87,6 +87,7 @@ pub async fn reset(
         return Err(has_members());
     }
 
+    // A separate task completes the change and its audit record even if the client disconnects.
     detached(async move {
         match group.kind {
             SHARE => move_share_group(&api, &client, &name, &changes).await?,
@@ -155,6 +156,7 @@ async fn commit(api: &TopicApi, client: &Client, group: &str, changes: &[OffsetC
     });
     let request = OffsetCommitRequest::default().with_group_id(text(group).into()).with_topics(topics.collect());
 
+    // This runs the Kafka handler inside the process, with version 9 of the request.
     let response = api.call(client, 9, request).await?;
     let result =
         response.topics.iter().flat_map(|topic| &topic.partitions).try_for_each(|each| check(each.error_code, None));
@@ -165,6 +167,7 @@ async fn commit(api: &TopicApi, client: &Client, group: &str, changes: &[OffsetC
     result
 }
 
+/// Moves the start offsets of a *share group*, whose members share partitions as a queue and commit no offsets.
 async fn move_share_group(
     api: &TopicApi,
     client: &Client,

@@ -2,6 +2,9 @@
 //!
 //! The members and their partitions come from the coordinator of that kind of group, and the offsets come from the log.
 //! Both are combined into one form for all kinds, without the topics that the client may not describe.
+//!
+//! Kafka has four kinds: *classic* groups assign partitions in a client, *consumer* groups in the server, *streams*
+//! groups assign the tasks of Kafka Streams, and the members of a *share* group share partitions as a queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -136,6 +139,7 @@ impl VisibleGroup {
     }
 }
 
+/// The partitions that a member of a streams group reads: the inputs of its active tasks.
 fn inputs_of(tasks: &Tasks, topology: &Topology, catalog: &Catalog) -> BTreeSet<PartitionId> {
     let mut inputs = BTreeSet::new();
     for (task, _) in tasks.iter().filter(|(_, role)| **role == Role::Active) {

@@ -104,7 +104,8 @@ struct Scan {
     selection: Selection,
     merge: Merge,
     codecs: Codecs,
-    /// The positions that a cursor can omit.
+    /// The starting offsets of the partitions that the request's cursor did not name. The next cursor can omit a
+    /// partition that is still there, because the same parameters select that start again.
     implied: Positions,
     records_left: usize,
 }
@@ -116,6 +117,7 @@ pub async fn stream(
     Query(selection): Query<Selection>,
 ) -> Result<Response, Problem> {
     let topic = api.topic(&client, Operation::Read, &name).await?;
+    // The budget type for uploads also serves here, to limit the buffers of each user's open reads.
     let mut memory = MEMORY.begin(client.name());
     memory
         .resize(BUFFERED_BYTES_MAX)
@@ -216,7 +218,8 @@ impl Scan {
         }
     }
 
-    /// Returns lines, and a watch if a follower has nothing to read.
+    /// Reads for a short time, and returns the lines to send. If the client follows the topic and there is nothing to
+    /// read, it also returns a watch that reports new records.
     fn step(&mut self) -> Result<(Vec<u8>, Option<Watch>), Problem> {
         let idle = if self.selection.follow && self.merge.is_finished() { self.extend()? } else { None };
 
@@ -284,6 +287,7 @@ fn open(
     for id in select_partitions(topic, partition)? {
         let ends = api.ends(id);
         let first = ends.start_offset.0;
+        // The stable offset is where the first open transaction begins, so nothing uncommitted is shown.
         let end = ends.stable_offset.0;
         let position = match (cursor.get(&id.index.0), start) {
             (Some(&offset), _) | (None, Start::Offset(offset)) => offset,

@@ -14,7 +14,8 @@ use daybook_handle::{QueryError, ShardClient};
 use daybook_record::{DecodedRecords, Record, batches};
 use daybook_types::{Offset, PartitionId};
 
-/// For all partitions. Beyond this, a partition that must wait drops its records, and reads them again later.
+/// The limit of the buffers of all partitions together. Beyond it, a partition that must wait drops its records, and
+/// reads them again later.
 pub const BUFFERED_BYTES_MAX: usize = 16 * 1024 * 1024;
 const WINDOW_BYTES: usize = 256 * 1024;
 const EXPANDED_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -30,7 +31,9 @@ pub struct Merge {
     shard: ShardClient,
     is_backwards: bool,
     readers: Vec<PartitionReader>,
-    /// The unfinished readers by the rank of their next record. One that has not read it yet comes first.
+    /// The indexes of the unfinished readers, with the one to use next on top. The rank is the timestamp of a reader's
+    /// next record, with its bits inverted when reading backwards. A reader that has not read that record yet has the
+    /// lowest rank, because its record may be the next.
     turns: BinaryHeap<Reverse<(i64, usize)>>,
     buffered_bytes: usize,
     /// The offsets that were returned or skipped.
@@ -113,7 +116,8 @@ impl PartitionReader {
         }
     }
 
-    /// Returns the bytes that are buffered now.
+    /// Reads the next window into the empty buffer, and adapts the size of the window. Returns the bytes that are
+    /// buffered now.
     fn fill(&mut self, shard: &ShardClient, is_backwards: bool, window_bytes: usize) -> Result<usize, QueryError> {
         let Range { start, end } = self.remaining;
         let length = self.window.min(end - start);
@@ -135,6 +139,8 @@ impl PartitionReader {
         } else if bytes <= window_bytes / 2 {
             self.window = length.saturating_mul(2);
         }
+        // A read returns the start of the window, but going backwards needs its end first. So try again with the
+        // smaller window.
         if is_backwards && is_partial {
             return Ok(0);
         }
@@ -185,6 +191,7 @@ fn read(shard: &ShardClient, partition: PartitionId, wanted: Range<i64>) -> Resu
         }
     }
 
+    // Records that were erased on request can still be in the files, and must not be shown.
     shard.erasures().apply_all(partition, &mut decoded.records);
     let mut records: Vec<_> = decoded.records.iter().map(|record| Found::copied(partition, record)).collect();
     if let Some(batch) = decoded.invalid.filter(|batch| wanted.contains(&(batch.offsets.end.0 - 1))) {

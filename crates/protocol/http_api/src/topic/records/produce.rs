@@ -111,6 +111,7 @@ pub async fn produce(
     let now_ms = shard.clock().record_time_ms();
     let (partitions, data) = in_turn(move || encoder.batches(&topic, records, now_ms)).await?;
 
+    // This runs the Kafka handler inside the process, with version 11 of the request. `acks=-1` means `all`.
     let response = api.call(&client, 11, ProduceRequest::default().with_acks(-1).with_topic_data(vec![data])).await?;
     let mut next_offsets = BTreeMap::new();
     for each in response.responses.iter().flat_map(|topic| &topic.partition_responses) {
