@@ -2,6 +2,9 @@
 //!
 //! The member that gets the request asks all others to describe themselves, and waits at most two seconds. It needs no
 //! leader, because operators need the status most when the cluster does not work.
+//!
+//! A *shard* is one replicated log with the state that is built from it. The main shard has the metadata, and *data
+//! shards* have the records of further topics. A *standby* is a member in a second region that does not vote.
 
 use std::time::Duration;
 

@@ -3,6 +3,9 @@
 //! Some states are not errors, but are probably not what the operator wants. For example, the cluster has three members
 //! but no data shards, so each stores all records. Or one member cannot reach the bucket, so the leadership avoids it.
 //! Each hint is one sentence with the cause.
+//!
+//! A *data shard* is an additional replicated log that stores some of the topics, and can be on only some of the
+//! members.
 
 use std::collections::BTreeMap;
 

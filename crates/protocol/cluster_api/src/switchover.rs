@@ -1,4 +1,5 @@
-//! Checks that the standbys can take over, before `daybook cluster switchover` makes their region the primary one.
+//! Checks that the standbys can take over, before `daybook cluster switchover` makes their region the primary one. A
+//! *standby* is a member in a second region that copies the log, but does not vote.
 //!
 //! A standby that is far behind or lacks a replica would leave the cluster halfway between two regions. So the leader
 //! asks each of them, and waits a few seconds for it to catch up. Otherwise it refuses, and nothing has changed.

@@ -1,8 +1,12 @@
 //! Checks the rights of a Kafka producer that writes to an event topic, in which each record is an event of the stream
 //! that its key names. WRITE on the topic is not enough there.
 //!
-//! `$all` shows a record's key as its stream, and a record can delete a stream. A producer therefore needs the rights of an
-//! append with the same effect.
+//! `$all`, the sequence of all events, shows a record's key as its stream, and a record can delete a stream. A producer
+//! therefore needs the rights of an append with the same effect.
+//!
+//! These rights belong to the *category* of a stream, which is the part of its name before the first hyphen. Normally,
+//! that is also the name of its topic. Streams whose names have no separate category, such as `Account17` or a UUID,
+//! are stored in *shared* topics.
 
 use daybook_auth::{Denied, Identity, Operation};
 use daybook_catalog::{Catalog, Topic};
@@ -35,7 +39,9 @@ pub(super) fn authorize(
 
 fn authorize_record(producer: &Identity, catalog: &Catalog, topic: &str, facts: &Facts) -> Result<(), Denied> {
     let Some(key) = &facts.stream else { return Ok(()) };
+    // A record with the metadata of a stream (which it *describes*) can delete that stream's events too.
     let deletes = facts.is_tombstone() || facts.described().is_some();
+    // The usual case: the category is the topic, for which the producer's right is already checked.
     if !deletes && key.split(|byte| *byte == b'-').next() == Some(topic.as_bytes()) {
         return Ok(());
     }
