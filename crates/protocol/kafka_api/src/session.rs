@@ -1,9 +1,12 @@
-//! One connection: reads requests, answers them in the order in which they came.
+//! Serves one connection of a Kafka client: reads its requests, and answers them in the order in which they came.
 //!
 //! Produce requests are pipelined: the next request is read while earlier ones wait for the log. As in Kafka, any other
 //! request waits for all earlier responses and is handled alone. Unanswered requests are limited in bytes and in
 //! number; at the limit the socket is not read, so TCP slows the peer down. The socket is also not read while the
 //! client is throttled.
+//!
+//! A connection that only sends small Produce requests can move to the thread that writes the log. See
+//! `session/thread_choice.rs`.
 
 mod end;
 mod sign_in;

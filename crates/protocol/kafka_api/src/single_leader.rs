@@ -9,6 +9,9 @@
 //! batches through the main shard, and reads for it from any replica.
 //!
 //! KafkaJS does not name itself, so it is recognized by its versions. Another client with the same versions works too.
+//!
+//! This matters only with *data shards*: additional logs that hold some of the partitions and elect their own leaders.
+//! The *main shard* is the log that holds the metadata.
 
 use std::ops::RangeInclusive;
 

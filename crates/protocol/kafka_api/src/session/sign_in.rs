@@ -45,7 +45,7 @@ impl Session {
         Ok(())
     }
 
-    /// Handles a request whose rule is `Public`.
+    /// Handles a request that a client may send before it has signed in.
     pub(super) async fn handle_public(&mut self, head: &Head, body: Bytes) -> Result<(), End> {
         let (response, error) = if head.row.api == ApiKey::SaslHandshake {
             // The user may just have been created through another member.

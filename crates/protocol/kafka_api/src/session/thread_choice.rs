@@ -139,7 +139,8 @@ fn decode_produce(request: &Bytes) -> Option<ProduceRequest> {
     }
 }
 
-/// An early acknowledgement must not wait for the shard's fsyncs, and a short compressed batch can take long to check.
+/// Whether the shard's thread may handle `request`: it must have `acks=all` and no compression. With fewer `acks`, the
+/// answer must not wait for that thread's fsyncs. A short compressed batch can take long to check.
 fn suits_shard(request: &ProduceRequest) -> bool {
     let is_plain =
         |batch: &Bytes| BatchHeader::read(batch).is_ok_and(|header| header.compression() == Compression::None);
