@@ -3,6 +3,8 @@
 //! It enforces the limit on connections. A full listener first closes a connection whose client has not signed in, so
 //! that idle sockets cannot lock out real users. If that is not possible, the protocol may send the new client an
 //! error. At shutdown, the port closes first, and the open connections get some time to finish.
+//!
+//! A connection is *pending* until its client has signed in.
 
 use std::future::poll_fn;
 use std::io;

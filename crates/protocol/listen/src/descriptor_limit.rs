@@ -1,6 +1,7 @@
 //! Keeps clients from taking the file descriptors that storage needs. All listeners of a process share one count.
 //!
-//! For example, with a limit of 1,024 open files, clients get 512 descriptors, and end users get none once 384 are in use.
+//! For example, with a limit of 1,024 open files, clients get 512 descriptors, and end users get none once 384 are in
+//! use. *End users* are the customers of an application, who sign in with a JWT.
 
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::atomic::{AtomicUsize, Ordering};

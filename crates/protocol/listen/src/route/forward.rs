@@ -1,8 +1,8 @@
 //! Carries an HTTP request to the place that must answer it, and the response back.
 //!
-//! A follower forwards some routes to the leader, and a node forwards the SQL routes to its SQL process. The sender has
-//! already signed the client in and checked the permission of the route, and the receiver trusts that. So never accept
-//! a [`ForwardedRequest`] from a client.
+//! A follower forwards some routes to the leader, and a node forwards the SQL routes to its SQL process, the child
+//! process that runs queries. The sender has already signed the client in and checked the permission of the route, and
+//! the receiver trusts that. So never accept a [`ForwardedRequest`] from a client.
 
 use axum::Router;
 use axum::body::Body;

@@ -23,8 +23,8 @@ struct Series {
 }
 
 impl Route {
-    /// Records the status and the duration of a request in the metrics. Does nothing for gRPC, whose result is not in
-    /// the status.
+    /// Records the status and the duration of a request in the metrics. Does nothing for routes that are not in the
+    /// OpenAPI document. Those include gRPC, whose result is not in the status.
     pub fn count(&self, status: StatusCode, started: Instant) {
         if self.description.summary.is_none() {
             return;

@@ -1,4 +1,5 @@
-//! Builds the OpenAPI 3.1 document from the declarations. utoipa derives the schemas and parameters from the Rust types.
+//! Builds the OpenAPI 3.1 document that describes the server's HTTP API, from the declarations of its routes. utoipa
+//! derives the schemas and parameters from the Rust types.
 
 use std::sync::Arc;
 
