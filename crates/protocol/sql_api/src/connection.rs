@@ -3,6 +3,9 @@
 //! After the sign-in, it opens a SQL session and loops: it reads a message, passes it to the handler of the simple or
 //! the extended query protocol, and sends the output before it waits again. An error in a statement is reported to the
 //! client, and the loop continues. An error in the protocol ends the connection.
+//!
+//! The connection waits for the engine and for the client through its [`Guard`]. That ends the wait if the client
+//! cancels or disconnects, or if the node stops.
 
 use std::convert::Infallible;
 use std::os::fd::RawFd;

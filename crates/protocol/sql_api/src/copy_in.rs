@@ -1,4 +1,5 @@
-//! `COPY … FROM STDIN`: receives the data, and splits it into batches of columns. A message can end inside a row.
+//! Handles `COPY … FROM STDIN` for a PostgreSQL client: receives the rows in `CopyData` messages, and splits them into
+//! batches of columns. A message can end inside a row.
 
 mod binary;
 mod lines;

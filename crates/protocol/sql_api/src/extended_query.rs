@@ -145,6 +145,7 @@ where
             PortalState::Ready => {
                 self.meter.statements.increment(1);
                 portal.state = PortalState::Done;
+                // Statements that the client sends before one `Sync` share a transaction, as in PostgreSQL.
                 self.session.set_pipelined(!self.guard.input.is_sync_next());
                 let parameters = std::mem::take(&mut portal.parameters);
                 let answer = self

@@ -1,8 +1,8 @@
 //! The routes with which HTTP clients, such as the console, run SQL and subscribe to queries.
 //!
-//! The node forwards these requests to the SQL process, where this code runs. Each request gets its own session with
-//! the rights of its client, and that session ends if the client disconnects. This file declares the routes, and has
-//! what their handlers in `http/` share.
+//! The node forwards these requests to the SQL process, its child process for queries, where this code runs. Each
+//! request gets its own session with the rights of its client, and that session ends if the client disconnects. This
+//! file declares the routes, and has what their handlers in `http/` share.
 
 mod catalog;
 mod parameters;

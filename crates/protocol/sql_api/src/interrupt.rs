@@ -1,5 +1,8 @@
 //! Interrupts a waiting statement when the client cancels, disconnects or stops reading, the session is terminated,
 //! or the node stops.
+//!
+//! A PostgreSQL connection waits for the engine and for its client through its [`Guard`], which watches for these
+//! events during the wait.
 
 use std::future::{Future, poll_fn};
 use std::panic::AssertUnwindSafe;

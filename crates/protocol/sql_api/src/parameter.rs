@@ -1,4 +1,7 @@
 //! Decodes bound parameters from PostgreSQL's text and binary formats into engine values.
+//!
+//! A client sends these values for `$1`, `$2` and so on in a `Bind` message. Each is decoded as its PostgreSQL type,
+//! and then converted to the Arrow type that the statement expects.
 
 mod array;
 mod binary;

@@ -96,7 +96,8 @@ pub(super) async fn history(Extension(api): Extension<Api>) -> Result<Json<LogRa
     .await
 }
 
-/// The very first cuts have no time.
+/// Finds an early cut that has a time. A *cut* is the state of the data at one position of the log. The very first cuts
+/// have no time, so this tries positions at doubling distances from the oldest one.
 fn first_cut(shard: &ShardClient, last: Lsn) -> Option<Cut> {
     let NearestCut::BeforeHistory { oldest } = shard.nearest_cut(PastPosition::Time(TimestampMs(0))) else {
         return None;

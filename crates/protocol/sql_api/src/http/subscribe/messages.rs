@@ -1,7 +1,8 @@
 //! Formats what a SQL subscription sends to an HTTP client, as server-sent events: the changed rows, the progress from
 //! which the client can continue, resets, notices and errors.
 //!
-//! In a change, `row` is the last field, so that a client can use its text as the identity of the row.
+//! In a change, `row` is the last field, so that a client can use its text as the identity of the row. Its `diff` is
+//! positive if the row was added to the result, and negative if it was removed.
 
 use datafusion::arrow::array::RecordBatch;
 use daybook_listen::route::Problem;
