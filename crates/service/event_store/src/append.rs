@@ -102,7 +102,7 @@ pub struct PendingAppend {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Appended {
     pub lsn: Lsn,
-    /// The acknowledgement stage that was waited for.
+    /// How far the write had come when it was answered, such as on disk or applied.
     pub stage: Stage,
     /// One result per stream that had events, in the order of the append.
     pub streams: Vec<StreamAppended>,
@@ -306,6 +306,8 @@ impl EventStore {
             return Err(AppendError::TooLarge { bytes, bytes_max: APPEND_BYTES_MAX });
         }
         let mut condition = condition.map(|condition| condition.to_command());
+        // Apply must not search millions of old events, so `narrow` searches them here and moves the start of the
+        // condition past them.
         let matched = match &mut condition {
             Some(condition) => self.narrow(condition).await?,
             None => None,
@@ -358,8 +360,9 @@ impl EventStore {
         self.appended(checks, matched, answer.await?)
     }
 
-    /// Appends and waits until the append has reached `stage`. Returns `None` if it is not committed yet; it can then still
-    /// be lost or refused without a report.
+    /// Appends and waits until the append has reached `stage`. The early stages, such as accepted in memory, come
+    /// before the commit. At those it can return `None`, and the append can then still be lost or refused without a
+    /// report.
     pub async fn append_until(&self, append: Append, stage: Stage) -> Result<Option<Appended>, AppendError> {
         if stage > Stage::Durable {
             return self.append(append).await.map(Some);

@@ -2,6 +2,9 @@
 //!
 //! A stream is governed by the rules for its category and for its topic. The category is taken from the topic wherever the two
 //! have the same name, because a Kafka producer can give a record any key. `docs/reference/security/http.md` lists the rules for users.
+//!
+//! The *category* of the stream `order-17` is `order`, which is normally also the name of its topic. Streams that
+//! cannot have a topic of their category are in *shared* topics, and there the category comes from the stream's name.
 
 use daybook_auth::{Denied, Identity, Operation};
 use daybook_record::event::{OTHER_STREAMS_TOPIC, STANDALONE_TOPIC, StreamName, is_shared_topic};
@@ -100,7 +103,8 @@ impl EventStore {
     }
 }
 
-/// The right that an append needs. The metadata of a stream can truncate it.
+/// The right that an append needs. An append to a metadata stream can truncate the stream that it describes, and so
+/// needs the right to delete.
 pub(crate) fn append_operation(stream: Option<&StreamName>) -> Operation {
     if stream.and_then(StreamName::described).is_some() { Operation::Delete } else { Operation::Write }
 }

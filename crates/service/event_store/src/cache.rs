@@ -3,8 +3,10 @@
 //! Each event of a stream is usually in another batch, so without this cache, reading 20 events takes 20 reads of
 //! files. Reads of `$all` are sequential, and do not use it.
 //!
-//! Writers never update or remove an entry. Each entry has what is needed to detect that it is out of date, and every use
-//! checks that against the current state of the shard.
+//! Writers never update or remove an entry. Each entry has what is needed to detect that it is out of date, and every
+//! use checks that against the current state. For an event, that is the number of rewrites of its partition, and the
+//! last erasure of its topic. For a stream, it is the `StoreEpoch`, which identifies the state of the index on disk
+//! from which it was read.
 
 use std::hash::Hash;
 use std::sync::Arc;

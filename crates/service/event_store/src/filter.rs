@@ -52,6 +52,7 @@ impl Filter {
         let begins = |text: &str, prefixes: &[String]| {
             prefixes.is_empty() || prefixes.iter().any(|prefix| text.starts_with(prefix.as_str()))
         };
+        // `described` is set for a metadata stream, such as `$$order-17`.
         let of_category = |category: &str| {
             event.stream.as_ref().is_some_and(|name| name.described().is_none() && name.is_in(category))
         };

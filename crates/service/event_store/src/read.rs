@@ -4,6 +4,10 @@
 //! A read returns one page. It takes candidates from the stream index, loads their records, and omits the events that
 //! fail the filter or that the caller may not read. It scans only a limited number, so a page can be empty without
 //! being the last. `read_stream.rs` reads single streams.
+//!
+//! The *position* of an event is its number among all events, and its *version* is its number in its stream. The
+//! *category* of the stream `order-17` is `order`. An event is *hidden* if its stream was deleted or truncated, but its
+//! record still exists.
 
 use daybook_auth::{Denied, Operation};
 use daybook_handle::{Located, Order, PickedRecord, report_invalid};
@@ -251,6 +255,7 @@ impl EventStore {
                     continue;
                 }
 
+                // `None` means that this attempt has used up its budget of time or bytes.
                 let record = match attempt.pick(partition, located.offset)? {
                     Some(PickedRecord::Found(record)) => record,
                     Some(PickedRecord::Removed) => continue,
@@ -266,6 +271,7 @@ impl EventStore {
                 };
 
                 let recorded = recorded(record, located.version, located.position, partition);
+                // A category can have two topics, and a Kafka producer can write a stream's key to the wrong one.
                 let is_misplaced = |stream| wanted_topics.is_some() && self.is_misplaced(stream, partition.topic);
                 if filter.passes(&recorded)
                     && !recorded.stream.as_ref().is_some_and(is_misplaced)

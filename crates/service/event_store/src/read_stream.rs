@@ -6,6 +6,10 @@
 //! 3. For the rest, the index gives the partition and the offset, and the records are loaded and added to the cache.
 //!
 //! A read stays on the caller's thread for as long as memory has what it needs.
+//!
+//! The index keeps its recent changes in memory, and the rest on disk in the *index store*. `InMemory::Changed` has the
+//! present state of a stream, with the locations of its versions from `from` on. For an `Unchanged` stream, the state
+//! must come from the cache or the disk. A `ReadAttempt` loads records within the budget of one thread.
 
 use std::ops::Range;
 

@@ -10,6 +10,10 @@
 //!
 //! Offsets, versions and positions never change. The log has already determined which events are hidden, so each member
 //! decides from its own stream index, and rewrites only its own files. [`members`] starts the runs of the others.
+//!
+//! The *index store* is the key-value store with the stream index. A sink or a view *holds* the events that it has not
+//! read, and the `RemovalGuard` knows these readers. `Takeover` waits for the checkpoint that installs rewritten
+//! segments in place of the old ones.
 
 mod erasure;
 mod filter;
@@ -146,7 +150,8 @@ impl EventStore {
         let _ = self.scavenger.storage.set(Box::new(storage));
     }
 
-    /// Tells [`Self::request_scavenge`] which tables and views the voters have, and runs which events have readers.
+    /// Connects the reports of the tables, views and sinks. [`Self::request_scavenge`] learns from them which tables
+    /// and views the voters have, and a run learns which events still have readers.
     pub fn guard_scavenges(&self, holds: Arc<dyn Holds>) {
         self.scavenger.guard.connect(holds);
     }

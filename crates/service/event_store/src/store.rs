@@ -42,7 +42,8 @@ impl EventStore {
         Self { shard, options, scavenger: Arc::default(), cache, caller: None }
     }
 
-    /// The same store, writing through another handle of its shard. A service passes its fenced handle.
+    /// The same store, writing through another handle of its shard. A service of the leader passes its *fenced* handle,
+    /// whose writes fail once its term has ended.
     pub fn through(&self, shard: ShardHandle) -> Self {
         Self { shard, ..self.clone() }
     }

@@ -58,7 +58,9 @@ impl EventStore {
             return self.shard.propose(AlterTopicConfigs { id: topic.id, changes }).await.map(drop);
         }
 
-        // Apply replaces a spread topic if it is still empty. A view or a sink of it would stop.
+        // A *spread* topic stores its records in data shards, where they cannot be indexed, so it cannot be altered
+        // into an event topic. Instead, apply replaces it by a new topic if it is still empty. That would stop a view
+        // or a sink that reads it.
         if topic.partition(0).is_some_and(|id| self.scavenger.guard.has_readers(&self.shard, id)) {
             return Ok(());
         }

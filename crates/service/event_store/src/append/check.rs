@@ -29,6 +29,7 @@ pub(super) fn check(append: &mut Append) -> Result<(), AppendError> {
             return Err(AppendError::RepeatedStream { stream: stream.clone() });
         }
         check_events(events)?;
+        // A metadata stream, such as `$$order-17`, describes another stream. Its events have that stream's settings.
         if stream.described().is_some() {
             for event in events.iter().filter(|event| event.event_type == header::METADATA_TYPE) {
                 let settings = StreamSettings::parse(&event.data)
@@ -44,8 +45,9 @@ pub(super) fn check(append: &mut Append) -> Result<(), AppendError> {
     check_events(&mut append.events)
 }
 
-/// The metadata of a soft deletion stays the latest one when its stream is written again. A client that reads it, changes
-/// another field and writes the result would delete the new events too.
+/// The metadata of a soft deletion stays the latest one when its stream is written again. A client that reads it,
+/// changes another field and writes the result would delete the new events too. The field `$tb` (truncate before) has a
+/// special value in that metadata.
 fn refuse_accidental_deletion(metadata: &[u8]) -> Result<(), AppendError> {
     let without_spaces = metadata.iter().copied().filter(|byte| !byte.is_ascii_whitespace());
     if without_spaces.eq(StreamSettings::deleted_json().bytes()) {

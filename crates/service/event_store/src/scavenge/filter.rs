@@ -49,7 +49,7 @@ pub(super) struct ScavengeFilter<'a> {
 
 /// How far the views of a topic are.
 pub(super) struct ViewPosition {
-    /// They have retracted the events that were hidden at this cut.
+    /// A time, and an end offset for each partition. The views have retracted the events that were hidden then.
     pub cut: HidingCut,
     /// Whether the views have not yet reached the point at which this scavenge began.
     pub is_behind: bool,

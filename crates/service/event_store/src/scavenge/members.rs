@@ -22,7 +22,8 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_secs(2);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 impl EventStore {
-    /// The requests that this member has handled.
+    /// The requests that this member has handled. `ended` is the LSN of the last one for which a run has ended in any
+    /// way, and `finished` that of the last one whose run has left nothing to remove.
     pub fn scavenges_done(&self) -> Scavenged {
         *self.scavenger.done.borrow()
     }

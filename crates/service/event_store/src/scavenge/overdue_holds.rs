@@ -35,6 +35,7 @@ impl Run {
         let shard = &self.store.shard;
         let Some(to) = self.store.scavenger.guard.end_of_overdue_holds(shard, partition) else { return false };
 
+        // The command of compaction is used here to record that records below `to` can be missing.
         let command = CompactedTo { partition, to, done_to: Offset(0) };
         let is_passed = matches!(self.runtime.block_on(shard.propose(command)), Ok(Ok(_)));
         if is_passed {
