@@ -1,4 +1,5 @@
-//! Group errors. Each corresponds to a Kafka error code; the protocol layer maps them to numbers.
+//! Why the coordinator refuses a request about a Kafka group. Each variant corresponds to a Kafka error code, and the
+//! protocol layer maps them to numbers.
 
 use daybook_types::FaultKind;
 use thiserror::Error;

@@ -148,7 +148,7 @@ impl AnyGroup {
         }
     }
 
-    /// Ends the group and answers all waiting requests with `error`. A consumer group ends by being dropped.
+    /// Ends the group and answers all waiting requests with `error`. Only a classic group has such requests.
     pub fn close(&mut self, error: GroupError) -> Vec<Effect> {
         match self {
             Self::Classic(group) => group.close(error),

@@ -4,6 +4,9 @@
 //! Each request claims a member id, and usually a *generation*, which is the number of the rebalance that the member
 //! has last completed. These claims are checked here, so that a member that was removed or replaced cannot commit
 //! offsets for partitions that another one now reads.
+//!
+//! A *static* member has a configured instance id. A *pending* member has been given an id, but has not joined with it
+//! yet. `touch` restarts the session timeout of a member.
 
 use tracing::info;
 

@@ -6,6 +6,10 @@
 //!
 //! The answer usually has to wait until all members have joined. The request is then remembered as a *waiter*, and a
 //! later call returns its answer.
+//!
+//! Answers are returned as `Effect`s. A *pending* member has been given an id, but has not joined with it yet. `touch`
+//! restarts the session timeout of a member, and `gathering` is the delay with which a new group waits for more
+//! members.
 
 use tracing::{debug, info};
 
@@ -193,6 +197,8 @@ impl Group {
     /// KIP-814 are sent the old id as the leader instead.
     fn answer_returned_static(&mut self, id: &MemberId, old_leader: Option<MemberId>, knows_skip_assignment: bool) {
         let Some(waiter) = self.member_list.take_join_waiter(id) else { return };
+        // The group must be stored before the member learns its new id. After a restart, the stored old id would
+        // otherwise fence it.
         self.changes.all |= std::mem::take(&mut self.has_new_static_id);
         let mut joined = self.joined(id);
         if knows_skip_assignment {

@@ -1,5 +1,8 @@
-//! The member list of a group: members in join order, static members by instance id, pending members (which have an id
-//! but have not joined with it), and the leader.
+//! The member list of a classic Kafka group: its members in join order, static members by instance id, pending members
+//! (which have an id but have not joined with it), and the leader, which computes the assignment.
+//!
+//! The group asks after each request whether all members have joined, which protocols they share, and how much memory
+//! they use. The list keeps counters for that, so all changes go through its methods.
 //!
 //! Invariants: there is a leader exactly when there are members, and it is one of them; an instance id belongs to one
 //! member; no id is both pending and a member; the counters (joins, bytes, protocols) match the members.

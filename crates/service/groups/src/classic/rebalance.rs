@@ -120,6 +120,8 @@ impl Group {
         self.generation = self.generation.next();
         self.protocol_name = self.member_list.elect_protocol();
         self.state = GroupState::CompletingRebalance;
+        // If a static member is about to learn a new id, the whole group must be stored first. After a restart, the
+        // stored old id would otherwise fence it.
         self.changes.all |= std::mem::take(&mut self.has_new_static_id);
         info!(
             group = %self.id, generation = %self.generation, members = self.member_list.len(),

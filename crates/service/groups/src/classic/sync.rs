@@ -3,6 +3,9 @@
 //! After all members have joined, one of them, the *leader*, computes who reads which partition. It submits that in its
 //! SyncGroup request. The requests of the other members wait until then, and each is answered with the member's own
 //! part. The group is then `Stable`.
+//!
+//! A waiting request is known by its `WaiterId`, and its answer is returned as an `Effect`. `touch` restarts the
+//! session timeout of a member. `changes` marks what must be stored in the log before the answers are sent.
 
 use std::collections::HashMap;
 

@@ -4,6 +4,10 @@
 //! no member is the leader, and the classic requests are translated. JoinGroup moves the member towards the partitions
 //! that it should have. SyncGroup returns its present assignment. A heartbeat asks it to join again if that assignment
 //! must change.
+//!
+//! Those partitions are the member's *target*, and `target_epoch` numbers the targets of the group. The epoch that a
+//! member has reached serves as its classic generation. It is `Unrevoked` while it must give up partitions, and
+//! `Unreleased` while it waits for partitions that other members still hold (`holders`).
 
 use std::sync::Arc;
 
@@ -97,6 +101,7 @@ impl ConsumerGroup {
         self.look_at_topics(topics, now);
         self.maybe_make_target(now);
         let member = self.members.get(&id).ok_or(GroupError::UnknownMemberId)?;
+        // Whether the member could come closer to its target if it joined again now.
         let can_continue = match member.state {
             MemberState::Stable => member.epoch < self.target_epoch,
             MemberState::Unrevoked => true,

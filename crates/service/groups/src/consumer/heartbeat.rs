@@ -205,7 +205,8 @@ impl ConsumerGroup {
             self.bump_epoch();
             let epoch = self.epoch;
             self.look_at_topics(topics, now);
-            // One change, one epoch.
+            // `look_at_topics` raises the epoch again if the new subscription has other topics. That is the same
+            // change, so it must count only once.
             self.epoch = epoch;
         } else {
             self.look_at_topics(topics, now);

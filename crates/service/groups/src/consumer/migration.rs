@@ -1,5 +1,9 @@
 //! Converts groups that have members between protocols: a classic group that a member of the new protocol joins, and a
 //! consumer group whose last member of the new protocol has left (`group.consumer.migration.policy`).
+//!
+//! Applications move between Kafka's classic protocol and the new one (KIP-848) one process at a time, so the members
+//! must keep their partitions. `HandOver` carries them between the two state machines. In the new protocol, the server
+//! decides a *target* for each member, and an *epoch* takes the place of the generation.
 
 use std::sync::Arc;
 

@@ -20,6 +20,7 @@ impl StreamsGroup {
             self.resolved = self.topology.resolve(topics);
             self.endpoints = None;
         }
+        // A new group gets no tasks during its initial delay, in which it waits for further members.
         self.gathering_since.take_if(|since| since.plus(configs.initial_rebalance_delay_ms) <= now);
         let task_counts = if self.gathering_since.is_some() { &BTreeMap::new() } else { &self.resolved.task_counts };
         if *task_counts != self.task_counts || configs.standby_replicas != self.standby_replicas {
@@ -79,6 +80,8 @@ impl StreamsGroup {
         let process = member.process.clone();
         for holder in self.members.values() {
             for (task, held) in holder.holds() {
+                // A process has one state directory, so it can hold a task only once. Other processes matter only if
+                // both would run the task as active.
                 if holder.process == process || (held.role == Role::Active && free.get(task) == Some(&Role::Active)) {
                     free.remove(task);
                 }
