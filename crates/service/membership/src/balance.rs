@@ -4,6 +4,10 @@
 //! It runs on the leader of shard 0. Four times a second, it collects the state of the members, asks
 //! `shard_placement.rs` for the next moves, and writes them to the log as *plans*. It copies nothing itself: the leader
 //! of each data shard carries out its plan (`replicas.rs`).
+//!
+//! Shard 0 is the main log, which all members have. A *data shard* is a further Raft group on three members, with the
+//! records of some partitions. Its `generation` counts its plans. It is *forming* until its first plan is completed,
+//! and has no data until then, so it can be *founded* again on other members. A *draining* member is being removed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -137,7 +141,8 @@ fn observe(main: &ShardHandle, replace_after: Duration) -> Layout {
     let host = |member: &MemberStatus| {
         let node = member.id.node;
         let info = infos.get(member.id.node);
-        // A standby is in a plan only after a switchover or a recovery, and must then leave it.
+        // A *standby* is a member in another region without a vote. It is in a plan only after the primary region has
+        // changed, or after a recovery, and must then leave it.
         let may_vote = infos.roles().role(node) == NodeRole::Voter;
         if !may_vote && !map.shards.values().flat_map(replicas).any(|replica| replica.node == node) {
             return None;

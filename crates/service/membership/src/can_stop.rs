@@ -1,6 +1,10 @@
 //! Judges whether the cluster can do without a member. Readiness, `can-stop`, removals and `abandon` all
 //! ask here.
 //!
+//! Each *shard* is a Raft group. Shard 0 is the main one, and the *data shards* store the batches that it orders. The
+//! cluster needs a member if a shard would lose its majority without it, or if only that member has a view or can do
+//! some *work*, which means to run a source or a sink, or to write to the bucket.
+//!
 //! Shard 0 says which voters each shard has, and which entry they must contain. The files of a member never add a voter
 //! to that list. A member's own answer can only show that its replica is in a worse state than shard 0 has recorded.
 
@@ -321,7 +325,9 @@ fn sole_views(reports: &BTreeMap<NodeId, MemberReport>, roles: &MemberRoles) -> 
         let [node] = nodes[..] else { continue };
         let views = counts.entry(node).or_default();
 
-        // What a voter does not keep can be built again. A serving member is needed only while the voters copy from it.
+        // The option `members` can place a view `Elsewhere` than on the voters. Its input is then kept, so it can be
+        // built again. A *serving* member, which never votes, is needed only while the view is `Arriving` on a voter,
+        // which copies it from there.
         if !is_on_a_voter(name, Presence::Elsewhere)
             && (roles.role(node) != NodeRole::Serving || is_on_a_voter(name, Presence::Arriving))
         {
@@ -333,7 +339,8 @@ fn sole_views(reports: &BTreeMap<NodeId, MemberReport>, roles: &MemberRoles) -> 
     counts
 }
 
-/// Counts only work that avoids some member. For other work, a missing result does not mean that a member is unable.
+/// Counts the work that only one member is able to do. It counts only if another member is `Avoided`, because that one
+/// has failed its checks. For other work, a missing result does not mean that a member is unable.
 fn sole_work(abilities: &Abilities, roles: &MemberRoles) -> BTreeMap<(NodeId, WorkKind), usize> {
     let mut counts = BTreeMap::new();
     for (work, members) in abilities {

@@ -30,13 +30,15 @@ pub enum Change {
     /// For a member that holds data shards, succeeds when they begin to move. The leader removes it when it is empty.
     Remove(NodeId),
     Lead(NodeId),
-    /// Raises the apply rules to the version that all members support.
+    /// Raises the *apply rules*, the version of the behavior with which all members execute the log, to the newest one
+    /// that they all support.
     Upgrade,
     /// Raises the number of data shards. They form afterwards.
     Shards(u32),
     /// Stops the move or removal with this id.
     Cancel(u64),
-    /// Succeeds when the primary region has changed. The votes move afterwards.
+    /// Moves the cluster to its *standbys*, the members without votes in another region. Succeeds when the primary
+    /// region has changed. The votes move afterwards.
     Switchover(Switchover),
 }
 

@@ -3,6 +3,10 @@
 //! A member is added to the replicated list before consensus learns of it. It loses its vote before it is removed from
 //! that list, because it stops as soon as it sees the removal. Between these two steps it is *draining*: its data shards
 //! move to other members. Every step can be repeated by the next leader.
+//!
+//! A new member is a *learner* until it gets a vote. *Serving* members and the *standbys* in another region stay
+//! learners. An *incarnation* is a number that identifies a member's data directory, and is 0 for the founder. The
+//! *rules version* selects the behavior with which all members apply the log, so it is raised only when all support it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -269,6 +273,8 @@ impl Leader {
             return self.carry_out(plan).await;
         }
 
+        // The leader does not remove itself. It hands over, if necessary to a new voter, and the client repeats the
+        // request.
         if choose_voters::voters(&members).len() == 1 {
             self.local.control.set_voters(plan.voters.into_iter().chain([member.id]).collect()).await?;
         }

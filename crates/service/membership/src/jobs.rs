@@ -3,6 +3,10 @@
 //! Each is a *job* with a deadline in the log. A fixed deadline would be too short for a large shard. So the leader of
 //! shard 0 measures how many bytes the target has stored, and extends the deadline whenever that has grown. If the
 //! deadline passes, or an operator cancels the job, the replicas stay where they were.
+//!
+//! A *move* copies a replica of a data shard, which is a Raft group with the records of some partitions, to its
+//! `targets`. A *removal* lasts until all replicas of a member have moved. Shard 0 is the main log, and stores the
+//! jobs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -45,16 +45,18 @@ pub struct Remembered {
     pub may_have_lost_writes: bool,
     /// Identifies the directory of shard 0 in its file system, so that a copy of it is recognized.
     pub directory: Option<String>,
-    /// The LSN of the last request for a scavenge that this member has completed.
+    /// The LSN of the last request for a scavenge, which removes deleted events, that this member has completed.
     pub scavenged: u64,
-    /// The latest promotions in the history of this directory, oldest first.
+    /// The latest *promotions* in the history of this directory, oldest first. In a promotion, the standbys in another
+    /// region take over, and the entries that they lack are lost.
     pub promotions: Vec<PromotionId>,
     /// On a member that may vote: the member ports of those that could be promoted without it, and of the other voters.
     pub standbys: Vec<String>,
     pub voters: Vec<String>,
     /// Outside the primary region: a recent Unix time at which this member was up to date with a leader.
     pub up_to_date_at_ms: Option<i64>,
-    /// The member must complete this before it starts.
+    /// The step that the member has reached on its way to the history of a promotion. It must complete this before it
+    /// starts.
     pub timeline_change: Option<TimelineChange>,
     /// The ports of the last run, by the name of the listener.
     pub ports: BTreeMap<String, u16>,

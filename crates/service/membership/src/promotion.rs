@@ -5,6 +5,11 @@
 //! has in all shards. The longest one wins. Each promotion has an id, by which a member that returns later learns that
 //! it has missed one. The steps of a member on its way to the new history are defined here too, because `member.toml`
 //! stores them.
+//!
+//! A *standby* is a member in a second region that has no vote. The new history is called a *timeline*. Shard 0 is the
+//! main log, whose entries refer to batches in the *data shards*, and *decide* their offsets. A data shard then
+//! *places* them. A *baseline* summarizes the state that a promotion has kept, so that a returning member can find its
+//! lost writes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -145,6 +150,8 @@ impl Prefix {
             let planned = info.replica_on(self.node).map(|id| id.incarnation);
             let fits = match replicas.get(&shard).filter(|replica| Some(replica.incarnation) == planned) {
                 Some(&ReplicaEnd { last: (term, lsn), placed, .. }) => {
+                    // The replica must have all batches to which this prefix refers, and must not have placed any by a
+                    // decision that the prefix lacks.
                     term >= info.term() && lsn >= needed.at && placed <= needed.decided
                 }
                 None => needed.at == Lsn(0),

@@ -3,6 +3,9 @@
 //! During a rolling restart, operators and Kubernetes stop the next member as soon as this one is ready. So being able
 //! to serve clients is not enough. The member must have its vote, and all the replicas and views that the cluster
 //! expects it to hold. Otherwise the next stop could remove the last copy.
+//!
+//! Shard 0 is the main log, which every member has. A *data shard* is a further Raft group, whose replicas are on the
+//! members that its *plan* names. A *standby* is a member in a second region, which has replicas but no vote.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,5 +1,10 @@
 //! Moves the replicas of one data shard to the members that its *plan* in shard 0 names.
 //!
+//! A *data shard* is a Raft group with the records of some partitions. Shard 0, the main log, has a `ShardInfo` for it:
+//! the `wanted` replicas with the preferred leader first, the `leaving` ones of earlier plans, the `generation` that
+//! counts the plans, and the last `report` of its leader. *Standbys* are further replicas without votes in another
+//! region. Each new replica has a new *incarnation*, so that it is not mistaken for an earlier one on its member.
+//!
 //! Each member creates its replica when it is in the plan, and deletes it when a plan without it is completed. The
 //! leader of the data shard adds the new replicas as learners, gives them their votes, removes the others, and reports
 //! the plan as completed.
@@ -44,7 +49,7 @@ pub struct ReplicaService {
 pub enum ReplicaAction {
     /// Changes nothing, whether or not it has a replica.
     Keep,
-    /// Stores `id`, and then starts an empty replica.
+    /// Stores `id`, and then starts an empty replica. With `founds`, it begins the Raft group of a new shard.
     Start {
         id: MemberId,
         founds: bool,
@@ -268,7 +273,8 @@ impl DataLeader {
             return Ok(());
         }
 
-        // Producers get the answers for their staged batches first, so that they need not send them again.
+        // Batches that this shard has stored (*staged*) still wait for their offsets from shard 0. Their producers get
+        // the answers first, so that they need not send them again.
         let stager = self.main.stager(self.replica.id());
         let _paused = match &stager {
             Ok(stager) => Some(stager.pause().await),

@@ -2,6 +2,8 @@
 //!
 //! Apply makes that assignment, and can use only what is in the log. A data shard without a leader cannot report its
 //! own failure. So the leader of shard 0 watches the reports of the members, and proposes the list whenever it changes.
+//!
+//! Shard 0 is the main log of the cluster. A *data shard* is a further Raft group, with the records of some partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -7,6 +7,10 @@
 //!
 //! Invariants: a replica is planned only where it fits (`room`), and a shard without a working majority is left as it
 //! is. A member receives one replica at a time, except for small ones that shards lack.
+//!
+//! A *data shard* is a Raft group with the records of some partitions, and shard 0 is the main log. A plan lists the
+//! members that are `wanted` for a shard. The shard is `Forming` until its first plan is completed, and `Moving` until
+//! a later one is. A *draining* member is being removed.
 
 mod region;
 mod room;
@@ -168,7 +172,8 @@ impl Layout {
             .or_else(|| (!shard.voters.contains(&lost)).then(|| shard.without(lost)))
     }
 
-    /// The shard then grows again, possibly on the same member, with a new incarnation.
+    /// Takes a replica that has been behind for too long out of the plan. The shard then grows again, with a new
+    /// replica that can be on the same member.
     fn drop_failed(&self, shard: &PlacedShard) -> Option<Vec<NodeId>> {
         self.failed_replica(shard).filter(|_| shard.is_overdue).map(|node| shard.without(node))
     }
@@ -273,6 +278,7 @@ impl Layout {
         staying.filter(move |node| !shard.wanted.contains(node))
     }
 
+    /// Ranks `target` as a further holder beside `others`. Lower is better, and the first criterion matters most.
     fn cost(&self, others: &[NodeId], target: NodeId) -> (bool, bool, bool, usize) {
         let shares_rack = others.iter().any(|other| self.rack(*other) == self.rack(target));
         let lacks_leader = !others.iter().chain([&target]).any(|node| self.prefers_to_lead(*node));

@@ -5,6 +5,10 @@
 //!
 //! Invariants: votes move only through Raft's changes of members, and only to replicas that are in sync. Until enough
 //! of them are, the former voters continue to take writes.
+//!
+//! The members outside the primary region have the role of *standbys*: they receive all logs, and should have no votes.
+//! Each *shard* is a Raft group. This file moves shard 0, the main one, and `shard_placement/region.rs` moves the
+//! others.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,6 +4,11 @@
 //! The free space must cover the replica, what is still to arrive of other replicas, and some headroom. A move that
 //! only improves the balance needs more headroom than a repair. This file also refuses the removal of a member whose
 //! replicas fit nowhere, and explains to the operator why a member gets no replica.
+//!
+//! A *data shard* is a Raft group with the records of some partitions. The `Layout` has the members (`hosts`) and these
+//! shards. `wanted` are the members that the plan of a shard names, and `voters` those that already have it. A *spare*
+//! is a member that could get it. A *draining* member is being removed, and one is *paused* after a move to it was
+//! stopped.
 
 use daybook_command::REPLICAS;
 use daybook_types::NodeId;
