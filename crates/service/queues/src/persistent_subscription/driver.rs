@@ -6,6 +6,9 @@
 //!
 //! Changes are serialized. The task of a subscription is stopped before its definition changes, so that its stored
 //! state has one writer at a time.
+//!
+//! A persistent subscription is a work queue over events, as in KurrentDB. Its *checkpoint* is the event from which
+//! delivery resumes. Events that consumers cannot process are *parked* in a separate stream, until they are replayed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -127,6 +130,7 @@ impl Subscriptions {
         definition.check()?;
         let start = self.start_of(&definition).await?;
         let mut progress = self.stop(&name, Ended::Dropped).await?;
+        // `has_advanced` is false while the checkpoint is only the configured start. A new start then replaces it.
         if !(keeps_checkpoint && progress.has_advanced) {
             progress = SubscriptionProgress { checkpoint: start, has_advanced: !keeps_checkpoint && start > 0 };
         }

@@ -2,6 +2,10 @@
 //!
 //! On the leader, it asks the tasks of the subscriptions. Other members have only the checkpoints in the log, which can
 //! be somewhat behind. Unlike a client's request for statistics, this does not reset the measured rates.
+//!
+//! A *persistent subscription* is a work queue over events, as in KurrentDB. Its *checkpoint* is the first event that
+//! was unfinished when it was last stored. An event that consumers cannot process is *parked* in a separate stream,
+//! from which an operator can *replay* it.
 
 use std::time::Duration;
 
@@ -75,6 +79,8 @@ impl Backlog {
 
     fn at_checkpoint(next: u64, Definition { source, settings, .. }: &Definition) -> Self {
         let has_timer = settings.checkpoint_after_ms > 0;
+        // A checkpoint is stored only after some progress. A filtered source also reports the events that it has
+        // skipped only at intervals.
         let unstored = if has_timer { settings.min_checkpoint_count } else { settings.max_checkpoint_count };
         let filtered = if matches!(source, Source::Stream(_)) { 0 } else { CHECKPOINT_INTERVAL as u64 };
         Self { next, uncertainty: u64::from(unstored) + filtered, ..Self::default() }

@@ -50,7 +50,7 @@ impl Feed {
         store.subscribe(self.target.clone(), from, CHECKPOINT_INTERVAL)
     }
 
-    /// The event's number in the main lane.
+    /// The number by which the progress of the subscription counts this event.
     pub fn number_of(&self, event: &Recorded) -> Option<u64> {
         match self.target {
             Target::Stream(_) => event.version.map(|version| version.0),
@@ -58,6 +58,9 @@ impl Feed {
         }
     }
 
+    /// Applies the filters that the store cannot: regular expressions with look-around, and the exclusion of the
+    /// streams in which subscriptions to `$all` park their failed events. Reading those would park them again without
+    /// end.
     pub fn wants(&self, event: &Recorded) -> bool {
         let stream = event.stream.as_ref().map(StreamName::as_str);
         match self.target {

@@ -6,6 +6,10 @@
 //!
 //! Slow operations (parking, storing checkpoints, resolving links, reading parked events) run as concurrent jobs whose
 //! results return to the loop. No further event is read while a link is resolved, to preserve the order.
+//!
+//! An event is called an *item* here. To *park* it is to set it aside in a separate stream after failures, and to
+//! *replay* it is to deliver it from there again. Replayed items are numbered in their own *lane*. A consumer holds at
+//! most as many unacknowledged items as it has *slots*.
 
 use std::collections::HashMap;
 use std::future::Future;

@@ -55,7 +55,8 @@ impl ShareDelivery {
         partition.load(inner).await?;
         let now = inner.timer.now();
         partition.with(|window| {
-            // Expire locks first, even if the timer has not fired yet.
+            // The window has the unfinished records of the partition, with their locks. Expire those locks first, even
+            // if the timer has not fired yet.
             window.expire(&rules, now);
             window.settle(member, &ask.acknowledgements, &rules, now)
         })??;

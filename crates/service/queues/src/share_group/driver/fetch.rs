@@ -3,6 +3,10 @@
 //!
 //! Available batches are read first, without a lock. Their records are then acquired, unless another member acquired
 //! them meanwhile. Batches without an acquired record are dropped.
+//!
+//! The *window* of a partition has its unfinished records with their locks. A *span* is a range of available offsets in
+//! it, or the open range after its end. To *archive* a record is to finish it without a delivery. The *holder* is the
+//! shard that stores the records, and these are *hot* if they are in memory.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -214,7 +218,7 @@ impl Inner {
         let Some(log) = holder.log(partition) else { return Ok(ReadBatches::default()) };
         let end = log.look(|tail| {
             let end = if settings.read_committed { tail.stable } else { tail.end };
-            // The main shard has only the records from before the partition was spread.
+            // If the partition has moved to a data shard, the main shard has only the records before `placement.from`.
             tail.placement.map_or(end, |placement| placement.from.min(end))
         });
         if first >= end {
@@ -332,8 +336,8 @@ fn read_spans(
     Ok(ReadBatches { is_limited: !takes_new_records, ..looked })
 }
 
-/// The last offset of a batch of an aborted transaction, or of a filler, whose offsets a consumer would acknowledge
-/// one by one.
+/// The last offset of a batch that must not be delivered: one of an aborted transaction, or a *filler*, a control batch
+/// that only stands for missing offsets. A consumer would acknowledge those one by one.
 fn skipped(committed_in: Option<&PartitionLog>, pieces: &[Piece]) -> Result<Option<u64>, ReadError> {
     let mut head = Vec::with_capacity(HEADER_BYTES);
     for piece in pieces {

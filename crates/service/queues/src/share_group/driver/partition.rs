@@ -192,6 +192,8 @@ impl SharePartition {
         let put = PutSharePartition { group: self.group.clone(), partition: self.partition, only_if, state };
         let (read_at, letters) = letters.unzip();
         let read_at = read_at.unwrap_or_default();
+        // The state is always stored in the main shard. If a data shard leads the partition, the command carries the
+        // term of that shard, for apply to check. Otherwise `fenced` refuses the write in any other term.
         let answer = match letters {
             _ if shard != main.id() => match main.propose(PutSpreadShare { shard, term, put, read_at, letters }).await?
             {

@@ -3,6 +3,11 @@
 //! New events are offered to the state machine of the subscription, which answers with *effects*: deliver an event,
 //! park it (set it aside after failures), or store the checkpoint. Effects that need I/O run as background *jobs*, so
 //! that deliveries continue meanwhile, and their results return here. The replay of parked events is here too.
+//!
+//! `self.group` is that state machine. It knows each event as a number in a *lane*: `Main` for new events, and `Replay`
+//! for parked ones that are delivered again. To *keep* a lane stores its progress, which for `Replay` truncates the
+//! stream of parked events. To *pass* a number skips it. A *seat* is a connected consumer, and its *outbox* is its send
+//! queue.
 
 use std::sync::Arc;
 use std::time::Duration;
