@@ -46,7 +46,9 @@ pub(crate) fn frequent_keys(shard: &ShardHandle, topic: TopicId, load: &TopicLoa
     frequent.collect()
 }
 
-/// At most twice [`PARTS`] ranges of offsets. A range that represents several small partitions exceeds its own.
+/// Divides the recent records into at most twice [`PARTS`] ranges of offsets, each with its partition. With many
+/// partitions, a range can extend beyond the end of its own. It then also stands for that many records of the next
+/// partitions, which are skipped.
 fn parts(load: &TopicLoad, window: f64) -> Vec<(i32, Range<i64>)> {
     let retained = |partition: &PartitionLoad| (partition.end_offset - partition.start_offset) as f64;
     let idle_share = IDLE_RECORDS / load.partitions.iter().map(retained).sum::<f64>().max(1.0);

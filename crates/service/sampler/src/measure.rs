@@ -8,6 +8,10 @@
 //! - A *counted* position in another sequence, such as the log of a source's database or the LSN of a follower.
 //!
 //! This file collects the inputs. The rules for the status and the forecast are in `model`.
+//!
+//! A `Cursor` follows one position, and derives its rate and status. `Unread` counts the readable records after it. The
+//! result is a `Distance`: the lag behind the newest record, and the time until retention removes an unread one. Views
+//! and sinks *hold* their unread records, so that retention waits for them up to a limit.
 
 use std::collections::HashMap;
 
@@ -140,6 +144,8 @@ impl Measurement<'_> {
         for position in positions {
             let Some(log) = self.partitions.get(&position.partition) else { continue };
             let number = position.partition.index.0;
+            // `is_stored` means that the reader gets these records as the rows of a table, so it loses nothing when
+            // they are removed.
             let first = if position.is_stored { Some(log.bounds.start) } else { None };
             let position = &ReaderPosition { offset: position.offset.max(first), ..*position };
             while known.next_if(|(other, _)| *other < number).is_some() {}

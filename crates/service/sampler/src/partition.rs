@@ -20,8 +20,11 @@ const REQUEST_INTERVAL: f64 = 10.0;
 #[derive(Debug, Default)]
 pub(crate) struct Partition {
     pub bounds: Bounds,
+    /// The segments and the write rate, in the form that the forecast of retention needs.
     pub shape: Shape,
+    /// When each offset was written.
     pub written: Timeline,
+    /// When each offset was first compacted.
     compacted: Timeline,
     rate: Rate,
     /// The list of segments as it was last read. It stays in use while a newer one is not available.
@@ -122,6 +125,7 @@ impl Partition {
         });
 
         let has_changed = std::mem::replace(&mut self.bounds, bounds) != bounds;
+        // `placement` names the data shard that stores the partition. It is `None` in the main shard.
         let is_due = match placement {
             None => has_changed,
             Some(placement) if shard.replica(placement.shard).is_some() => true,

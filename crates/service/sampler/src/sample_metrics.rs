@@ -43,7 +43,8 @@ pub fn record_series(sample: &Sample, catalog: &Catalog) {
     }
 }
 
-/// The first check of each clause is its worst.
+/// A *contract* is a requirement in the configs of a topic, such as how far consumers can replay, and consists of
+/// *clauses*. A clause can have several checks, of which the first is the worst, and only that is exported.
 fn record_contracts(checks: &[ContractCheck]) {
     let mut seen = BTreeSet::new();
     for ContractCheck { topic, clause, result, .. } in checks {

@@ -6,6 +6,10 @@
 //! A sample visits all partitions and readers. If a large node has found all of them idle, and the log has not advanced
 //! since, the next sample would almost always be the same. The node then skips some samples, and takes one for the next
 //! request instead. So a client still sees a failure that has written nothing to the log.
+//!
+//! A *reader* is anything that follows a log: a consumer group, a subscription, a view, a sink, a source or a follower.
+//! Its *distances* are its lag, and the time until retention removes a record that it has not read. Views and sinks run
+//! in the *SQL process*, a child process, which is asked for their positions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -257,7 +261,8 @@ impl SamplerInner {
         memory.time = Some(timing.now);
         let topics = memory.update_partitions(shards, &catalog, previous, timing);
 
-        // After the partitions. A consumer that commits and then trims would otherwise seem to have lost records.
+        // The readers are observed after the partitions. A consumer that commits and then trims would otherwise seem to
+        // have lost records.
         let mut flows = Vec::new();
         let observations = self.observe(memory, &mut flows);
 

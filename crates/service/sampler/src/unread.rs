@@ -16,7 +16,8 @@ const LOOKUP_COST: usize = 8;
 /// A request to another member costs as much as reading this many headers.
 const REQUEST_COST: usize = 256;
 
-/// The batches in `from..next`.
+/// The totals of the batches in `from..next`, whose headers were read. They are valid for one number of `rewrites` of
+/// the partition, such as compactions.
 #[derive(Debug, Default)]
 pub(crate) struct Unread {
     pub from: Offset,
@@ -52,6 +53,7 @@ impl Unread {
         }
 
         // A reader that is far behind and moving gets an estimate, so that measuring does not load the network.
+        // `holder` is the local shard with these records, and `None` if only other members have them.
         let holder = shard.holder(id, self.next);
         if holder.is_none() && has_moved && stable.0.saturating_sub(from.0) > BATCHES_MAX as i64 {
             return;

@@ -1,6 +1,11 @@
 //! Measures the rate of a counter that advances in steps, such as the committed offset of a consumer.
 //!
 //! It is measured from step to step. Over a fixed time, it would vary with the number of steps that fall into that time.
+//!
+//! For example, a consumer commits 500 records every 5 seconds. Twelve seconds contain two or three commits, which
+//! would give 83 or 125 records per second, and not 100. `Timing` has the time of the sample, the `interval` between
+//! samples, the `window` over which rates are averaged, and the time without progress that counts as a `stall`, all in
+//! seconds.
 
 use std::collections::VecDeque;
 
@@ -25,11 +30,13 @@ impl Rate {
         }
 
         let count = points.len();
+        // The last point is too close to the one before it, so the new one replaces it.
         if count >= 2 && points[count - 1].0 - points[count - 2].0 < 0.75 * timing.interval {
             points.pop_back();
         }
         points.push_back((time, value));
 
+        // The first step can include idle time, so it is dropped as soon as a second one is known.
         if points.len() == 3 && std::mem::take(&mut self.begins_at_rest) && value > points[1].1 {
             points.pop_front();
         }

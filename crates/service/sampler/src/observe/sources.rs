@@ -41,7 +41,8 @@ fn observe(shards: &Shards, control: &dyn SourceControl, name: &str, flows: &mut
         flows.push(Flow { from, to: FlowEnd::Topic(topic.name.to_string()) });
     }
 
-    // During a copy, the upstream position does not show the progress.
+    // While existing rows are copied, the position in the other system's log does not show the progress. The number of
+    // the source's stored steps, each of which writes some records, is used instead.
     let copying = status.copying();
     let end = Some(status.server_lsn).filter(|end| *end > 0 && copying.is_none());
     let counted = Counted {
