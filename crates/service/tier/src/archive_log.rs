@@ -1,8 +1,12 @@
 //! Copies the committed entries of the log from the WAL to the bucket.
 //!
-//! A restore point is stored only every hour by default. With the entries after it, a restore can reach any LSN, and
-//! loses only the last seconds. The leader uploads them in each round, as objects called *parts*, and the WAL keeps the
-//! entries until then.
+//! A *restore point*, which is a whole checkpoint in the bucket, is stored only every hour by default. With the entries
+//! after it, a restore can reach any LSN, and loses only the last seconds. The leader uploads them in each round, as
+//! objects called *parts*. The WAL keeps the entries after `tier.archived` until then.
+//!
+//! Copies of a data directory must not mix their logs. So a member uploads only if its directory is the known *owner*
+//! of its objects, and has *claimed* its term, which means that no other process has used that term in the bucket. The
+//! rules of erasures are stored before the entries (`store_rules`), because each restore must apply them.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

@@ -26,7 +26,8 @@ pub(crate) struct Content {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Codec)]
 pub(crate) struct Chunk {
     pub content: Content,
-    /// The member that uploaded it, and the number of its last reference list at that time.
+    /// The member that uploaded it, and the number of its last *reference list* at that time. Such a list names the
+    /// chunks that a member uses. A new chunk is not deleted before that member has published a later list.
     pub node: u32,
     pub sequence: u64,
 }

@@ -34,7 +34,8 @@ pub(crate) fn expire(
     })
 }
 
-/// Deletes what a data shard does not need to be restorable from the LSN `needed` on.
+/// Deletes what a data shard does not need to be restorable from the LSN `needed` on. It has no window of its own,
+/// because it is restored to the entry that a restore point of the main shard expects.
 pub(crate) fn expire_before(bucket: &Bucket, needed: Lsn, is_removed: &dyn Fn(u32) -> bool) -> Result<(), BucketError> {
     expire_first(bucket, is_removed, |points| {
         points.iter().take_while(|point| point.entry.1 <= needed).count().saturating_sub(1)
@@ -100,6 +101,8 @@ pub(crate) fn garbage(
 fn remove_referenced(bucket: &Bucket, listing: &Listing, chunks: &mut HashSet<Chunk>) -> Result<(), BucketError> {
     for id in listing.current().values() {
         let list = id.read(bucket)?;
+        // `chunks` are the candidates for deletion. One that this member has uploaded since its current list cannot be
+        // in that list yet, and must stay.
         chunks.retain(|chunk| chunk.node != id.node || chunk.sequence < id.sequence);
         for chunk in list.held.iter().chain(&list.wanted) {
             chunks.remove(chunk);

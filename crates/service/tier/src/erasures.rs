@@ -2,9 +2,10 @@
 //! has left the bucket. An *erasure* is a set of rules that select the records of a person. By the marks, a new leader
 //! continues that work where the last one stopped.
 //!
-//! The rules are outside the restore points and never expire, because a restore of an earlier state needs them.
-//! A mark states a fact that stays true, so a late write by a deposed leader is harmless.
-//! A new timeline uses the lost LSNs again, so a mark also names the timeline of its erasure.
+//! The rules are outside the *restore points*, which are the stored checkpoints, and never expire, because a restore of
+//! an earlier state needs them. A mark states a fact that stays true, so a late write by a deposed leader is harmless.
+//! A restore or a failover that loses entries begins a new *timeline*, which uses the lost LSNs again. So a mark also
+//! names the timeline of its erasure.
 
 use std::sync::atomic::Ordering;
 
@@ -34,7 +35,7 @@ pub(crate) struct Mark {
 pub(crate) enum Fact {
     /// This restore point and all later ones have no erased data.
     CleanFrom(PointId),
-    /// Neither have the reference list and the cache of this member.
+    /// This member no longer lists or caches any object with erased data.
     Released(u32),
     /// No object of the shard has any. In shard 0, this includes all data shards.
     Done,
@@ -51,7 +52,8 @@ impl Tier {
             return Ok(());
         }
 
-        // A restored cluster derives the follow-ups again.
+        // An erasure with a `parent` only removes what a view or a sink has written from the erased data. It is not
+        // stored, because a restored cluster derives it again.
         let stored = self.bucket.list(RULES_DIR)?;
         for erasure in erasures.iter().filter(|erasure| erasure.parent.is_none()) {
             let name = format!("{:020}-{}", erasure.lsn.0, erasure.id.simple());

@@ -3,6 +3,10 @@
 //! Each cluster has its own directory in the bucket, and a recovery begins a new cluster. Members of the old one may
 //! return and delete their objects. So the segments that are only in the bucket are copied to the new directory. The
 //! objects of the old cluster are only read.
+//!
+//! Such a segment is represented on the disk by a *chunk list*, which names its objects. If the segment is local too,
+//! its list is simply removed. The take-over file at the end permits this directory to write to the new cluster's
+//! objects.
 
 use std::fs;
 

@@ -2,6 +2,9 @@
 //!
 //! An empty node asks which clusters are there, so that it does not start a new one beside the data of a lost one. The
 //! search that verifies an erasure reads every object, including those to which nothing refers.
+//!
+//! Files are stored in pieces called *chunks*, which normally end after a batch. A chunk of the maximum size can end
+//! within one, and the search could not decode that batch without the following chunk.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -6,6 +6,9 @@
 //!
 //! A copy made with file tools has another inode number. A copy of the whole disk is detected when the bucket has a
 //! reference list that this directory has not written.
+//!
+//! Each list has a sequence number and the random id of the process that wrote it, and the directory stores both before
+//! it writes the list. An operator can override the check with the *take-over* file.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

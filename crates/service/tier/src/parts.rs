@@ -1,8 +1,9 @@
 //! Stores the entries of a restore point so that it uploads only what has changed since the previous one.
 //!
-//! The entries of the index store, and those of the views, are divided into *parts* of about 8 MiB. A part is a chain of
-//! [pages](daybook_kv::pages): a *base* with all its entries at one time, and patches. A new restore point divides its
-//! entries at the same keys as the previous one, and then handles each part in one of three ways:
+//! A *restore point* is a checkpoint in the bucket. Its *entries* are the key-value pairs of the views, and of the
+//! index store, which has the state of the log other than records. They are divided into *parts* of about 8 MiB. A part
+//! is a chain of [pages](daybook_kv::pages): a *base* with all its entries at one time, and patches. A new restore
+//! point divides its entries at the same keys as the previous one, and then handles each part in one of three ways:
 //!
 //! 1. If the entries have the same digest, it refers to the same pages.
 //! 2. Otherwise it adds a patch. A chain that is too long gets one patch for its base, in place of all earlier ones.

@@ -1,7 +1,9 @@
 //! Keeps the restore points of shard 0 usable when the cluster has data shards. A *restore point* is a checkpoint in
 //! the bucket. Each shard stores its own at its own time, but a restore needs states that fit together.
 //!
-//! A state of shard 0 needs each data shard at the entry that it has last ordered: that shard's *position*.
+//! A *data shard* is a further log that stores batches. Shard 0, the main log, *orders* them: it gives them their
+//! offsets, and refers to their entries. So a state of shard 0 needs each data shard at the entry that it has last
+//! ordered, which is that shard's *position*.
 //!
 //! Invariants:
 //! - shard 0 stores a restore point only when the bucket can restore its positions;

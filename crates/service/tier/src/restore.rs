@@ -3,6 +3,10 @@
 //! It chooses a *restore point*, which is a stored checkpoint, downloads it, and applies the uploaded log up to the
 //! requested LSN or time. Each data shard is restored in the same way, to the entry that shard 0 expects. The result is
 //! a checkpoint without a WAL. The objects of the original cluster are only read.
+//!
+//! Shard 0 is the main log. A *data shard* is a further log with batches, which shard 0 *orders*: its entries give them
+//! their offsets. So shard 0 can be restored only as far as the bucket has those batches. In the bucket, files consist
+//! of *chunks*, and the log of *parts*. The *index store* has the state other than records, and lists the files.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

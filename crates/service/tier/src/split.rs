@@ -12,17 +12,20 @@ use daybook_upkeep::rewrite::Stop;
 use crate::chunk::Content;
 use crate::error::SplitError;
 
-/// Only the last chunk of a file, or of a very large batch, is smaller. It is also the chunk size of index files.
+/// A chunk can be smaller only at the end of a file, or as the remainder after a chunk of the maximum size. It is also
+/// the chunk size of index files.
 pub(crate) const CHUNK_BYTES_MIN: usize = 1024 * 1024;
 /// The average and the maximum size, as multiples of the minimum. Larger chunks would delay the first read of a record.
 const AVERAGE_FACTOR: usize = 4;
 const MAX_FACTOR: usize = 16;
 /// Only a chunk of this size can end within a batch.
 pub(crate) const CHUNK_BYTES_MAX: u64 = (MAX_FACTOR * CHUNK_BYTES_MIN) as u64;
-/// The end of a growing file is uploaded again for each restore point until it has this size.
+/// The end of a growing file is uploaded again for each restore point (a checkpoint in the bucket) until it has this
+/// size.
 const PIECE_BYTES_MIN: usize = 256 * 1024;
 
-/// Splits the first `bytes` of a segment. Fails if a batch is damaged.
+/// Splits the first `bytes` of a segment, and returns the hash and the size of each chunk. Fails if a batch is damaged,
+/// or if `stop` is requested.
 pub(crate) fn split_batches(
     file: &mut dyn Read,
     bytes: u64,
@@ -39,6 +42,7 @@ pub(crate) fn split_batches(
         read_batch(file, bytes - at, &mut chunk).map_err(|cause| SplitError::AtBatch { at, cause: cause.into() })?;
         let batch = &chunk[start..];
         at += batch.len() as u64;
+        // The chance is proportional to the size of the batch, so on average one is selected in `spread` bytes.
         let is_selected = Content::of(&batch[..HEADER_BYTES]).hash % (spread as u128) < batch.len() as u128;
         if at == bytes || chunk.len() >= chunk_bytes_max || (is_selected && chunk.len() >= chunk_bytes_min) {
             stop.look()?;

@@ -4,6 +4,9 @@
 //! The node opens it before the shard, because the shard must read its files through the tier's `Disk`. Two threads
 //! then run. One uploads the log. The other uploads segments and restore points, and deletes what has expired, so that
 //! a large upload never delays the log. At a stop, the last entries are uploaded.
+//!
+//! A *restore point* is a whole checkpoint in the bucket. Files are stored as *chunks*, and each member publishes a
+//! *reference list* with those that it uses, so that they are not deleted. Shard 0 is the main log of the cluster.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -55,6 +58,7 @@ pub struct Tier {
     pub(crate) shard_dir: PathBuf,
     pub(crate) disk: Arc<TieredDisk>,
     pub(crate) uploader: Mutex<Uploader>,
+    /// Whether this data directory may write to the bucket. A copy of another directory may not.
     pub(crate) is_owner: Arc<AtomicBool>,
     pub(crate) views: OnceLock<Arc<dyn ViewStates>>,
     pub(crate) archived: ArchivedLog,
@@ -156,7 +160,8 @@ impl Tier {
         let _ = self.views.set(views);
     }
 
-    /// Keeps the chunks that the incoming snapshot refers to. The sender must still have its pin afterwards. Blocks.
+    /// Keeps the chunks that the incoming snapshot refers to from being deleted. The sender must keep that snapshot
+    /// pinned until this returns, so that they are never without a reference. Blocks.
     pub fn hold_incoming(&self) -> Result<(), TierError> {
         let listing = self.uploader.lock().publish(BTreeSet::new())?;
         let has_others = listing.current().len() > 1 || !listing.points.is_empty();

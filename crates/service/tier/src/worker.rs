@@ -3,6 +3,10 @@
 //! Every member uploads its *closed* segments, which no longer grow, and removes local copies above the limits. A
 //! follower waits for the leader's upload, so that it finds most of its data already there. The leader also stores a
 //! *restore point*, which is a whole checkpoint, when one is due, and deletes the objects that are no longer needed.
+//!
+//! Files are stored as *chunks*, and a local *chunk list* names those of one file. Each member *publishes* a reference
+//! list with all chunks that it uses, and to *collect* is to delete the others. `MAIN`, or shard 0, is the main log. A
+//! *data shard* is a further log with the records of some partitions.
 
 mod erase;
 mod evict;
@@ -79,7 +83,7 @@ impl Worker {
         })
     }
 
-    /// One step that fails does not prevent the others.
+    /// Eviction, uploads, the restore point and deletions are each tried, even if another of them has failed.
     fn run_steps(&mut self) -> Result<(), TierError> {
         let status = self.shard.status().borrow().clone();
         if status.snapshot_needed.is_some() {
@@ -103,7 +107,8 @@ impl Worker {
         let evicted = self.evict(&files);
         let Some(leadership) = status.leadership else {
             self.hashes = HashCache::default();
-            // Until then, the new leader can share the chunks.
+            // This file keeps the chunks of the last restore point that this member took as the leader. The new leader
+            // can use them for its own first restore point, so they are released only when that exists.
             if last_point.is_some_and(|point| point.entry.0 >= status.term) {
                 if_exists(fs::remove_file(self.tier.shard_dir.join(POINT_FILE)))?;
             }
@@ -248,7 +253,8 @@ impl Worker {
         uploader.damaged.extend(missing);
     }
 
-    /// `owner` is a [`crate::TierDirectory::node_id`]. Once true, the answer stays true.
+    /// Whether the owner of a reference list is gone. `owner` is a node id in shard 0. In a data shard, it is the
+    /// *incarnation* of a replica, a number that each new replica gets. Once true, the answer stays true.
     fn is_removed(&self, owner: u32) -> bool {
         if self.tier.shard == MAIN {
             return self.main.member_infos().is_removed(NodeId(owner));

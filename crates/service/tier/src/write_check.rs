@@ -25,6 +25,7 @@ impl Tier {
             if self.shard == MAIN && main.is_replicated() {
                 checks.run(&main.clone().into(), vec![self.work_check()]).await;
             }
+            // A member is *avoided* when its checks have failed while another member's have succeeded.
             control.set_unfit_to_lead("it cannot write to the bucket", main.is_avoided_by(WorkKind::Bucket));
         }
     }

@@ -1,5 +1,8 @@
 //! Remembers the hashes of the entries in a restore point, so that the next one can make patches without a download.
 //!
+//! A *restore point* is a checkpoint in the bucket. Its key-value entries are divided into *parts*. The next one
+//! uploads only a *patch* for each changed part, and finds the changed entries by comparing their hashes.
+//!
 //! The hashes take 8 bytes for each entry, which is too much for memory. They are kept in a file without a name, so they
 //! end with the process. If that file cannot be written or read, the caller downloads the entries.
 

@@ -1,11 +1,16 @@
 //! Removes erased data from the bucket, and reports how far that is.
 //!
+//! An *erasure* removes the records of a person, and is identified by its LSN. The bucket still has them in its
+//! *restore points*, which are stored checkpoints, and in the *chunks* of files to which those and the members refer. A
+//! restore point is *clean* if it has no erased data. The steps are:
+//!
 //! 1. When all members have cleaned their files and views, the leader takes a restore point. Whichever member takes a
 //!    later one, it is clean too, because it adds patches only to a point that is known to be clean. Data shards go first, because a point of shard 0 needs theirs.
 //! 2. Each member publishes its references, and trims its cache.
 //! 3. When the earlier points have expired, the leader deletes the unused chunks.
 //!
-//! Each step ends with a mark in the bucket, so any member can continue.
+//! Each step ends with a mark in the bucket, so any member can continue. The marks are `CleanFrom`, `Released` and
+//! `Done`, in this order.
 //!
 //! A restore or a recovery begins a new cluster, with its own directory below the same URL. A cluster never changes the
 //! directory of another one, which may still be running. So it reports each such directory as out of reach.
@@ -150,7 +155,8 @@ impl Worker {
         Ok(last <= self.erased.done || last <= self.cleaned_by_members(erasures, &self.marks_of(self.tier.shard)?))
     }
 
-    /// A new leader takes one of its own, because it holds the chunks of its last point.
+    /// Takes a clean restore point, if the members have cleaned further erasures. A member keeps the chunks of the last
+    /// point that it has taken itself, so a new leader can need one although the bucket already has a clean point.
     fn take_clean_point(&mut self, marks: &Marks, mut cleaned: Lsn) -> Result<(), TierError> {
         let marked = marks.last_clean(|_| true);
         let released = marks.last(Fact::Released(self.tier.owner));
@@ -173,6 +179,8 @@ impl Worker {
         Ok(())
     }
 
+    /// Stops referring to chunks with erased data, and writes the mark `Released`. A pinned checkpoint, as for a
+    /// running backup, can still need those chunks, so this waits until there is none.
     fn release(&self, marks: &Marks, cleaned: Lsn) -> Result<(), TierError> {
         let has_point = self.tier.shard_dir.join(POINT_FILE).try_exists()?;
         let erasure = if has_point { self.erased.own_point } else { cleaned }.min(self.shard.erased_to());
@@ -187,7 +195,8 @@ impl Worker {
         Ok(Mark { erasure, fact }.write(&self.tier.bucket, &self.main.timelines())?)
     }
 
-    /// Otherwise they end with the restore window.
+    /// Deletes the restore points before the clean one, if the erasure was given `--now`. Otherwise they expire with
+    /// the restore window.
     fn end_earlier_points(&self, erasures: &Erasures, marks: &Marks) -> Result<(), TierError> {
         let urgent = last_urgent(erasures, marks.last_clean(|_| true));
         match marks.clean_points().find(|(erasure, _)| *erasure >= urgent) {
@@ -202,6 +211,8 @@ impl Worker {
         Ok(())
     }
 
+    /// Deletes the unused chunks and writes the mark `Done`, once the oldest restore point is clean, all members have
+    /// released their chunks, and all data shards are done.
     fn finish(&mut self, marks: &Marks) -> Result<(), TierError> {
         let listing = Listing::read(&self.tier.bucket)?;
         let Some(oldest) = listing.points.first().copied() else { return Ok(()) };

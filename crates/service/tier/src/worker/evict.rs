@@ -3,6 +3,9 @@
 //! Only *closed* segments, which no longer grow, are removed: the oldest first, while they exceed
 //! `tier.local_bytes_max` or the `local.retention.*` configs of their topic. The uploaded copy is first read back and
 //! verified, because it will be the only one.
+//!
+//! An uploaded file has a *chunk list* beside it, which names its objects (*chunks*), and later stands in for it. A
+//! chunk that is noted in `uploader.damaged` makes the next round upload the file again.
 
 use std::fs;
 use std::path::PathBuf;

@@ -3,6 +3,10 @@
 //! The leader does this at an interval, and at the start of each term. It pins a checkpoint, and uploads the index
 //! store, the state of the views and the segments, as far as the bucket does not have them yet. The object that lists
 //! all these pieces is written last, so an interrupted upload leaves no restore point.
+//!
+//! To *pin* a checkpoint keeps its files from being deleted. The *index store* has the state other than records. Its
+//! entries and those of the views are stored as *patches* to the previous restore point where possible. A *data shard*
+//! is a further log with its own restore points. The main shard needs each at a certain entry, its *position*.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -39,7 +43,8 @@ impl Worker {
             let has_old_patch =
                 self.patched_since.is_some_and(|time| age_ms(time) >= self.tier.options.patch_age_ms_max);
             let is_before_gap = lsn.0 < self.tier.point_needed.load(Ordering::Acquire);
-            // Retention waits for the checkpoints of tables and views, which can advance without a new entry.
+            // Retention keeps the records that the tables and views in the last restore point have not read. Their
+            // checkpoints can advance without a new entry, and a new restore point then lets retention continue.
             let is_awaited = self.tier.views.get().is_some_and(|views| views.holds().is_ahead_of_bucket());
             point_term < term
                 || is_before_gap
@@ -100,16 +105,18 @@ impl Worker {
     pub(super) fn take_point(&mut self) -> Result<PointId, TierError> {
         // This removes the chunk lists that refer to damaged chunks, so that the pin does not get them.
         self.tier.uploader.lock().publish(BTreeSet::new())?;
-        // Before the dump, which can have erased data unless the erasure has ended by now.
+        // The erasures are checked before the views are dumped. The dump can have erased data, unless the erasure had
+        // ended before it began.
         let erasures = self.main.erasures();
         let last_erasure = erasures.iter().last().map(|erasure| erasure.id.as_u128());
         let clean_after = if self.is_cleaned(&erasures)? { last_erasure } else { None };
-        // The dump has these checkpoints or later ones.
+        // The offsets that the views have stored are also read first, so the dump has at least this progress.
         let stored_offsets = self.tier.views.get().and_then(|views| views.holds().own());
-        // Before the checkpoint, which must contain all that the views have read.
+        // The views are dumped before the checkpoint of the log, which must contain all that they have read.
         let view_pages = self.tier.views.get().map(|views| self.runtime.block_on(views.dump(None)));
         let view_pages = view_pages.transpose().map_err(TierError::Views)?;
 
+        // The positions in the checkpoint are not known exactly, but lie between `before` and `after`.
         let before = positions_of(&self.shard);
         self.runtime.block_on(self.control.checkpoint())?;
         let mut pinned = self.pins.pin_locally()?;
@@ -161,6 +168,7 @@ impl Worker {
         }
 
         let own: Vec<Chunk> = numbers.iter().flat_map(|n| &point.files[*n]).chain(point.pages()).copied().collect();
+        // This file puts the new objects into this member's next reference list, which keeps them from being deleted.
         replace(&self.tier.shard_dir, POINT_FILE, &encode_list(&own))?;
 
         if !(before.is_empty() && after.is_empty()) {
