@@ -4,6 +4,9 @@
 //! needs it most. The leader of a partition proposes both as commands, and the cleaner of every member then rewrites
 //! that member's own files. This file has the loop and its options. The steps are in `propose_trims.rs` and
 //! `compact.rs`.
+//!
+//! The *main shard* is the log that every member has. The records of a partition can instead be in a *data shard*, a
+//! further log of which some members have a *replica*. The shard with the files of a partition is its *holder*.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -37,6 +40,7 @@ pub struct Options {
     pub has_keyed_table: fn(&Definitions, &str) -> bool,
     /// How the tables of the named topic identify rows, if not by the bytes of keys. The caller provides this too.
     pub row_identities: fn(&ShardHandle, &str) -> Result<Vec<IdentifyRows>, String>,
+    /// Reports which records the tables, views and sinks have not read yet, and so must be kept.
     pub holds: Arc<dyn Holds>,
     /// Receives the time of the next retention check, as a value of [`Clock::elapsed_ms`].
     pub next_retention_ms: Arc<AtomicI64>,
@@ -121,6 +125,7 @@ impl Worker {
     }
 
     /// The handle for decisions about the files of `holder`, if this node leads it. They always go to the main shard.
+    /// If that is the holder, the handle is fenced, so that its proposals fail in any later term.
     pub(crate) fn leader(&self, holder: &ShardHandle) -> Option<ShardHandle> {
         let term = holder.leads()?.term;
         Some(if holder.is_data_shard() { self.shard.clone() } else { self.shard.fenced(term) })

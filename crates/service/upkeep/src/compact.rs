@@ -2,11 +2,17 @@
 //! reads the new records into a *key map*, which has the latest offset of each key, and then rewrites the segments
 //! without the superseded records.
 //!
-//! The order of the steps makes it safe to stop at any point. First, the log records the offset up to which the
-//! partition will be compacted; from then on every member may drop superseded records below it. Second, the segments
-//! are rewritten, and each is installed by a checkpoint. Last, the files record how far they are compacted, in a
-//! checkpoint that includes all rewritten segments. After a crash, compaction resumes from the offset recorded in the
-//! files. A tombstone is removed only below that offset, where no earlier record of its key remains.
+//! Each member compacts its own files. The *holder* of a partition is the replicated log (shard) that has those files:
+//! the main shard, or a *data shard*. The *holds* are the offsets from which tables, views and sinks still need the
+//! records. The order of the steps makes it safe to stop at any point:
+//!
+//! 1. The leader writes its *decision* to the log: the offset up to which the partition will be compacted. From then
+//!    on, every member may drop superseded records below it.
+//! 2. The segments are rewritten. A checkpoint then installs them in place of the old ones, which is the *takeover*.
+//! 3. The files record how far they are compacted, in a checkpoint that includes all rewritten segments.
+//!
+//! After a crash, compaction resumes from the offset recorded in the files. A tombstone is removed only below that
+//! offset, where no earlier record of its key remains.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -39,7 +45,8 @@ const BUSY_TRIES_MAX: usize = 50;
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 /// Delay before a failed compaction of a partition is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// How long and how often a data leader checks whether its replica has placed the decision.
+/// How long and how often the leader of a data shard checks whether the decision, which is made in the main shard, has
+/// reached its own replica.
 const BOUNDS_WAIT_MAX: Duration = Duration::from_secs(10);
 const BOUNDS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often, and at which interval, a decision checks whether the views have reported after a change of the definitions.
@@ -163,6 +170,7 @@ impl Worker {
         }
 
         let due = plan_for(look)?;
+        // Early compaction closes segments before they are full, which must not make Kafka's rule due.
         if topic.settings.compaction_delay_ms.is_some() && !fills_segment(&topic.settings, &files, look).unwrap_or(true)
         {
             return None;
@@ -205,7 +213,8 @@ impl Worker {
             return Ok(false);
         }
 
-        // Without the reports, a statement about any other table would discard the key map.
+        // After a change of the definitions, the readers must report their positions again, and hold all records until
+        // then. Without this wait, a statement about any other table would discard the key map.
         let mut holds = self.hold_list();
         for _ in 0..REPORT_TRIES_MAX {
             if holds.is_reported() {
@@ -278,7 +287,8 @@ impl Worker {
             }
         }
 
-        // A pass that has removed nothing can be the start of a copy that is still running.
+        // Keep the ranges of keys if another pass is likely, so that it can skip batches. A pass that has removed
+        // nothing can be the start of a table's first copy that is still running.
         if to < plan.dirty.to || self.key_ranges.is_none() && done.records_removed == 0 {
             self.key_ranges = Some((partition, ranges));
         }
@@ -348,7 +358,9 @@ impl Worker {
         Ok((keys, dirty.to))
     }
 
-    /// Returns `None` if the topic was deleted or is no longer compacted, or if leadership was lost before the decision.
+    /// Proposes to compact up to `to`, and returns the bounds that `holder` then has. A follower only reads them.
+    /// `done_to` is how far the local files are compacted. Returns `None` if the topic was deleted or is no longer
+    /// compacted, or if leadership was lost before the decision.
     fn decide(
         &self,
         holder: &ShardHandle,

@@ -6,6 +6,9 @@
 //! - The records of aborted transactions are removed, and transaction markers when no reader needs them any more.
 //! - A *partial* record is a captured update that omits large unchanged values. It does not supersede the earlier
 //!   records that have those values.
+//!
+//! `keys` is the *key map*, with the latest offset of each key in the newly compacted part. `ranges` knows the lowest
+//! and highest key of earlier batches, so that one without any of these keys need not be decoded.
 
 use daybook_catalog::TopicSettings;
 use daybook_record::{BatchHeader, BatchMerger, Record};

@@ -59,6 +59,7 @@ impl Worker {
         let age_ms = delay_ms.max(settings.min_compaction_lag_ms);
         let young_since = TimestampMs(self.time_for_age(age_ms).0.saturating_sub(age_ms).saturating_add(1));
         let first_young = files.offset_for_timestamp(young_since, from)?.map(|(offset, _)| offset);
+        // `holds` has the first offsets that the tables, views and sinks, and the consumer groups, have not read.
         let first_unread = [holds.of(topic, files.id()).first(), holds.of_groups(files.id())];
         let to = first_unread.into_iter().flatten().chain(first_young).fold(end, Ord::min);
 

@@ -19,7 +19,8 @@ use crate::rewrite::Pace;
 const APPENDS_MIN: usize = 1024;
 
 impl Worker {
-    /// Call it after the files of `holder` are compacted up to `to`. Does nothing on a follower.
+    /// Call it after the files of the partition are compacted up to `to`. `holder` is the shard that has them. Does
+    /// nothing on a follower.
     pub(crate) fn forget_appends(
         &self,
         holder: &ShardHandle,

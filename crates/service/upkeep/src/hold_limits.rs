@@ -18,7 +18,8 @@ use crate::holds::PartitionHolds;
 #[derive(Debug)]
 pub(crate) struct HoldLimits {
     shard: ShardHandle,
-    /// By their ages. Finding one can decode the whole history.
+    /// A *cut* has the end offsets of all partitions at one moment. They are cached by their ages, because finding one
+    /// can decode the whole history.
     past_cuts: RefCell<BTreeMap<i64, Cut>>,
 }
 
@@ -27,7 +28,8 @@ impl HoldLimits {
         Self { shard: shard.clone(), past_cuts: RefCell::default() }
     }
 
-    /// Ends the limited holds of the records that were written more than `hold_ms` ago.
+    /// Ends the holds of the records that were written more than `hold_ms` ago. `holds.limited` is the first offset
+    /// that a view or a sink needs. The holds of running tables have no limit, and stay as they are.
     pub fn apply(&self, holds: PartitionHolds, id: PartitionId, hold_ms: Option<i64>) -> PartitionHolds {
         let Some((from, hold_ms)) = holds.limited.zip(hold_ms) else { return holds };
         let mut past_cuts = self.past_cuts.borrow_mut();

@@ -11,6 +11,9 @@
 //! | Scavenge | waits | waits | no |
 //! | DeleteRecords | waits a few seconds | waits a few seconds | no |
 //!
+//! A *scavenge* removes the events of deleted streams. *Early compaction* runs before a segment is full. A *stalled*
+//! table has stopped because of an error. Tables and views *report* the offsets that their stored state has reached.
+//!
 //! A tombstone expires only after a compaction has passed it, so its expiry needs no check of its own. An erasure asks
 //! no reader. A reader that was passed notices the missing offsets, and reports the loss itself.
 //!

@@ -4,6 +4,10 @@
 //! As in Kafka, a tombstone removes only the records of its own partition whose keys have the same bytes. For a table, it
 //! also deletes a row in another partition, or with another spelling of the key. That record stays, so the tombstone must
 //! stay too. Otherwise a table that reads the topic again would get the deleted row.
+//!
+//! For example, the keys `7` and `{"id":7}` can mean the same row. For each table, the search first puts the rows of
+//! the expired tombstones into a `KeyMap`, a map of limited size from keys to offsets. It then reads all partitions for
+//! a remaining record of these rows.
 
 use std::ops::Range;
 
@@ -36,7 +40,8 @@ impl Worker {
         below: Offset,
         pace: &mut Pace,
     ) -> Result<(Vec<Offset>, Offset), CleanerError> {
-        // The replica can be ahead of the tables and partitions that this member knows.
+        // `holder` is the shard with the files of the partition. If that is a data shard, it can be ahead of the main
+        // shard (`self.shard`), from which this member knows the tables and partitions.
         if holder.is_data_shard() {
             self.runtime.block_on(self.shard.catch_up())?;
         }

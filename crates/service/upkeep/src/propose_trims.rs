@@ -3,6 +3,9 @@
 //!
 //! `retention.rs` computes that start from the segments. This file lowers it if a table, a view or a sink still needs
 //! the records, and proposes the commands in groups. The files are deleted later, by a checkpoint on each member.
+//!
+//! Such a reader *holds* the records that it has not processed. `self.shard` is the main shard, which has the topics
+//! and takes all these commands. A partition can be stored in a data shard instead, whose leader then checks it.
 
 use daybook_command::TrimPartition;
 use daybook_handle::ShardHandle;
@@ -93,7 +96,8 @@ impl Worker {
         TimestampMs(cutoff.0.saturating_add(age_ms))
     }
 
-    /// `for_sinks` are the limits of the records that have a limited hold.
+    /// The new start of a partition, if it advances. The records that all readers have processed expire by `limits`.
+    /// Those that a view or a sink still holds expire by `for_sinks`. Those that a running table holds never expire.
     fn start_kept(&self, id: PartitionId, limits: Limits, for_sinks: Limits, holds: PartitionHolds) -> Option<Offset> {
         let (start, stable) = self.shard.log(id)?.look(|tail| (tail.start, tail.stable));
         let segments = self.shard.layout(id)?.segments;

@@ -5,6 +5,10 @@
 //! A request is refused if a placed table or view would lose its input before a majority of the voters has its state.
 //! Otherwise it waits a short time for the readers of the records. A view stores its state only every few
 //! seconds, so without that wait, a crash directly after the request would leave it without its input.
+//!
+//! A *scavenge* removes the bytes of *hidden* events, which are those of deleted or truncated streams, or older than
+//! the `$maxAge` of their stream. A view must read such an event once more to retract its rows. A reader *holds* the
+//! records from the first offset that it still needs.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};

@@ -28,7 +28,7 @@ const RECOUNTED_OFFSETS: i64 = 100_000;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SmallBatches {
     next: Offset,
-    /// The base offset and the generation of the segment that was counted last.
+    /// The base offset of the segment that was counted last, and its generation, which changes with each rewrite.
     segment: (Offset, u32),
     /// The size of the small batches that were found in that segment.
     bytes: u64,
@@ -81,6 +81,7 @@ impl Worker {
         let Some(rewritten) = self.rewrite(&files, bases, settings, &mut filter)? else { return Ok(false) };
         self.small_batches.insert(partition, SmallBatches { next: segment.next_offset, ..SmallBatches::default() });
 
+        // The new file replaces the old one only at a checkpoint, so request one and wait.
         let mut takeover = Takeover::new(holder, self.runtime.clone(), stop);
         takeover.add(&files, rewritten.bytes_before);
         takeover.wait()?;

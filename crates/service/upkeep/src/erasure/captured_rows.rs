@@ -1,8 +1,12 @@
 //! Finds out whether the database of a source still has the data that an erasure selects in its topic.
 //!
-//! Suppose that row 7 is erased here, but not deleted in PostgreSQL. The next comparison finds it missing, and writes it
-//! again. So the change events of the selected rows must end with one that no longer has the erased data: a deletion, a
-//! truncation, or for an erasure of fields, a row in which these are null.
+//! Suppose that row 7 is erased here, but not deleted in PostgreSQL. When the source next compares its topic with the
+//! database, it finds the row missing, and writes it again. So the change events of the selected rows must end with one
+//! that no longer has the erased data: a deletion, a truncation, or for an erasure of fields, a row in which these are
+//! null.
+//!
+//! The change events have Debezium's form, with the rows `before` and `after`. An `ErasureRule` selects records, and
+//! either removes them or, if it has `fields`, sets those JSON paths to null.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

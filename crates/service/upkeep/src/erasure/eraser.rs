@@ -5,6 +5,10 @@
 //! files of the WAL and of the index store, and then reports the erasure as done for this shard.
 //!
 //! Every step can be repeated. Progress is stored only after the last one, so a crash or a lost file causes another run.
+//!
+//! A *shard* is one replicated log. `main` is the one that every member has, and stores the erasures. The *index store*
+//! is the key-value store with a shard's state other than records. A *data shard* first stages a batch. The main shard
+//! then *decides* its offsets, and the data shard *places* it in its partition. Only then is it in reach of a rewrite.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -143,6 +147,7 @@ impl Eraser {
             self.wait(lsn, "placing the earlier batches", || own.borrow().placed >= decided)?;
         }
 
+        // The checkpoint moves the newest records from the WAL into segments, where they are rewritten.
         self.storage.checkpoint(&runtime).map_err(RunError::Files)?;
         self.rewrite_segments(erasures, &runtime)?;
         self.wait_for_decisions(lsn)?;
@@ -152,7 +157,8 @@ impl Eraser {
         let is_released = || !pinned.iter().any(|path| path.exists()) && self.storage.remove_old_index();
         self.wait(lsn, "a running backup or transfer still has the old files", is_released)?;
 
-        // The erasure is last, so that an incomplete file names none.
+        // The file lists the topics with invalid batches, and then the id of the erasure. That id is last, so that an
+        // incomplete file names no erasure.
         let ids: Vec<_> =
             self.with_invalid.iter().map(|topic| topic.0).chain([last.id]).map(|id| id.to_string()).collect();
         if let Err(error) = fs::write(self.storage.erased_file(), ids.join("\n")) {
@@ -165,6 +171,7 @@ impl Eraser {
 
     /// The file names an erasure by its id, because a recovery can give its LSN to another entry.
     fn load_progress(&mut self, erasures: &Erasures) {
+        // A snapshot or a repair has brought batches from elsewhere, which can still have erased data.
         if self.shard.set_foreign_batches(false) {
             let _ = fs::remove_file(self.storage.erased_file());
             self.rewritten_to = Lsn(0);
@@ -252,6 +259,8 @@ impl Eraser {
         Pace::new(rate, self.stop.clone())
     }
 
+    /// Tells the report of the erasure how far this shard is, and what it waits for. Copies that this task cannot
+    /// remove are listed as *out of reach*.
     fn report(&self, reason: &str) {
         let own = LocationReport {
             done: self.shard.erased_to(),

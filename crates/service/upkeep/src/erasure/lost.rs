@@ -1,11 +1,15 @@
 //! Repeats an erasure that a promotion has lost, although clients have written since then.
 //!
+//! An *erasure* has rules that remove the records of a person. A rule has the hashes of *selectors*, such as keys, and
+//! affects the records below its `ends`. In a *promotion*, standbys take over from a lost region. They keep only the
+//! part of the log that they have received, and new writes use the lost offsets again.
+//!
 //! The erasure was requested before the promotion. So it removes the records that the promotion has kept, and a later
 //! record with the same key survives. But the server itself can have copied the erased data into later records:
 //!
 //! - A dead letter repeats its origin, and names the offset of that.
 //! - A source reads the lost changes and events again. They have the time of their commit, which precedes the erasure.
-//! - A mirror copies the lost records again, to the same offsets.
+//! - A *mirror*, which is a source for another cluster's topics, copies the lost records again, to the same offsets.
 //! - `UPDATE` repeats the columns that it does not set. So a row of one of our own tables is a copy until it is deleted.
 //!
 //! Changelogs and sinks need no rule here, because they follow every erasure of their input.
@@ -100,7 +104,8 @@ fn limit_to_kept(rule: &mut ErasureRule, catalog: &Catalog, kept_ends: &BTreeMap
         if topic.settings.mirror_of.is_some() && !rule.ends.is_empty() {
             return;
         }
-        // The rule for a predecessor has no ends, and partitions can have been added.
+        // A *predecessor* is an earlier topic with the same name, whose deletion was lost too. Its rule has no ends.
+        // Other rules can lack the partitions that were added.
         let missing = if rule.ends.is_empty() { PRESENT_END } else { Offset(0) };
         rule.ends.resize(topic.partition_ids().count(), missing);
     }

@@ -4,6 +4,10 @@
 //! the intended effect. It contains the *erasure*, whose rules select the records, and tombstones for the erased keys,
 //! so that consumers and tables delete them too. Nothing changes until `Plan::commit`.
 //!
+//! A *selector* names records by a key, a header, a tag or an offset. Beside the requested topic, the plan covers the
+//! copies that the server has made: earlier topics of the same captured table, events that a sink has appended because
+//! of the records, and their dead letters (*letters*).
+//!
 //! Error messages name records by offset, never by key or value, because those are the data to be erased.
 
 use std::collections::BTreeSet;
@@ -36,7 +40,8 @@ pub struct Request {
     pub selectors: Vec<Selector>,
     /// JSON paths, such as `$.name`. If there are none, the records are removed.
     pub fields: Vec<String>,
-    /// Whether a search has taken the selectors from records. Its keys then never have the present names of renamed columns.
+    /// Whether the search of `ERASE FROM … WHERE` has taken the selectors from records. Its keys are then spelled as
+    /// they are stored, and need no translation for renamed columns.
     pub is_from_search: bool,
 }
 
@@ -106,6 +111,7 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
     }
 
     let mut selectors = [request.selectors.clone(), earlier_keys].concat();
+    // In a topic of events, the key is the name of a stream. Its metadata is a stream too, and is erased with it.
     if topic.settings.streams && fields.is_empty() {
         let metadata = |key: &Bytes| Selector::Key([METADATA_PREFIX.as_bytes(), &key[..]].concat().into());
         selectors.extend(Vec::from_iter(keys(&selectors).map(metadata)));
@@ -161,7 +167,8 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
 }
 
 /// Applies the erasures that a restored log lacks, and returns their number. Call it before any client can write.
-/// Derived erasures are skipped, because the restored views derive their own.
+/// Derived erasures are skipped, because the restored views derive their own. Those have a `parent`, and remove what a
+/// view or a sink has written from the erased data.
 pub async fn reapply(shard: &ShardHandle, erasures: Vec<Erasure>) -> Result<usize, EraseError> {
     shard.catch_up().await?;
     let catalog = shard.catalog();

@@ -2,6 +2,10 @@
 //!
 //! A user knows the present names. Suppose that `mail` was renamed to `email`, and the key column `id` to `user_id`. Then
 //! `$.after.email` must also erase `$.after.mail` in older records, and `{"user_id":7}` means the key `{"id":7}`.
+//!
+//! The `SchemaHistory` of a topic that a source writes lists the *versions* of its table, each with the names and ids
+//! of the columns at one time. The values of a record have the names of its version. Keys keep their first field names,
+//! so that a rename does not change the key of a row. A path such as `$.after.email` is a list of *steps*.
 
 use std::collections::{BTreeMap, BTreeSet};
 

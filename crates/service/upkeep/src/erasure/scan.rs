@@ -3,6 +3,10 @@
 //! The result says how many there are, which keys need a tombstone, and whether something prevents the erasure, such as
 //! a value that is not JSON when fields are to be erased. All partitions are read: producers choose their own
 //! partitions, so a key can be in any of them.
+//!
+//! The *rule* of an erasure has the hashes of *selectors*, such as keys or headers. It removes the selected records, or
+//! sets their JSON `fields` to null. With `letters_of`, it selects the dead letters of another topic's records instead.
+//! A topic with the setting `streams` has events, and its keys are the names of their streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -60,7 +64,8 @@ struct Scan {
     selected_by_key: Erasures,
     /// `None` unless a source captures the topic.
     captured: Option<CapturedRows>,
-    /// `None` unless the rule is from a lost erasure.
+    /// `None` unless the erasure is repeated because a failover has lost it. This then finds the records that were
+    /// written since.
     later: Option<LaterWrites>,
     /// Where the next pass continues.
     next: BTreeMap<PartitionId, Offset>,
@@ -219,7 +224,8 @@ impl Matches {
     pub fn tombstones(&self, shard: &ShardHandle, topic: &Topic) -> Result<Vec<Command>, QueryError> {
         let now = TimestampMs(shard.clock().record_time_ms());
         let mut commands = Vec::new();
-        // A deletion cannot violate a unique index.
+        // A topic that only SQL may write, as for a table with a unique index, refuses plain appends. The tombstones
+        // are sent as a SQL commit without checks, because a deletion cannot violate such an index.
         let is_sql_only = shard.definitions().is_sql_only(topic.name.as_str());
         for (&partition, keys) in &self.keys {
             let mut keys = keys.iter().peekable();

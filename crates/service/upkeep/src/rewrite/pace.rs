@@ -50,10 +50,12 @@ impl Stop {
         self.is_requested.store(true, Ordering::Relaxed);
     }
 
+    /// Withdraws the request, so that the signal can be used for further work.
     pub fn take_back(&self) {
         self.is_requested.store(false, Ordering::Relaxed);
     }
 
+    /// Fails if the work must stop.
     pub fn look(&self) -> Result<(), Stopped> {
         let is_closed = self.shard.as_ref().is_some_and(|status| status.has_changed().is_err());
         if is_closed || self.is_requested.load(Ordering::Relaxed) { Err(Stopped) } else { Ok(()) }
