@@ -31,7 +31,7 @@ pub(crate) struct Inner {
     interruption: OnceLock<Interruption>,
     waker: AtomicWaker,
     permit: Mutex<Option<Permit>>,
-    /// Whose limits apply. An administrator and a defined view have none.
+    /// The user whose limits apply. `None` for an administrator, and for a view that `CREATE` has defined.
     pub user: Option<Arc<UserAccount>>,
     /// The processor time that this work has used since its user has none left.
     pub excess_time: Mutex<Duration>,
@@ -44,7 +44,8 @@ pub(crate) struct Inner {
 pub enum Owner {
     /// It is interrupted if the client closes `socket`.
     Statement { pid: i32, user: Arc<str>, socket: Option<RawFd> },
-    /// It is interrupted together with its subscription, and counts for that statement's user.
+    /// The view that a subscription creates for its query. It is interrupted together with that subscription, and
+    /// counts for that statement's user.
     TemporaryView { subscription: Option<Account> },
     /// See [`UserAccount`].
     User { name: String },

@@ -4,6 +4,9 @@
 //! each working thread for a timeout or a disconnected client, and charges its processor time to the statement and the
 //! user. If the process is short of memory, it interrupts the largest statements. If interrupted work does not stop, it
 //! ends the process.
+//!
+//! A `Call` is one uninterrupted piece of work that a thread does for an *account*, which stands for a statement or a
+//! view. A *slot* has the memory counters of an account.
 
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
