@@ -16,6 +16,7 @@ const MARKER: &str = "-- attributes: ";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Attributes {
+    /// What the names in the statement meant when it was written, so that it survives later renames.
     #[serde(skip_serializing_if = "Scope::is_empty")]
     pub scope: Scope,
     /// Set for a materialized view that is computed on a schedule.

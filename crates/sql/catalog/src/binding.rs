@@ -29,7 +29,7 @@ pub struct Binding {
     /// `None` until the entry that creates the state is known.
     pub origin: Option<Origin>,
     pub select: String,
-    /// The scope of `select`. It leads to the names in `inputs`, so later renames do not change it.
+    /// What the names in `select` mean. It leads to the names in `inputs`, so later renames do not change it.
     #[serde(default, skip_serializing_if = "Scope::is_empty")]
     pub scope: Scope,
     /// The time zone in which `select` is planned. `None` is UTC.
@@ -45,7 +45,8 @@ pub struct Binding {
     pub inputs: BTreeMap<String, BoundInput>,
     /// The topics that it reads directly. They are known here even if the query can no longer be planned.
     pub topics: InputTopics,
-    /// A build omits the events that were hidden at these cuts, and then retracts those that were hidden later.
+    /// *Hidden* events are those of deleted or truncated streams that are still in their topic. A build omits the
+    /// events that were hidden at these points of the log, and then retracts those that were hidden later.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hiding_cuts: HidingCuts,
     /// Whether the view keeps the events that are hidden later, because a sink appends its rows and could not take them
@@ -61,7 +62,8 @@ pub struct Binding {
     pub switched: Option<Lsn>,
     /// For a replacement that is being built: the name that it will have.
     pub future_name: Option<String>,
-    /// For a state that was built for an erasure: the LSN at which the first state of this binding was created.
+    /// A view is built again when an erasure removes a person from its input. For such a state, this is the LSN at
+    /// which the first state of this binding was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_origin: Option<Lsn>,
 }

@@ -4,6 +4,10 @@
 //!
 //! A migration of a table does not change the stored texts of these definitions. So what they read, whether they are
 //! still valid, and how they are shown depends on the whole catalog.
+//!
+//! The *scope* of a definition records its inputs, and their columns with the ids that survive renames. A `ColumnMatch`
+//! pairs those with the present columns. A column that has replaced a dropped one has that one's id among its
+//! `predecessors`. A *label* is a value of an enum in a *captured* table, which a source copies from a database.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

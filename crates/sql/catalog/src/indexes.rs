@@ -24,7 +24,8 @@ const PREFIX: &str = "index.";
 pub struct IndexDefinition {
     pub parts: Vec<IndexPart>,
     pub kind: IndexKind,
-    /// The option `members`. It is stored as a property of its own.
+    /// The option `members`: only the members of the cluster with this label store the index. It is stored as a
+    /// property of its own.
     pub label: Option<String>,
     /// A column that the table no longer has. Another column can have its name now, so `parts` may only be shown.
     pub dropped_column: Option<String>,

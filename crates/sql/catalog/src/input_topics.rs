@@ -2,6 +2,9 @@
 //!
 //! A view can be built again only while the log has all records that it needs. With this list, the server can tell
 //! whether retention or compaction has removed some, even if the query can no longer be planned.
+//!
+//! A `TopicHistory` has the LSNs at which a topic last lost records: by a trim of its start, by compaction, or by a
+//! *scavenge*, which removes the events of deleted streams. A topic with the setting `streams` is an *event topic*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

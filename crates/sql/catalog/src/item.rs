@@ -4,6 +4,10 @@
 //! A rename does not change any stored text. Instead, every value here has the current names of the definition and of
 //! its inputs. So code that stores a definition again must begin with these values, and not with the field `text`,
 //! which can have the old names.
+//!
+//! Beside its statement, a text can have a *scope*, which records what the names in the statement meant when it was
+//! written. That of a materialized view also has a *binding*, a copy of all that is needed to plan it again in the same
+//! way. To *spell* a statement is to print it with the present names, so that it needs no scope.
 
 use std::collections::BTreeMap;
 use std::fmt;

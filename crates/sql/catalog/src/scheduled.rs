@@ -45,8 +45,9 @@ pub struct ResultColumn {
 
 /// What the log knows about the refreshes of a view.
 ///
-/// It is stored in the counters of the definition. A property would be a change of the definition, and so each refresh
-/// would conflict with the transactions that alter the view, its inputs or its readers.
+/// It is stored in the *counters* of the definition, which are the named numbers that also serve identity columns. A
+/// property would be a change of the definition, and so each refresh would conflict with the transactions that alter
+/// the view, its inputs or its readers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RefreshStatus {
     /// The position and the time at which the present rows were computed. `None` before the first refresh.

@@ -3,6 +3,9 @@
 //! created, and this file finds the present names from these ids.
 //!
 //! The columns of a query or a view keep their names, so only those of tables are bound.
+//!
+//! A *captured* table is one that a source copies from a database. If one of its columns is dropped, and another takes
+//! the name, that *successor* takes its place in the options too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

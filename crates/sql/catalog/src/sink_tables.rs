@@ -58,7 +58,8 @@ impl SqlCatalog {
         SinkTableName { schema: schema.to_owned(), table: table.to_owned() }
     }
 
-    /// Fails unless `item` has stored rows, which each table of a sink with several tables needs.
+    /// Fails unless `item` has *stored rows*, as a table with a key and a materialized view do. Each table of a sink
+    /// with several tables needs them.
     pub fn check_sink_table(&self, sink: &SinkDefinition, item: &CatalogItem) -> Result<(), SqlError> {
         if item.kind == DefinitionKind::MaterializedView || item.is_stored_table() {
             return Ok(());
@@ -131,7 +132,8 @@ impl SqlCatalog {
     }
 }
 
-/// Whether a user has created it as a table or a materialized view.
+/// Whether a user has created it as a table or a materialized view. That excludes a view that is being built to replace
+/// another, and the view that belongs to a sink.
 fn is_table(item: &CatalogItem) -> bool {
     match item.kind {
         DefinitionKind::Table => true,
