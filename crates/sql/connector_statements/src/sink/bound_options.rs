@@ -23,20 +23,21 @@ pub type BoundColumns = BTreeMap<String, BTreeMap<String, ColumnId>>;
 /// The columns and tables that the options have named so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BoundOptions {
-    /// For a query without state, the topic that it read when the sink was created. The sink holds it before its first run.
+    /// For a query without state, the topic that it read when the sink was created. Retention keeps its records for the
+    /// sink, even before the first run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<TopicId>,
     pub key: BoundColumns,
     pub partition_by: BoundColumns,
     /// By the id of the table. A sink `FROM SOURCE` uses its topic instead, because it need not have a SQL table.
     pub excluded: BTreeMap<String, BoundExclusion>,
-    /// For a sink that reads events without a view: the time and the end offsets of each topic that had hidden events when
-    /// the sink was created.
+    /// For a sink that reads events without a view: the time and the end offsets of each topic that had *hidden* events
+    /// when the sink was created. Those are events of deleted or truncated streams that are still in the topic.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hiding_cuts: BTreeMap<daybook_types::TopicId, (daybook_types::TimestampMs, Vec<daybook_types::Offset>)>,
 }
 
-/// A captured table that `exclude_tables` has matched.
+/// A table that a source copies from a database, and that `exclude_tables` has matched.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BoundExclusion {
     /// The name that has matched.

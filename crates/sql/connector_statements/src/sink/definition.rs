@@ -62,7 +62,8 @@ pub struct SinkDefinition {
     /// The name with which the sink was created, if it was renamed since. See [`Self::first_name`].
     pub former_name: Option<String>,
     pub input: SinkInput,
-    /// What the names in the query of `input` refer to. It is not a part of [`Self::text`].
+    /// What the names in the query of `input` referred to when it was written, so that it survives renames. It is not a
+    /// part of [`Self::text`].
     pub scope: Scope,
     /// The kind of target, in lower case.
     pub kind: String,
@@ -74,7 +75,7 @@ pub struct SinkDefinition {
     pub excluded_tables: Vec<ExcludedTable>,
     /// What the names in `key`, `exclude_tables` and `partition_by` mean. They can have been renamed since.
     pub bound: BoundOptions,
-    /// The label of the members that may run it.
+    /// The option `members`: a label that some members of the cluster have. Only those may run the sink.
     pub members: Option<String>,
     pub paused: bool,
     /// The number of `RELOAD` statements so far.
@@ -162,7 +163,8 @@ impl SinkDefinition {
             reloads: 0,
             options,
         };
-        // The right to write the topic is checked before any secret is read.
+        // The right to write the topic is checked before any secret is read. An option such as `topic_env` could
+        // otherwise name another topic than the one that was checked.
         let into = sink.kind.to_ascii_uppercase();
         if sink.written_topic().is_some() && !sink.secrets().is_empty() {
             let message = format!("a sink INTO {into} uses no secrets; give its options directly");

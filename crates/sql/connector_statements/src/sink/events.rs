@@ -10,13 +10,15 @@ use crate::sink::{SinkDefinition, SinkInput, SinkMode, SinkOptions};
 
 /// The kind of target, in lower case.
 const KIND: &str = "events";
-/// The category of all streams to which the sink appends. It is also the name of their topic.
+/// The *category* of all streams to which the sink appends, such as `invoice` for the stream `invoice-17`. It is also
+/// the name of their topic.
 pub const CATEGORY_OPTION: &str = "category";
 /// With the value `true`, what the sink writes may reach its own input. A sink `INTO TOPIC` has this option too.
 pub const CYCLE_OPTION: &str = "allow_cycle";
-/// The name of the stream. It is the key of the sink, so a parked row holds back the later events of its stream.
+/// The name of the stream. It is the key of the sink, so a row that is refused and set aside (*parked*) holds back the
+/// later events of its stream.
 pub const STREAM_COLUMN: &str = "stream";
-/// The rows of a batch are sorted by this column.
+/// The position of the event that has caused the row. The rows of a batch are sorted by this column.
 pub const CAUSE_POSITION_COLUMN: &str = "cause_position";
 /// The rows with the same position are sorted by this column, if there is one.
 pub const ORDINAL_COLUMN: &str = "ordinal";

@@ -31,7 +31,9 @@ pub struct WrittenLocations {
 impl WrittenLocations {
     /// Records that the sink writes `columns` to the target at `location` from the LSN `now` on.
     ///
-    /// A table that renames its columns knows which of them are abandoned. `dropped` has those, by the prefix of its columns.
+    /// A column that is missing from `columns` normally counts as abandoned. But if the target has followed a rename,
+    /// the old name is simply gone. For such tables, `dropped` lists the columns that are really abandoned, and
+    /// replaces what was derived here. Its keys are the prefixes that the column names of each table have in `columns`.
     pub fn begin(
         &mut self,
         location: u64,

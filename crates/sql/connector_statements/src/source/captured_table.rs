@@ -7,6 +7,11 @@
 //!
 //! It is stored as an ordinary `CREATE TABLE … FROM TOPIC`. A comment on the last line holds the [`CapturedTable`] from
 //! which that statement was generated, so only the code that changes the table needs to know about sources.
+//!
+//! The *schema versions* of the topic (`SchemaHistory`) list the names and ids that the columns had at each time, so
+//! old records stay readable. A column that takes the name of a dropped one is its *successor*, and inherits its
+//! readers. The definition follows the present catalog of the database, while the rows can be behind. `TableLag`
+//! records until which LSN that is so.
 
 mod label_ranks;
 mod lost_labels;
@@ -29,7 +34,7 @@ const COLLATED: &str = "TEXT COMPARED AS COLLATION ";
 /// The result of `CREATE TABLE … FROM SOURCE`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CapturedTable {
-    /// The first name of the source.
+    /// The name with which the source was created. It stays the same when the source is renamed.
     pub source: String,
     pub upstream: TableName,
     /// The SQL name, while the table waits to get the new name of its upstream table.
@@ -83,8 +88,10 @@ pub struct CapturedColumn {
     /// The version in which it last became a successor. Its names before that were only temporary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     successor_since: Option<TableVersion>,
+    /// As JSON, the value that the column has in the records from before it was added.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     missing_value: Option<String>,
+    /// The labels that its enum has lost. A view or a policy that names one of them is invalid.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     lost_labels: Vec<LostLabel>,
     /// See [`CapturedTable::label_ranks`].

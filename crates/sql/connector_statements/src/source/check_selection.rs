@@ -15,9 +15,11 @@ pub struct TableOutline {
     pub key: Vec<String>,
 }
 
-/// Checks the options `tables`, `mask` and `outbox` against all `tables` of the database.
+/// Checks the options `tables`, `mask` and `outbox` against all `tables` of the database. The *outbox* is a table whose
+/// rows become events. `is_new` is true for a source that is being created.
 pub fn check_selection(source: &DatabaseSource, tables: &[TableOutline], is_new: bool) -> Result<(), SqlError> {
-    // What the source already follows can have another name by now.
+    // The options keep their names when a table or a column is renamed, and `source.lineage` follows it. So a name that
+    // the lineage already follows need not exist any more, and is not checked.
     let is_followed = |selection: &TableSelection| {
         if selection.columns.is_empty() && source.has_moved(selection) {
             return true;
@@ -102,7 +104,8 @@ fn check_mask(
         return refuse(format!("{name} is the outbox, whose events are not masked"), "Remove the mask.");
     }
 
-    // An existing source gets a mask before its table is added, and keeps it until its table is removed.
+    // A mask for a table that is not captured is probably a mistake. An existing source may have one, because the user
+    // sets the mask before adding the table, and removes it only after the table.
     let meant = similar(name, tables).find(|other| source.takes(other));
     match meant {
         _ if source.takes(name) => Ok(()),

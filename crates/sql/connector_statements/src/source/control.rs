@@ -48,7 +48,8 @@ impl UpstreamTable {
         self.warning.clone().filter(|_| self.lacks_identity)
     }
 
-    /// The columns for a schema version. Only the running source adds their key fields and the other missing values.
+    /// The columns for a *schema version*, which records their names and ids at one time. Only the running source adds
+    /// their key fields and the other missing values.
     pub fn numbered_columns(&self) -> UpstreamColumns {
         let missing_value = |wanted: u32| self.missing_values.iter().find(|(number, _)| *number == wanted);
         let numbered = |column: &SourceColumn| UpstreamColumn {
@@ -146,7 +147,7 @@ pub trait SourceControl: Send + Sync {
     /// Describes the tables that the source captures, and its outbox. Creates nothing.
     async fn tables(&self, source: &SourceDefinition) -> Result<Vec<UpstreamTable>, SqlError>;
 
-    /// Creates the topics of tables, unless they exist, and gives their columns ids.
+    /// Creates the topics of tables, unless they exist, and gives their columns the ids that survive renames.
     async fn ensure_topics(&self, source: &SourceDefinition, tables: Vec<UpstreamTable>) -> Result<(), SqlError>;
 
     /// Reads the counters of these tables in the database.
@@ -156,7 +157,8 @@ pub trait SourceControl: Send + Sync {
         tables: Vec<TableName>,
     ) -> Result<Vec<UpstreamCounter>, SqlError>;
 
-    /// The position here that replaces a checkpoint of an upstream reader.
+    /// Translates a position that a reader has stored for the upstream system into the position in this cluster at
+    /// which it can continue.
     async fn map_position(&self, source: &SourceDefinition, position: String) -> Result<u64, SqlError>;
 
     /// Removes the upstream objects of a dropped source and returns their descriptions.

@@ -66,7 +66,8 @@ pub struct DatabaseSource {
     pub skip: SkippedOperations,
     /// Tables to copy again, with one entry per request.
     pub copied_again: Vec<TableName>,
-    /// Where the withheld columns are now, and which tables have which topics. It is not part of the definition.
+    /// Where the masked and omitted columns are after renames, and which tables have which topics. It is not part of
+    /// the definition.
     pub lineage: Lineage,
     /// The server that a run has chosen. All its connections must reach that one.
     pub server: Option<ChosenServer>,
@@ -242,7 +243,7 @@ impl DatabaseSource {
         })
     }
 
-    /// The same source with what its capture has learned.
+    /// The same source with the renames that it has seen while it was running.
     #[must_use]
     pub fn with_lineage(&self, lineage: Lineage) -> Self {
         Self { lineage, ..self.clone() }
@@ -262,6 +263,8 @@ impl DatabaseSource {
     }
 
     /// The most specific selection that matches the table, or the name under which it was selected before a rename.
+    /// `None` if the table is excluded or skipped. Unless the options name them, the source skips the temporary tables
+    /// of migration tools (`skips_scratch`), and those of extensions and sinks (`skipped_creator`).
     pub fn selection(&self, table: &TableName) -> Option<&TableSelection> {
         match self.named.get(table) {
             Some(at) => self.tables.get(*at),

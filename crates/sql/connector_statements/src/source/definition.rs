@@ -25,7 +25,8 @@ pub struct SourceDefinition {
     connection: Option<ConnectionDefinition>,
 }
 
-/// The progress of `ALTER SOURCE … PROMOTE`.
+/// The progress of `ALTER SOURCE … PROMOTE`, which ends the copying of a *mirror*: a source that copies topics or event
+/// streams unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Promotion {
     None,

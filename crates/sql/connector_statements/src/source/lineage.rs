@@ -12,6 +12,9 @@
 //! `treatment`.
 //!
 //! Invariant: a column that may hold the values of a withheld column is withheld too. In doubt, too much is withheld.
+//!
+//! An *entry* (`Followed`) applies the masks or the column list of one table in the options to one actual table. A new
+//! table that can be a copy of withheld values *waits*: it is not captured until the user names it in the options.
 
 mod catalog;
 mod condition_columns;
@@ -148,7 +151,8 @@ struct FollowedColumn {
 }
 
 impl Lineage {
-    /// Reads the field `lineage` of the first JSON object in a stored progress. The capture reports a progress that cannot be read.
+    /// Reads the field `lineage` of the first JSON object in the stored progress of a source. Returns an empty lineage
+    /// if that cannot be read; the running source reports the error.
     pub fn of_progress(progress: &[u8]) -> Self {
         #[derive(Deserialize)]
         struct Stored {

@@ -19,7 +19,7 @@ pub enum SourceState {
     Copying,
     Streaming,
     Paused,
-    /// A mirror reads to the upstream end.
+    /// A *mirror*, which copies topics or streams, reads to the upstream end, after which it stops permanently.
     Promoting,
     /// Clients can write to the topics of a former mirror.
     Promoted,
@@ -83,7 +83,9 @@ pub struct SourceTable {
 /// Why a query of a table that is complete and current can still have another answer than in the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KnownDifference {
+    /// A foreign key changes rows of the table, and the log of the database does not show that.
     Cascades,
+    /// Other tables inherit from it, and the source can miss their rows.
     Children,
     Collation,
 }

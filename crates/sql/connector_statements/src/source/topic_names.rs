@@ -24,9 +24,11 @@ const SUFFIX_BYTES: usize = 9;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TopicHolders(BTreeMap<u64, Vec<u32>>);
 
+/// The wish of one table, given by the hash of its first name, to use a plain name.
 struct Claim {
     table: u32,
     plain: String,
+    /// Whether the source already captures the table.
     is_known: bool,
     /// Whether the name of the topic needed no character replaced.
     is_exact: bool,
@@ -86,8 +88,9 @@ impl TopicHolders {
 }
 
 impl Claim {
-    /// Captured tables keep names that are only similar. Between equal claims, neither holds, so that the result does
-    /// not depend on an order.
+    /// Whether this table may use its plain name despite `other`. A captured table keeps a name that is only similar to
+    /// the other one. Otherwise a captured table wins over a new one, and then an exact name over a changed one.
+    /// Between equal claims, neither holds, so that the result does not depend on an order.
     fn holds_against(&self, other: &Self) -> bool {
         self.table == other.table
             || (self.is_known && self.plain != other.plain)

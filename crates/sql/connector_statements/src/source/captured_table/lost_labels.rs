@@ -1,4 +1,5 @@
-//! The labels that the enum of a captured column no longer has.
+//! Remembers the labels that the enum of a captured column has lost. A *captured* table is one that a source copies
+//! from a database, and a *definition* here is a view, a policy or a sink that reads it.
 //!
 //! A definition names a label by its text. After `RENAME VALUE 'private' TO 'hidden'`, the policy `state <> 'private'` would
 //! allow every row. A definition cannot follow the rename, so it becomes invalid instead.
@@ -18,16 +19,18 @@ pub(super) struct LostLabel {
     label: String,
     /// The id that it had, if the database has such ids.
     id: Option<u32>,
-    /// The labels that appeared in the same migration. A rename has given it one of these. Empty if another label has
-    /// taken its name, because no definition can be prepared for that.
+    /// The labels that appeared in the same migration. If the label was renamed, its new name is one of these. A
+    /// definition that names them all, as in `state NOT IN ('private', 'hidden')`, is *prepared* and stays valid. Empty
+    /// if another label has taken its name, because no definition can be prepared for that.
     added: BTreeSet<String>,
     /// From this LSN on, no row has it. `None` until the source has caught up.
     pub since: Option<Lsn>,
 }
 
 impl CapturedTable {
-    /// A label that a column has lost since `defined`, and that a definition of that time `names`. The label does not
-    /// count if the definition was prepared for the migration, and names the new labels too.
+    /// Returns a label that makes a definition invalid: the column has lost it since the LSN `defined`, at which the
+    /// definition was made, and `names` says that the definition uses it. The label does not count if the definition
+    /// was prepared for the migration, and names the new labels too.
     pub fn lost_label(&self, id: ColumnId, defined: Lsn, names: impl Fn(&str) -> bool) -> Option<&str> {
         let column = self.columns.iter().find(|column| column.id == id)?;
         let is_prepared = |lost: &LostLabel| !lost.added.is_empty() && lost.added.iter().all(|label| names(label));
@@ -37,8 +40,8 @@ impl CapturedTable {
 }
 
 impl CapturedColumn {
-    /// Adds the labels that `old` had, or had already lost, and that this column lacks. `old` is its earlier form or its
-    /// predecessor.
+    /// Adds the labels that `old` had, or had already lost, and that this column lacks. `old` is its earlier form, or a
+    /// dropped column whose name it has taken. `upstream` describes a column as the database has it.
     pub(super) fn find_lost_labels(&mut self, old: &Self) {
         let Some((before, now)) = old.labels().zip(self.labels()) else {
             self.lost_labels.extend_from_slice(&old.lost_labels);
@@ -64,6 +67,7 @@ impl CapturedColumn {
             if !has_label(label, id) {
                 let added = if now.contains(label) { BTreeSet::new() } else { &now - &before };
                 self.lost_labels.push(LostLabel { label: label.clone(), id, added, since: None });
+                // The stored rows still have the old label, until the source has caught up.
                 self.values_from = None;
             }
         }

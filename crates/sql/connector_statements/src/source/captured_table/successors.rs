@@ -9,6 +9,9 @@
 //! ```
 //!
 //! A source that is behind sees the same result for both. So in both, a view of `amount` must end up reading `cents`.
+//!
+//! A column has two ids that survive renames: `id` in the SQL table, and `id_in_topic` in the `SchemaHistory` of the
+//! topic. That history lists the *versions* of the table, each with the names and ids that the columns had at one time.
 
 use daybook_types::{ColumnId, SchemaHistory, TableVersion};
 use serde::{Deserialize, Serialize};
@@ -25,6 +28,7 @@ pub(super) struct DroppedColumn {
     /// `None` if the table has got another topic since.
     id_in_topic: Option<ColumnId>,
     name: String,
+    /// The version in which it had itself become a successor. Its names before that were only temporary.
     successor_since: Option<TableVersion>,
     /// The whole column if it was an enum, because its successor can lack some of its labels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -54,6 +58,7 @@ impl CapturedTable {
                         self.columns[at].keep_ranks(predecessor);
                     }
                     self.columns[at].predecessors.extend(dropped.ids);
+                    // The LSN from which the rows have its values is unknown until the source has caught up.
                     self.columns[at].values_from = None;
                     self.columns[at].successor_since = Some(history.current());
                 }
@@ -78,7 +83,8 @@ impl DroppedColumn {
         };
 
         let by_last_name = || columns.iter().position(|column| column.upstream.name == self.name);
-        // The last name comes first, and a column that the table still lacks can have it.
+        // A match by the last name takes precedence. If the table still lacks columns, one of those can have that name,
+        // so an earlier name does not count yet.
         let by_earlier_name = || columns.iter().position(has_taken_earlier_name).filter(|_| !lacks_columns);
         columns.iter().position(has_returned).or_else(by_last_name).or_else(by_earlier_name)
     }

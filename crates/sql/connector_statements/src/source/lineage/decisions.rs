@@ -6,6 +6,11 @@
 //!
 //! This file finds such tables, and writes the errors and warnings that say what is *withheld* (masked or omitted) and
 //! why.
+//!
+//! The `Lineage` of a source has an *entry* (`Followed`) for each table to which a mask or a column list applies. Its
+//! `origin` is the table that the options name, and its `columns` are the withheld ones. A waiting table has an entry
+//! with the kinship `Suspect`. `row_rules` follows the conditions and exclusions in the same way. A *scratch* table is
+//! the temporary copy that a migration tool makes, such as `_users_new`.
 
 use daybook_text::quoted;
 
@@ -37,12 +42,16 @@ impl Lineage {
         self.row_rules.has_moved_condition(table)
     }
 
+    /// Ends the waits that the user has decided, and lets the suspicious new `tables` wait. A table is new unless the
+    /// stored progress of the source has it (`is_known`). In the first read of the catalog, nothing waits, because the
+    /// user has just selected those tables.
     pub(super) fn find_suspects(&mut self, source: &DatabaseSource, tables: &[TableFacts]) {
         self.followed.retain(|entry| !entry.waits() || !source.has_decided(&entry.table));
         if self.followed.is_empty() || (!self.has_begun && tables.iter().all(|table| !table.is_known)) {
             return;
         }
 
+        // A migration tool replaces a table by its scratch copy. That copy then looks new, but must not wait.
         for copy in tables.iter().filter(|table| is_scratch(&table.name)) {
             let original = tables.iter().find(|table| table.is_known && is_copy_of(&copy.name, &table.name));
             if let Some(original) = original.filter(|original| !self.waits(original.id, &original.name)) {
@@ -69,6 +78,7 @@ impl Lineage {
         for entry in self.followed.iter().filter(|entry| !entry.waits()) {
             let suspect = |found: &ColumnFacts| {
                 let by_name = entry.columns.iter().find(|column| column.has_had(&found.name));
+                // A column can also have the row type of the table, and so contain its withheld values.
                 let holds_rows = entry.id != 0 && found.row_type == entry.id && !entry.columns.is_empty();
                 let origin = by_name.map(|column| column.origin.clone()).or(holds_rows.then(String::new))?;
                 Some(FollowedColumn { origin, number: found.number, ..FollowedColumn::new(&found.name) })

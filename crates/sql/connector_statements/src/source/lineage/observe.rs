@@ -4,6 +4,15 @@
 //! The update follows renamed and dropped tables and columns by their ids, and begins to follow the options that are
 //! new. It extends each mask to the partitions and children of its table, because rows move between them. A column that
 //! takes the name of a masked one is masked too.
+//!
+//! The lineage has an *entry* (`Followed`) for each table to which a mask or a column list applies:
+//!
+//! - `origin` is the table that the options name. `table` and `id` are the one to which the entry applies now. The id 0
+//!   means that only the name is known.
+//! - `listed` is the column list, and is empty for masks. `published` follows the listed columns.
+//! - `columns` are the *withheld* ones, which are masked or omitted. Each has its first name as `origin`.
+//! - An entry `is_gone` if its table was dropped or renamed. A table that takes the name inherits it.
+//! - An entry `waits` if its table is only suspected to be a copy. That table is not captured until the user decides.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +57,7 @@ impl Lineage {
         })
     }
 
-    /// Follows renamed and dropped tables.
+    /// Follows renamed and dropped tables. The former name keeps a copy of the entry, for a table that takes it later.
     fn follow_ids(&mut self, catalog: &Catalog<'_>) {
         let mut former_names = Vec::new();
         for entry in self.followed.iter_mut().filter(|entry| entry.id != 0) {
@@ -115,6 +124,8 @@ impl Lineage {
     fn follow_relatives(&mut self, catalog: &Catalog<'_>) -> bool {
         let mut relatives = Vec::new();
         for entry in self.followed.iter_mut().filter(|entry| entry.id != 0 && !entry.waits()) {
+            // The entry itself covers its descendants, the `members`. A table that is detached from them needs its own
+            // entry, and so does a parent outside this family.
             let members = catalog.descendants(entry.id);
             let former = std::mem::replace(&mut entry.members, members);
             let relative =
@@ -219,6 +230,7 @@ impl Followed {
             }
         }
 
+        // If a withheld column vanishes later, any name that is not in `seen` can be its new one, and is withheld.
         if self.missing(table.names()).is_none() {
             self.seen = table.names().map(name_hash).collect();
         }

@@ -4,6 +4,10 @@
 //! the option still says `email`, and only the *lineage* of the running source knows the new name. That matters in two
 //! cases. A user who alters the source writes the present names. And a source that is created from a dump has no
 //! lineage, so the dump must have the present names.
+//!
+//! The lineage has an *entry* (`Followed`) for each table to which a mask or a column list applies. It has the names in
+//! the options as `origin`, and the present ones as `table` and `name`. A selection has *moved* if its table was
+//! renamed. Its written name is *reused* if another table has taken it since.
 
 use std::collections::BTreeSet;
 
@@ -40,8 +44,9 @@ impl DatabaseSource {
             _ => None,
         };
 
-        // An item of the option can select a renamed table, and also a new table with its former name. The statement
-        // means only one of them, so each first gets its own item.
+        // An item of the option `tables` can select a renamed table, and also a new table with its former name. For
+        // example, `orders` selects both `sales`, which was `orders`, and a new `orders`. The statement means only one
+        // of them, so each first gets its own item.
         let mut tables = self.tables.clone();
         for (written, present) in self.moved_selections().filter(|(written, _)| self.names(written)) {
             let is_reused = self.lineage.names.is_reused(written);

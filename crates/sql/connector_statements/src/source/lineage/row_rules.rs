@@ -7,6 +7,10 @@
 //!
 //! If a table with a condition is attached to a parent, its rows appear in that parent too. The condition could remove the
 //! other rows of the parent, so a parent without a condition of its own waits for a decision.
+//!
+//! The *origin* of a condition is the table name for which the option `tables` has it. PostgreSQL has ids for its
+//! tables, so its rules follow the catalog (`observe`). MySQL has none, so its rules follow the statements that change
+//! names (`apply`), and each id is 0.
 
 use std::collections::BTreeSet;
 
@@ -238,6 +242,7 @@ impl FollowedRule {
 
         let descendants = |ids: &BTreeSet<u32>| BTreeSet::from_iter(ids.iter().flat_map(|id| catalog.descendants(*id)));
         let attached = descendants(&self.ids);
+        // A partition that was detached since the last call still has the hidden rows, so it gets the rule itself.
         self.ids.extend(self.members.difference(&attached));
         self.ids.retain(|id| catalog.by_id.get(id).is_some_and(|table| !self.rule.is_overridden(source, &table.name)));
 
@@ -245,6 +250,7 @@ impl FollowedRule {
         self.members.retain(|id| catalog.by_id.get(id).is_some_and(|table| !table.is_selected));
     }
 
+    /// Marks all aliases as gone, and then records the present names of the tables of the rule again.
     fn follow_names(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
         for alias in &mut self.aliases {
             alias.is_gone = true;

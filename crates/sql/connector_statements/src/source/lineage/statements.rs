@@ -6,6 +6,15 @@
 //! records where the hidden columns are now.
 //!
 //! The statements must be applied in the order of the database's log, each exactly once.
+//!
+//! The lineage has an *entry* (`Followed`) for each table to which a mask or a column list applies. Its `columns` are
+//! *withheld*, which means masked or omitted, and `published` follows the columns of a list. Its `kinship` says whether
+//! the table is the `Same` that the options name, a `Relative` that has shared rows with it, or a `Suspect`. The last
+//! can be a copy, and *waits*: it is not captured until the user decides. The entry of a dropped table `is_gone`, and
+//! passes to the next table with that name.
+//!
+//! A migration tool fills a *scratch* table, such as `_users_new`, and renames it to `users`. That table gets the
+//! entries of its original, and does not wait.
 
 use super::{ColumnFacts, Followed, GeneratedColumn, Kinship, Lineage, TableFacts, is_same_name, name_hash};
 use crate::source::scratch_tables::{is_copy_of, is_scratch};
@@ -117,7 +126,8 @@ impl Lineage {
         self.drop_tables(|name| name == from);
         self.note_existence(to);
 
-        // The catalog has shown the new name before this statement was read.
+        // The source can have seen the new name in the catalog before it read this statement, and taken the table for a
+        // suspect. It is now known to be the renamed one.
         if moved.iter().any(|entry| !entry.waits()) {
             self.followed.retain(|entry| entry.table != *to || !entry.waits());
         }

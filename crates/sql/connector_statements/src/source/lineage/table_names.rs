@@ -183,6 +183,7 @@ impl TableNames {
             .iter()
             .partition(|one| one.to.is_none() || (is_taken(&one.freed) && !is_in_cycle(&targets, &one.freed)));
         for one in &leaving {
+            // The freed names are marked as dropped first, so that the renames below can replace their tables.
             self.vacate(NameEntry { name: one.freed.clone(), ..one.entry.clone() });
         }
 
@@ -202,6 +203,7 @@ impl TableNames {
             }
         }
 
+        // A replaced table, such as `orders_old`, continues under its new name with another topic.
         for one in leaving {
             let Some(to) = &one.to else { continue };
             self.claim(to);

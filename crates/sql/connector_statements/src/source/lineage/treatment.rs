@@ -5,6 +5,10 @@
 //! renames. A change in PostgreSQL's log has the column names of its own time, which the catalog may no longer have.
 //! Its columns are then matched by their positions. If dropped columns make a position ambiguous, all candidates are
 //! hidden.
+//!
+//! The lineage has an *entry* (`Followed`) for each mask or column list that applies to a table. Its `columns` are
+//! *withheld*: masked if `listed` is empty, and otherwise omitted. Each has its first name as `origin`. A table's `id`
+//! and a column's `number` are PostgreSQL's oid and attribute number, or 0 if the database has none.
 
 use super::{Followed, FollowedColumn, Kinship, Lineage, TableFacts, is_same_name, name_hash};
 use crate::source::database::DEFAULT_TOPIC;
@@ -34,6 +38,8 @@ impl DatabaseSource {
         columns: &[(&str, bool)],
         numbers: &[u32],
     ) -> Vec<Treatment> {
+        // A column list applies only to the table that the options name, and not to its partitions or to other related
+        // tables, which can have more columns.
         let has_list = |entry: &Followed| entry.kinship == Kinship::Same && !entry.members.contains(&id);
         let own_list = self.selection(table).map_or(&[][..], |selection| &selection.columns[..]);
         let is_followed = self.lineage.of(id, table).any(|entry| has_list(entry) && entry.listed == own_list);
@@ -46,6 +52,8 @@ impl DatabaseSource {
         let mut treatments = Vec::from_iter(columns.iter().map(by_options));
 
         for entry in self.lineage.of(id, table) {
+            // If a withheld column is missing, it may have been renamed unnoticed. Each column whose name was not
+            // `seen` together with it can then be that column, and is withheld.
             let lacks_column = entry.missing(columns.iter().map(|(name, _)| *name)).is_some();
             for (at, (treatment, &(name, is_key))) in treatments.iter_mut().zip(columns).enumerate() {
                 let number = numbers.get(at).copied().filter(|_| entry.id == id).unwrap_or(0);
