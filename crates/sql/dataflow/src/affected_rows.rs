@@ -121,7 +121,7 @@ impl AffectedRows {
         schema: &Schema,
         result_type: &DataType,
     ) -> Result<Option<Bytes>, DataflowError> {
-        // This function returns its last argument, and does not need the other one.
+        // The planner's function `representative` returns its last argument, so the other one need not be known.
         let call = expression.downcast_ref::<ScalarFunctionExpr>().filter(|call| call.name() == "representative");
         let expression = call.and_then(|call| call.args().last()).unwrap_or(expression);
 

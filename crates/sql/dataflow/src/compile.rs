@@ -53,7 +53,7 @@ use crate::state::{Cache, Entry};
 use crate::state_layout::StateLayout;
 use crate::{CompileError, Source, SourceId, StateTables};
 
-/// A dataflow's operators, each after its inputs; the last one gives the result.
+/// A dataflow's operators, each after its inputs. The one with the index `root` gives the result.
 pub(crate) struct CompiledOperators {
     pub nodes: Vec<Node>,
     pub root: usize,
@@ -69,9 +69,11 @@ pub(crate) struct Node {
     pub key: Option<Vec<usize>>,
     /// Which rows of its output are final.
     pub finality: Finality,
-    /// Set if the key of its state has a watermark.
+    /// Deletes the state of closed windows. Set if the key of that state includes a time with a *watermark*, before
+    /// which no more rows arrive.
     pub closing: Option<Closing>,
-    /// Whether it is directly below the barrier of a row policy.
+    /// Whether it is directly below a *barrier*: the node above a row policy that keeps the hidden rows from the
+    /// expressions of the user.
     pub hides_rows: bool,
     /// Set at the barrier above a row policy. A join can add and remove a hidden row in one step, and the expressions of
     /// the user must not get that row. The codec finds such pairs.
@@ -120,6 +122,7 @@ struct Compiler<'a> {
     session: SessionState,
     sources: &'a dyn Fn(&TableScan) -> Option<Source>,
     state: &'a StateTables,
+    /// For each operator with state, the number in the names of its stored tables. Empty for a new state.
     stored_table_numbers: &'a [u32],
     /// The table number and the description of each operator that has state.
     stateful: Vec<(u32, Digest)>,
@@ -144,6 +147,8 @@ impl NodeDescription {
 }
 
 impl Compiler<'_> {
+    /// Adds the operators for `plan` and its inputs. Like the other methods, it returns the index in `nodes` of the
+    /// operator that gives the result.
     fn plan(&mut self, plan: &LogicalPlan) -> Result<usize, CompileError> {
         let node = self.operators_of(plan)?;
         if let Some(finality) = self.finality.of_node(plan) {
@@ -384,8 +389,9 @@ impl Compiler<'_> {
 
     /// Whether an operator over `input`, which computes `plan`, uses its layout for append-only rows.
     ///
-    /// The layout is a part of the fingerprint. Existing views have it only over filters, unions and inner joins of tables,
-    /// and would lose their state if other append-only input got it too.
+    /// The layout is a part of the fingerprint, the hash of all lineages that must match the stored state. Existing
+    /// views have this layout only over filters, unions and inner joins of tables, and would lose their state if other
+    /// append-only input got it too.
     fn has_append_layout(&self, plan: &LogicalPlan, input: usize) -> bool {
         let has_other_node = plan.exists(|node| {
             Ok(match node {
@@ -397,7 +403,7 @@ impl Compiler<'_> {
         self.nodes[input].finality.is_append_only() && matches!(has_other_node, Ok(false))
     }
 
-    /// State of the node that is added next.
+    /// Opens the state `name` of the node that is added next: a table on disk with a cache in memory.
     fn cache<E: Entry>(&self, name: &str) -> Result<Cache<E>, CompileError> {
         self.cache_of(self.table_number(), name)
     }

@@ -10,7 +10,8 @@
 //!
 //! - A change is a batch of rows with *weights*: +1 inserts a row, and -1 retracts it. An update is both.
 //! - A *node* is an operator with its place in the graph. The nodes are in a list, each after its inputs.
-//! - The *times* of a step are the clock of the log and the watermarks of the tables.
+//! - The *times* of a step are the clock of the log and the watermarks of the tables. A *watermark* is the time before
+//!   which a table expects no more rows.
 //! - The *backlog* is work that a step has left for the next one in order to limit its memory. It is input that an
 //!   operator has deferred (`deferred_input.rs`), or rows and keys whose time has come.
 //!
@@ -73,7 +74,7 @@ pub struct Dataflow {
     about: Option<KvTable>,
     operator_tables: Vec<KvTable>,
     layout: StateLayout,
-    /// The fingerprint that it would have with the written order of joins.
+    /// The fingerprint that it would have with the written order of joins. See [`Self::fingerprint`].
     meaning: Digest,
     times: Times,
     /// The present clock, with the watermarks of the last step that has left no backlog.
@@ -98,7 +99,8 @@ struct RunningNode {
     /// An empty batch per input, used when that input is unchanged.
     nothing: Vec<ZBatch>,
     may_defer: bool,
-    /// Whether its input is events in the order of their streams. If its rows are final, they rely on that order.
+    /// Whether its input is events in the order of their streams. If its rows are *final*, which means that they may
+    /// never be retracted, they rely on that order.
     reads_ordered_events: bool,
     /// The deferred input that it processes in this step.
     resumed: Option<Piece>,

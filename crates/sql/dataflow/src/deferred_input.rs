@@ -129,7 +129,8 @@ impl DeferredInput {
 
 /// For each node, whether it may defer input.
 pub(crate) fn deferring_nodes(nodes: &mut [Node]) -> Vec<bool> {
-    // A barrier must see a hidden row come and go in the same step.
+    // A *barrier* is the node above a row policy. It cancels a hidden row that a join adds and removes, and so must get
+    // both in the same step. Neither it nor any node below it may defer.
     let mut may_defer = Vec::from_iter(nodes.iter().map(|node| node.barrier.is_none()));
     for (at, node) in nodes.iter().enumerate().rev() {
         if !may_defer[at] {
@@ -188,7 +189,8 @@ fn decode(mut value: &[u8], nodes: &[Node]) -> Option<(usize, Piece)> {
     Some((at, Piece { input, rows: ZBatch { rows, weights } }))
 }
 
-/// Identifies the rows of a piece, and what its operator computes from them.
+/// Identifies the rows of a piece, and what its operator computes from them. The *lineage* of a node is a hash of what
+/// its rows mean, so a changed plan does not use the stored pieces.
 fn meaning(producer: &Node, consumer: &Node) -> u128 {
     Digest::new("deferred", [producer, consumer].map(|node| node.lineage.stored(&node.schema))).0
 }

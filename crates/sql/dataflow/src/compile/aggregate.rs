@@ -5,6 +5,11 @@
 //! calls of a node are retractable, it is updated row by row (`operator/aggregate.rs`). Otherwise all its rows are
 //! stored, and each changed group is computed again (`operator/recompute.rs`). Grouping sets become a union of one
 //! aggregate for each set.
+//!
+//! Each method of `Compiler` adds operators to `self.nodes`, and returns the index of the last one. `input` is such an
+//! index too. A node has a `key`, which are the columns that identify its rows, and a *lineage*, a hash of what its
+//! rows mean. A restarted view recognizes its stored state by that hash, so it must cover all that affects the state.
+//! `self.cache(name)` opens a stored table for the operator that is added next.
 
 use std::sync::Arc;
 
@@ -43,9 +48,10 @@ impl Compiler<'_> {
             return self.recompute(&LogicalPlan::Aggregate(node), schema, &groups, input, key, about);
         };
 
-        // The input rows are not stored, so only the columns that the calls and the keys use are described.
+        // The input rows are not stored, so the lineage includes only the columns that the calls and the keys use.
         let output = Arc::clone(aggregate.schema.inner());
         let of_input = &self.nodes[input].lineage;
+        // If the input never retracts a row, the operator stores its state in another layout.
         let append_only = self.has_append_layout(&aggregate.input, input);
         let mut parts = of_input.expressions(groups.iter().chain(&aggregate.aggr_expr), schema)?;
         parts.extend(linear_calls.iter().map(|call| Digest::new(format!("{:?}", call.kind), [])));
@@ -54,6 +60,8 @@ impl Compiler<'_> {
 
         let keys = self.expressions(&groups, schema)?;
         let key_codec = self.codec_of(&keys, schema.inner())?;
+        // Some calls need state beside that of the group: an `Extreme` has the sorted values for `min`, `max`, a
+        // percentile or a distinct count, and a *fold* is a user-defined aggregate. `Kind` gets their index as `at`.
         let mut extremes = Vec::new();
         let mut folds = Vec::new();
         let calls = linear_calls
@@ -133,6 +141,8 @@ impl Compiler<'_> {
                     Arc::new(PhysicalColumn::new(field.name(), column_indexes.next().unwrap_or_default()))
                 });
             }
+            // This is DataFusion's grouping id: a bit for each missing column, and above these bits the number of
+            // earlier sets that are equal.
             let ordinal = sets[..at].iter().filter(|other| *other == set).count() as u64;
             let number = set.iter().fold(0u64, |number, missing| number << 1 | u64::from(*missing));
             let number = ScalarValue::UInt64(Some(number | ordinal << set.len()));

@@ -7,6 +7,10 @@
 //! For a comparison inside another expression, as in `at > now() OR is_pinned`, it adds a Boolean column that changes
 //! over time. An ordinary filter then computes the expression, and a projection removes the column. So `OR`, `NOT`,
 //! `CASE` and NULL need no rules of their own.
+//!
+//! The comparisons of the first kind are called *required*, and those of the second kind *reported*. `input` and the
+//! results of the methods are indexes into `self.nodes`, the operators so far. The *lineage* of a node is a hash of
+//! what its rows mean, by which a restarted view recognizes its stored state.
 
 use std::sync::Arc;
 
@@ -22,7 +26,7 @@ use crate::CompileError;
 use crate::operator::time_filter::{Condition, Conditions, TimeFilter};
 use crate::state::{Sorted, StateError};
 
-/// The different comparisons inside the other expressions of one filter. Each can store further copies of a row.
+/// The limit for the reported comparisons of one filter. Each can make the operator store further copies of a row.
 const NESTED_MAX: usize = 64;
 
 impl Compiler<'_> {
@@ -57,7 +61,8 @@ impl Compiler<'_> {
         Ok(self.project(values, lineage, Arc::clone(&self.nodes[input].schema), filtered, key, list(&columns)))
     }
 
-    /// The operator for `conditions` over the rows of `input`. It must be the next one that is added.
+    /// Creates the operator for `conditions` over the rows of `input`. It must be the next one that is added, because
+    /// the table with its future changes is named after the number of the next operator.
     pub(super) fn open_time_filter(
         &self,
         conditions: Conditions,
@@ -116,7 +121,8 @@ fn with_columns(predicate: Expr) -> Result<(Expr, Vec<Expr>)> {
             comparisons.push(part.clone());
         }
 
-        // A time that cannot be computed is an error only if the expression around it needs the comparison.
+        // The column is NULL if the time of the row is NULL or cannot be computed. In that case the `CASE` evaluates
+        // the time again, and so raises its error, but only if the expression around it needs the comparison.
         let result = ident(result_field(at).name());
         let mut checked = when(result.clone().is_not_null(), result.clone());
         checked.when(time.clone().is_not_null(), result).end().map(Transformed::yes)

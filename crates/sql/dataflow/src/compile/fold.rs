@@ -4,6 +4,9 @@
 //! The result depends on the order of the rows, so the operator (`operator/aggregate/fold.rs`) normally keeps them
 //! sorted. This file builds that order. It also detects the case in which each group is one event stream in the order
 //! of its versions. No row can then arrive before the ones that were folded, so they need not be kept.
+//!
+//! An *event stream* is the history of one entity, whose events are numbered by the column `version`. So an example is
+//! `SELECT stream, balance(data ORDER BY version) FROM … GROUP BY stream`.
 
 use datafusion::arrow::compute::SortOptions;
 use datafusion::arrow::datatypes::DataType;
@@ -20,7 +23,9 @@ use crate::operator::aggregate::{Call, FoldCall, Kind};
 use crate::state::Sorted;
 
 impl Compiler<'_> {
-    /// Adds the state of the call to `folds`.
+    /// Compiles one call of `aggregate`, and adds its state to `folds`. `input_node` is the index of the operator that
+    /// provides the rows. The stored rows are sorted by the `ORDER BY` of the call, and then by its argument, which is
+    /// a text. A row that `FILTER` excludes gets NULL as that argument.
     pub(super) fn fold(
         &self,
         fold: &Fold,

@@ -4,6 +4,10 @@
 //! join of append-only inputs, keeps its rows sorted (`compile/join/sorted.rs`). Any other join keeps the rows of both
 //! sides grouped by its keys (`operator/join.rs`). The part of the condition that is not an equality of keys is called
 //! the *residual*.
+//!
+//! The methods return the index of the new operator in `self.nodes`. Each node also gets a `key`, the columns that
+//! identify its rows, and a *lineage*, a hash of what its rows mean. A restarted view recognizes its stored state by
+//! that hash, so the words that are hashed here are a part of the disk format.
 
 mod sorted;
 
@@ -154,7 +158,8 @@ impl Compiler<'_> {
     }
 }
 
-/// Whether the join outputs pairs, and which left and right rows it outputs on their own.
+/// Whether the join outputs pairs, and which left and right rows it outputs on their own. `Extended` means the
+/// unmatched rows, padded with nulls. `Marked` means all rows, with a column that says whether they match.
 fn kept(join_type: JoinType) -> (bool, SideOutput, SideOutput) {
     match join_type {
         JoinType::Inner => (true, SideOutput::Nothing, SideOutput::Nothing),

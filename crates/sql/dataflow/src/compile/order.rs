@@ -4,7 +4,11 @@
 //! matters, because a general window operator would renumber all later rows for each new one. `ORDER BY` without a
 //! limit needs no operator, because the rows of a view have no order.
 //!
-//! A `Limit` node with neither a limit nor an offset marks the barrier above a row policy, and is handled here too.
+//! A `Limit` node with neither a limit nor an offset is handled here too. The planner puts it above a row policy as a
+//! *barrier*, so that the expressions of the user never get a row that the policy hides.
+//!
+//! The methods return the index of the last new operator in `self.nodes`. The *finality* of a node says which of its
+//! rows can no longer change, and its *lineage* is the hash by which its stored state is recognized.
 
 use std::sync::Arc;
 
@@ -108,6 +112,7 @@ impl Compiler<'_> {
         let numbered = Some((&window.schema, numbering));
         let top = self.top_n(&params.partition_by, &params.order_by, schema, span, numbered, input)?;
         self.nodes[top].finality = self.nodes[input].finality.after_window(window);
+        // If the partition key includes a time with a watermark, the state of past partitions is deleted.
         let top = self.close_partitions(top, &params.partition_by, schema)?;
         projections.into_iter().rev().try_fold(top, |input, projection| self.projection(projection, input))
     }
@@ -129,6 +134,8 @@ impl Compiler<'_> {
         if skip == 0 && fetch.is_none() {
             let node = self.plan(&limit.input)?;
             self.nodes[node].hides_rows = true;
+            // A join in the policy can add and remove a hidden row in one step. With a codec in `barrier`, the dataflow
+            // cancels such pairs before it passes the rows on.
             if limit.input.exists(|below| Ok(matches!(below, LogicalPlan::Join(_))))? {
                 self.nodes[node].barrier = Some(codec(&self.nodes[node].schema)?);
             }
@@ -159,7 +166,8 @@ impl Compiler<'_> {
         }
     }
 
-    /// `numbered`: the schema with a last column for the number.
+    /// Adds the operator that keeps the rows in `span` of each partition. If it also outputs their numbers, `numbered`
+    /// has the schema with that last column, and the kind of numbering.
     fn top_n(
         &mut self,
         partition: &[Expr],

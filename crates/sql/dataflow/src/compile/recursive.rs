@@ -4,7 +4,15 @@
 //! Here one set of operators holds all iterations. The work table gets a column with the iteration of each row, and the
 //! term is rewritten to pass that column on.
 //!
-//! More rows in the work table must never remove a row from the term's result. Other terms are refused.
+//! For example, the term `SELECT e.target FROM reached r JOIN edges e ON e.source = r.node` becomes `SELECT e.target,
+//! r.__iteration FROM …`. A row then depends only on earlier iterations, so the rows of a cycle cannot keep each other
+//! in the result after an edge is deleted.
+//!
+//! More rows in the work table must never remove a row from the term's result. Other terms, such as those with an
+//! aggregate over the work table, are refused.
+//!
+//! The methods return the index of the new operator in `self.nodes`. The *lineage* of a node is a hash of what its rows
+//! mean, by which a restarted view recognizes its stored state.
 
 use std::sync::Arc;
 

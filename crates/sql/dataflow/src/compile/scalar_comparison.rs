@@ -13,7 +13,13 @@
 //!       Aggregate avg(amount)            Aggregate avg(amount)
 //! ```
 //!
-//! The operator does not output the scalar. So a projection must remove it, and nothing before that may use it otherwise.
+//! In a comparison, the operand from the rows (`amount`) is called the *value*, and the operand from the scalar (`avg`)
+//! a *limit*. All comparisons must have the same value, because the operator sorts its rows by it. It adds a result
+//! column for each limit, and the column `is_decided`. That is false if an operand has failed, and the filter then
+//! evaluates the comparison as it was written.
+//!
+//! The output of a decided row does not have the value of the scalar. So a projection must remove the scalar, and
+//! nothing before that may use it otherwise.
 
 use std::sync::Arc;
 
@@ -83,7 +89,8 @@ impl Compiler<'_> {
         conditions.extend(&join.filter);
         conditions.reverse();
 
-        // The operator neither deletes state by time, nor promises that any row is final.
+        // A plain join can delete its state as a watermark passes, and can promise that its rows are final (never
+        // change again). This operator does neither, so it is not used where the plan's `finality` allows one of these.
         let has_watermark =
             |plan: &LogicalPlan| self.finality.of_node(plan).is_some_and(|own| own.watermarks().next().is_some());
         if self.finality.of_node(node)?.is_append_only() || has_watermark(node) {

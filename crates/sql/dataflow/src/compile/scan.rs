@@ -3,6 +3,10 @@
 //! A query can scan a table several times, as in a self-join. All these scans share one source, so that the caller
 //! passes each change once, and a keyed table is stored once. The source provides every column that any scan needs.
 //! Each scan then becomes its own filters and projection over it.
+//!
+//! A source is *keyed* if its input says only "this key now has this row", as a topic does. It then stores the last row
+//! of each key, so that it can retract that row. Each node also has a *finality*, which says which of its rows can no
+//! longer change, and a *lineage*, the hash by which a restarted view recognizes its stored state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -64,6 +68,7 @@ impl Compiler<'_> {
         let kind = if source.keyed {
             let deletions = Deletions(Sorted::new(self.cache("deletions")?));
             let rows = Box::new(LastRows::new(self.cache("rows")?, deletions));
+            // A source is not added by `Self::add`, so it must register its state for the fingerprint itself.
             self.stateful.push((self.table_number(), lineage.stored(&schema)));
             SourceKind::Keyed { codec: codec(&schema)?, rows }
         } else {

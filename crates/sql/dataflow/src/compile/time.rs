@@ -5,8 +5,13 @@
 //! - An aggregate, a join or a window function whose key includes a time with a watermark gets a `Closing`. It deletes
 //!   the state of a key when the watermark has passed it, because no later row can have that key.
 //!
-//! The watermark of each column comes from the *finality* of the input, which says which of its rows can no longer
-//! change.
+//! A *watermark* is the time before which a table expects no more rows. The watermark of each column comes from the
+//! *finality* of the input, which says which of its rows can no longer change. For example, in `GROUP BY window_end`,
+//! the group of 10:01 is deleted when the watermark passes 10:01. Its row stays in the result.
+//!
+//! `input` and the results of the methods are indexes into `self.nodes`, the operators so far. The *lineage* of a node
+//! is a hash of its kind, its inputs and its `parameters`. A restarted view uses its stored state only if these hashes
+//! are unchanged, so they must cover all that affects the state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -90,10 +95,13 @@ impl Compiler<'_> {
         let TimeCondition { watermark, offsets_us, .. } = condition;
         let mut parameters = self.nodes[input].lineage.expressions([term], schema)?;
         parameters.extend(offsets_us.iter().map(|offset_us| Digest(*offset_us as u128)));
-        // The watermark of a single table has no offset, and follows from the input.
+        // The watermark can be the least of those of several tables, each with an offset, and must then be hashed too.
+        // That of a single table has no offset, and the lineage of the input already identifies the table.
         parameters.extend((watermark.keys().count() > 1).then(|| Digest::new(watermark.identity(), [])));
 
         let sums = self.expressions(times, schema)?.into_iter().zip(offsets_us.iter().copied());
+        // A row is output only while the `required` conditions hold, here once the watermark has passed its times.
+        // `reported` conditions would add Boolean columns instead.
         let required = vec![Condition { times: sums.collect(), comparison: None }];
         let conditions = Conditions { watermark: Some(watermark.clone()), required, reported: Vec::new() };
         let output = Arc::clone(&self.nodes[input].schema);
@@ -133,6 +141,8 @@ impl Compiler<'_> {
                 .flat_map(Expr::column_refs)
                 .any(|column| schema.maybe_index_of_column(column) == Some(time_column))
         };
+        // If the input never retracts a row, and nothing reads the time of a single row, the operator need not store
+        // those times. It then merges the rows of a session that differ only in their time.
         let merges_rows = self.has_append_layout(&window.input, input) && !reader.is_none_or(reads_time);
 
         let watermark = of_input.finality.watermark(time_column).cloned();
@@ -200,7 +210,9 @@ impl Compiler<'_> {
         Ok(node)
     }
 
-    /// `node` must be the last one that was added, and its state must be stored under `keys`.
+    /// Gives `node` a `Closing` if one of `keys` is a timestamp with a watermark. `watermarks` has those by the index
+    /// of the key. The state of `node` must be stored under `keys`. It must also be the last node that was added,
+    /// because the `Closing` stores its keys under the table number in the last entry of `self.stateful`.
     fn close_windows(
         &mut self,
         node: usize,
@@ -219,6 +231,7 @@ impl Compiler<'_> {
         let key_codec = self.codec_of(&self.expressions(keys, schema)?, schema.inner())?;
         let keys = DueKeys::new(Sorted::new(self.cache_of(*number, "closing")?));
         if let NodeOperator::Other(operator) = &mut self.nodes[node].operator {
+            // A state records its new keys only after the first call of this method. The `Closing` needs them.
             operator.states_mut().into_iter().for_each(|state| drop(state.take_new_keys()));
             self.nodes[node].closing = Some(Closing { key_codec, column: *column, watermark: watermark.clone(), keys });
         }
@@ -231,6 +244,7 @@ struct SessionCalls<'a> {
     keys: &'a [Expr],
     time_column: usize,
     gap_us: i64,
+    /// For each call, whether it returns the end of the session. Otherwise it returns the start.
     is_end: Vec<bool>,
 }
 

@@ -58,7 +58,8 @@ fn keys(plan: &LogicalPlan, sources: Sources<'_>) -> Vec<Key> {
     }
 }
 
-/// The first row of each partition is identified by the partition, and one of several also by its number.
+/// Adds the key that a filter on `row_number()` gives. With `= 1`, the columns of `PARTITION BY` identify a row. With
+/// `<= 3`, they do so together with the number.
 fn of_filter(filter: &Filter, sources: Sources<'_>) -> Vec<Key> {
     let of_input = keys(&filter.input, sources);
     let Some(first) = first_numbers(filter).filter(|first| !first.numbering.has_ties()) else { return of_input };
@@ -103,7 +104,7 @@ fn of_join(join: &Join, sources: Sources<'_>) -> Vec<Key> {
     found
 }
 
-/// If the sort key of a value is unique, so is the value.
+/// The planner wraps some values in `sort_key(…)` to compare them. If that key is unique, so is the value.
 fn compared_value(part: &Expr) -> Expr {
     match part.clone().unalias_nested().data {
         Expr::ScalarFunction(call) if call.name() == "sort_key" && call.args.len() == 1 => call.args[0].clone(),

@@ -34,6 +34,7 @@ impl Compiler<'_> {
         let key = self.nodes[input].key.clone();
         let about = NodeDescription::new("WindowByPartition", list(&window.window_expr));
         let node = self.recompute(&LogicalPlan::Window(node), schema, &common, input, key, about)?;
+        // If one of these keys is a time after which no more rows arrive, the state of past partitions is deleted.
         self.close_partitions(node, &common, schema)
     }
 }

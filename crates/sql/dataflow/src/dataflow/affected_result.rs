@@ -23,6 +23,8 @@ impl Dataflow {
             return self.affected_by_output(place.node, place.values.clone());
         };
 
+        // An `Effect` says which values an operator passes on. The failure is either that of an input row, or of
+        // something that the operator has formed itself, such as a pair or a group.
         let effect = place.input.map_or_else(|| operator.effect_of_failure(), |input| operator.effect(input));
         let rows = place.values.after(&effect, &place.schema, &node.schema)?;
         rows.map_or(Ok(Vec::new()), |rows| self.affected_by_output(place.node, rows))
@@ -58,7 +60,8 @@ impl Dataflow {
                 }
             }
 
-            // The expressions above a barrier must not get the values of a row that may be hidden.
+            // `hides_rows` marks the output of a row policy. The failing row may be one that the policy hides, and the
+            // success of a read would then reveal its values. So they are forgotten, and all rows are affected.
             if output.len() > PATHS_MAX || (node.hides_rows && !output.is_empty()) {
                 output = BTreeSet::from([AffectedRows::default()]);
             }

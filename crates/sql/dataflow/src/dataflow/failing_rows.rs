@@ -28,6 +28,8 @@ pub(super) fn step(
     inputs: &[&ZBatch],
     context: &mut StepContext<'_>,
 ) -> Result<(ZBatch, FailedRows), DataflowError> {
+    // An operator that `evaluates_first` fails before it changes any state. It can therefore simply try the step, and
+    // the rows are examined only after an error. For other operators, they are examined beforehand.
     let error = match operator.evaluates_first().then(|| operator.step(inputs, context)) {
         Some(Ok(change)) => return Ok((change, Vec::new())),
         // This can happen after the state has changed, so the step must not be repeated.
@@ -72,10 +74,12 @@ pub(super) fn collect(
 
         for (number, failed) in std::mem::take(&mut nodes[at].failed_rows).into_iter().enumerate() {
             let input = nodes[at].node.inputs[number];
+            // `resumed` is input that the operator had deferred in an earlier step. It takes the place of the change.
             let resumed = nodes[at].resumed.clone().map(|piece| piece.rows);
             let change = resumed.as_ref().or(changes[input].as_ref());
             let Some(change) = change.filter(|_| !failed.is_empty()) else { continue };
             let origins = origins(nodes, input, changes, context)?;
+            // An append-only input never retracts the row, so nothing can cancel this failure.
             let is_permanent = nodes[input].node.finality.is_append_only();
 
             for (index, error) in failed {
@@ -87,7 +91,9 @@ pub(super) fn collect(
 
         for mut failure in failures {
             failure.place.node = at;
-            // Rows with different keys can be equal in the columns that the query reads.
+            // The id must be equal for a row and its retraction, also after a restart. So it hashes the row, and the
+            // lineage that identifies the operator. It includes the key of the record, because rows with different keys
+            // can be equal in the columns that the query reads.
             let key = if let Some((_, Origin::Key { hash, .. })) = failure.origin { hash } else { 0 };
             let lineage = &nodes[at].node.lineage;
             let parts = [lineage.rows, Digest(failure.id), Digest(key.into())];
@@ -130,7 +136,7 @@ fn origins(
 
     let NodeOperator::Other(operator) = &mut nodes[at].node.operator else { return Ok(Vec::new()) };
     let (output, _) = step(&mut **operator, &Vec::from_iter(&numbered), context)?;
-    // A barrier has merged rows, so their indexes have changed.
+    // The node above a row policy cancels rows with opposite weights. The indexes then no longer correspond.
     if output.len() != change.len() {
         return Ok(Vec::new());
     }

@@ -24,13 +24,16 @@ pub(super) fn iterate(
     let NodeOperator::Other(operator) = &mut last.node.operator else { return Ok(None) };
     let Some(recursive) = operator.as_recursive() else { return Ok(None) };
 
-    // The next step of a node overwrites its failing rows.
+    // A node remembers the rows over which its expressions have failed only until it runs again, so take them now.
     failures.extend(failing_rows::collect(earlier, changes, context)?);
 
+    // In the first step of a dataflow, operators also output their result for empty input. They have done that already,
+    // and must not repeat it in each iteration.
     let was_first = std::mem::take(&mut context.first);
     context.is_iteration = true;
     let mut changes = vec![None; earlier.len()];
     while let Some(batch) = recursive.next_batch()? {
+        // `path` has the indexes of the nodes from the work table to the end of the recursive term.
         let work_table = recursive.path[0];
         earlier[work_table].rows_out += batch.len() as u64;
         changes[work_table] = Some(batch);
@@ -42,6 +45,7 @@ pub(super) fn iterate(
         }
         failures.extend(failing_rows::collect(earlier, &changes, context)?);
 
+        // Input 1 of the operator is the recursive term, and `nothing` has an empty batch for each input.
         let produced = changes[last.node.inputs[1]].as_ref().unwrap_or(&last.nothing[1]);
         last.rows_in += produced.len() as u64;
         recursive.record_recursive_term(produced)?;

@@ -3,7 +3,8 @@
 //!
 //! A sink that converts the records of a topic uses this in place of a view. It needs the record of each result to
 //! store its position, and to park a record that fails. Operators without state pass weights through unchanged, so each
-//! input row simply gets its number as its weight.
+//! input row simply gets its number as its weight. (A *weight* normally says how many copies of a row a change inserts
+//! or retracts. To *park* a record is to set it aside and continue with the others.)
 
 use datafusion::arrow::array::RecordBatch;
 

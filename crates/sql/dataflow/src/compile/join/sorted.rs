@@ -4,6 +4,10 @@
 //! condition limits the distance between two times, as in `b.at BETWEEN a.at AND a.at + INTERVAL '1' HOUR`, each row
 //! has a *period* in which it can match. This file finds the columns and the length of that period in the condition.
 //! With watermarks, a row is deleted after its period.
+//!
+//! A *watermark* is the time before which a table expects no more rows, and the `finality` of a node says which of its
+//! columns have one. In the example, a row of `a` has the period from `a.at` to one hour later. It can be deleted when
+//! the watermark of `b.at` has passed the end of that period.
 
 use std::sync::Arc;
 
@@ -30,7 +34,8 @@ pub(super) struct SortedInputs {
 }
 
 impl Compiler<'_> {
-    /// `None` if the join stores its rows in groups. Those write less when single rows change.
+    /// Returns `None` if the join should use the ordinary operator, which stores its rows grouped by key, and writes
+    /// less when single rows change. `nodes` are the indexes of the operators for its two inputs.
     pub(super) fn sorted_inputs(&self, join: &Join, nodes: [usize; 2]) -> Option<SortedInputs> {
         let schemas = [join.left.schema(), join.right.schema()];
         let mut periods = [PeriodColumns::default(); 2];
@@ -38,6 +43,8 @@ impl Compiler<'_> {
             let conditions = join.filter.iter().flat_map(split_conjunction);
             let limits = conditions.filter_map(|condition| time_limit(condition, schemas[side], schemas[other]));
             let has_watermark = |column| self.nodes[nodes[side]].finality.watermark(column).is_some();
+            // A limit `side.start <= other.end + n` gives this side the start of its period, and the other side its
+            // end. Prefer a start with a watermark, which allows deletions, and then the shortest period.
             let best = limits.min_by_key(|&(start, (end, added_us))| (!has_watermark(start), added_us, start, end));
             (periods[side].start, periods[other].end) = best.unzip();
         }
@@ -71,6 +78,8 @@ impl Compiler<'_> {
             output: Arc::clone(&output),
         };
 
+        // The lineage is the hash by which stored state is recognized. It must differ from that of the ordinary join,
+        // whose state has another layout.
         let rows = Digest::new(format!("sorted {periods:?}"), [self.join_lineage(join, left, right)?.rows]);
         let lineage = Lineage::of_operator(rows, &output);
         let key = self.join_key(join, left, right);

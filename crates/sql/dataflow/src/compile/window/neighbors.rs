@@ -4,6 +4,12 @@
 //! frame, as for `lag`, or by continuing from the previous row, as for `rank` and a cumulative sum. The *reach* says
 //! how many rows before and after a row it reads. `operator/window.rs` then recomputes only the rows within that reach
 //! of a change. If any call has no such method, the caller falls back to recomputing partitions.
+//!
+//! For example, `lag(x, 2)` reaches two rows back. A reach has an `Extent` in each direction, which counts rows, groups
+//! of peers (`groups`), or a `distance` in the sort key. `groups: Some(0)` means the peers of the row itself.
+//!
+//! If the rows are ordered by a time with a *watermark*, before which no more rows arrive, the operator gets `Timers`,
+//! by which it deletes the rows that no later row can reach.
 
 use std::sync::Arc;
 
@@ -24,7 +30,7 @@ use crate::operator::window::{self as operator, Call, Codecs, Extent, FrameEnd, 
 use crate::state::{Sorted, Timers};
 use crate::{CompileError, batch_plan};
 
-/// The built-in aggregates that meet the conditions of [`Method::Aggregate`].
+/// The built-in aggregates that can continue from the results of the previous row, with [`Method::Aggregate`].
 const RUNNING_AGGREGATES: [&str; 9] =
     ["count", "sum", "numeric_sum", "avg", "min", "max", "bit_and", "bit_or", "bit_xor"];
 
@@ -203,7 +209,8 @@ fn distance(offset: &ScalarValue, order: &[SortExpr], schema: &DFSchema) -> Opti
     }
 }
 
-/// If the extent has peers, the other direction has them too.
+/// Makes a reach with `extent` in one direction. The peers of a row can be on both sides of it, so if the extent
+/// includes peers, the other direction gets them too.
 fn one_sided(extent: Extent, is_preceding: bool) -> Reach {
     let other = Extent { groups: extent.groups.and(Some(0)), ..Extent::default() };
     if is_preceding {
