@@ -46,7 +46,8 @@ pub struct DataDir {
     pub cluster_id: String,
     /// 0 if this directory founded its log; a random number if it joined a cluster.
     pub incarnation: u32,
-    /// What the open shards must still write.
+    /// The bytes that the open shards have accepted and must still write. The check for a full disk counts them as
+    /// used.
     pub pending: PendingBytes,
     lock: DataDirLock,
 }
@@ -271,6 +272,7 @@ fn read_node_file(path: &Path) -> Result<Identity, DataDirError> {
     Ok(Identity { node_id, incarnation, cluster_id: cluster_id.to_owned() })
 }
 
+/// Returns a function that adds the action and the path to an I/O error.
 pub(crate) fn io_error(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
     move |source| DataDirError::Io { verb, path: path.to_owned(), source }
 }

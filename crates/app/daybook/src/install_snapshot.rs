@@ -16,7 +16,8 @@ use crate::data_dir::{DataDir, DataDirError, io_error};
 use crate::error::OpenError;
 use crate::local_storage::ERASED_FILE;
 
-/// The chunks of the SQL process, in the directory of their shard. Remove it whenever the log can lose entries.
+/// The *column cache*, in the directory of its shard: copies of rows in Parquet files, which are called chunks. Remove
+/// it whenever the log can lose entries.
 pub const COLUMN_CACHE_DIR: &str = "column-cache";
 /// The directories that make up a checkpoint.
 const PARTS: [&str; 2] = ["index", "partitions"];
@@ -82,7 +83,8 @@ fn complete(data: &Path, shard: ShardId) -> io::Result<()> {
     }
     // The process that renamed it may have been killed before its own fsync.
     sync(data)?;
-    // The sender may not have completed its erasures.
+    // This file records the last erasure that is done in the local files. The sender may not have completed its
+    // erasures, so they must run again.
     if shard.join(ERASED_FILE).try_exists()? {
         fs::remove_file(shard.join(ERASED_FILE))?;
     }

@@ -1,8 +1,9 @@
 //! Gives scavenges and erasures access to the files of a running shard.
 //!
-//! Both remove data from the disk, and must also reach the copies in the write-ahead log and the index store. Their
-//! code is in a lower layer, which knows only the trait `LocalStorage`. This file implements it: it writes a
-//! checkpoint, replaces those files, and lists what still holds old ones.
+//! A *scavenge* removes deleted events from the disk, and an *erasure* the records of a person. Both must also reach
+//! the copies in the write-ahead log and the index store. Their code is in a lower layer, which knows only the trait
+//! `LocalStorage`. This file implements it: it writes a checkpoint, replaces those files, and lists what still holds
+//! old ones.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -22,7 +23,7 @@ use crate::install_snapshot::incoming_snapshot_dir;
 
 /// Begins the name of a directory, in the data directory, in which a repair keeps damaged files.
 pub const DAMAGED_PREFIX: &str = "damaged-";
-/// In the directory of a shard.
+/// The file in the directory of a shard that records the last erasure that is done there.
 pub(crate) const ERASED_FILE: &str = "erased";
 
 /// The files of shard 0 or of a replica.
@@ -33,6 +34,7 @@ pub struct EngineStorage {
     /// Weak, so that a remaining handle of the event store does not keep the log open.
     pub wal: Weak<Wal>,
     pub index: Weak<Store>,
+    /// The checkpoints that running backups and transfers keep readable, by hard links to the old files.
     pub pins: Pins,
     pub data: PathBuf,
     /// Describes the copies in the bucket, if there is one.
@@ -63,7 +65,8 @@ impl LocalStorage for EngineStorage {
         let _turn = self.erasing_log.lock().unwrap_or_else(PoisonError::into_inner);
         let wal = || self.wal.upgrade().ok_or("the log is closed");
         wal()?.begin_erasure().map_err(text)?;
-        // Once an entry in the new file is applied, a checkpoint covers all earlier files.
+        // The WAL has begun a new file. Once an entry in that file is applied, a checkpoint covers all earlier files,
+        // so that they can be removed. An empty proposal provides that entry.
         runtime.block_on(self.shard.propose_all::<Command>(Vec::new())).map_err(text)?;
         runtime.block_on(self.control.purge_log()).map_err(text)?;
         if self.shard.follows_bucket() {

@@ -1,7 +1,7 @@
 //! Opens one shard of a data directory: shard 0, or a replica of a data shard.
 //!
 //! It opens the shard's write-ahead log, index store and segments, restores its state from the last checkpoint, and
-//! starts its thread. All shards of a node share one budget for memory, so each is opened with its part of that.
+//! starts its thread. Shard 0 has one budget for memory, and all replicas divide a second one among them.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -36,6 +36,7 @@ pub struct ShardBudget {
 pub struct OpenShard {
     pub shard: Shard,
     pub handle: ShardHandle,
+    /// Keeps checkpoints readable for backups and for other members.
     pub pins: Pins,
     pub stores: ShardStores,
 }
@@ -138,6 +139,7 @@ pub(crate) fn open_storage(
         None => Arc::new(RealDisk::open(&data.path)?),
     };
 
+    // Only shard 0 keeps a reserve file, which holds the space for the next checkpoint against other programs.
     let space = match id {
         SHARD => DiskSpace::with_reserve(&disk, &dir, data.pending.new_part())?,
         _ => DiskSpace::new(&disk, &dir, data.pending.new_part()),

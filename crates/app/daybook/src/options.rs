@@ -1,5 +1,9 @@
 //! The options with which a program or the server opens the engine, such as when the write-ahead log is synced and how
 //! much memory the caches get. This file has their defaults, and converts them into the options of each component.
+//!
+//! A *shard* is one replicated log with its state. Every node has shard 0. A member of a cluster can also have a
+//! *replica* of each of many *data shards*, which store the records of some partitions. All are opened with these
+//! options.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,7 +30,8 @@ use crate::cache_budget::CacheBudget;
 pub struct Options {
     /// Id of this node. It is written to the directory at the first start and must never change.
     pub node_id: u32,
-    /// The version of the apply rules to which an older log is upgraded, if this program supports it.
+    /// The version of the *apply rules*, which define what each command in the log does. An older log is upgraded to
+    /// it, if this program supports it.
     pub rules_max: u32,
     /// When an append counts as durable.
     pub sync: SyncPolicy,
@@ -52,13 +57,15 @@ pub struct Options {
 pub struct TierConnection {
     /// The data directory, including the segments that are only in the bucket.
     pub disk: Arc<dyn Disk>,
+    /// How far the log is uploaded to the bucket. The shard keeps the later entries for that upload.
     pub archived: ArchivedLog,
-    /// What a scavenge reports about the data in the bucket.
+    /// What a scavenge, which removes deleted events from the disk, reports about the copies in the bucket.
     pub copies: String,
 }
 
 const MIB: u64 = 1024 * 1024;
-/// A member has many replicas, so the limits that cannot change while one runs are this many times smaller.
+/// A member has one shard 0, but can have many replicas of data shards. Their WAL files and memtables cannot be resized
+/// while they run, so they are always this many times smaller than those of shard 0.
 const REPLICA_DIVISOR: u64 = 8;
 
 impl Default for Options {
@@ -88,13 +95,15 @@ impl Options {
         if shard != crate::SHARD {
             wal.segment_bytes = (segment_bytes / REPLICA_DIVISOR).max(segment_bytes.min(MIB));
             wal.first_segment_bytes /= REPLICA_DIVISOR;
-            // Under equal load, all replicas would fill a spare with zeros at the same time, and delay each other's fsyncs.
+            // A *spare* is the next WAL file, which is filled with zeros in advance. Under equal load, all replicas
+            // would fill theirs at the same time, and delay each other's fsyncs.
             wal.spare_segments_max = 0;
             kv.memtable_bytes_max /= REPLICA_DIVISOR;
         }
         StorageOptions { wal, kv }
     }
 
+    /// Divides `cache_bytes_max` among the caches.
     pub(crate) fn budget(&self) -> CacheBudget {
         CacheBudget::of(self.cache_bytes_max.max(16 * MIB))
     }
@@ -104,7 +113,8 @@ impl Options {
             node: NodeId(self.node_id),
             shard,
             in_flight_bytes_max: self.in_flight_bytes_max,
-            // During a checkpoint, the tails can grow to three times this size.
+            // The *tails* are the records that stay in memory until they are written to segments. During a checkpoint,
+            // they can grow to three times this size.
             checkpoint_wal_bytes: self.checkpoint_wal_bytes.min(self.budget().tail_bytes / 3),
             checkpoint_interval: self.checkpoint_interval,
         }

@@ -51,6 +51,7 @@ pub fn recover_replica(
 
     store(state, &entries)?;
     Storage::make_sole_voter(&kv, member).map_err(Error::other)?;
+    // The witness is a copy of the vote and of the last acknowledged entry, which belong to the old group.
     let witness = Witness::open(Arc::clone(&disk), Storage::witness_path(&dir)).map_err(Error::other)?;
     witness.remove().map_err(Error::other)?;
 
@@ -61,7 +62,8 @@ pub fn recover_replica(
     let lost =
         lost.ok_or_else(|| Error::other("the replica and shard 0 have different histories; abandon the shard"))?;
 
-    // No LSN to which shard 0 has referred is used again. The next start continues the WAL after this checkpoint.
+    // The new state is stored as the result of an empty entry. Shard 0 can refer to lost entries up to `progress.at`,
+    // and their LSNs must not be used again. The next start continues the WAL after this checkpoint.
     let lsn = last_lsn.max(plan.progress.at).next();
     let entry = Entry { time: Storage::checkpoint_time(&kv).map_err(Error::other)?, commands: Vec::new() };
     let payload = entry.encode().concat().into();

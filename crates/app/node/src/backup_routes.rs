@@ -3,6 +3,9 @@
 //! The first request takes a checkpoint and *pins* it, which keeps it readable while the server continues. The later
 //! ones read parts of it. The client writes the files, so no request contains a path. A backup has all data and the
 //! verifiers of all passwords, so only administrators may use these routes.
+//!
+//! Stored tables and materialized views have checkpoints of their own, which are *dumped* into the backup too. A
+//! *stale* backup takes what this member has, without asking a leader.
 
 mod data_shards;
 
@@ -76,11 +79,13 @@ async fn pin_current(State(sender): State<Sender>) -> Result<Json<PinnedCheckpoi
     sender.shard.read_barrier().await.map_err(|error| stale(&error))?;
     let shards = data_shards::pin_all(&sender.local, &sender.shard, false).await.map_err(unreadable)?;
     if !shards.pinned.is_empty() {
-        // This member must have all decisions that the pinned replicas have placed.
+        // The replica of a data shard repeats the decisions of shard 0, such as the offsets of a batch. The second
+        // barrier ensures that the checkpoint of shard 0 has all decisions that the pinned replicas have applied.
         sender.shard.read_barrier().await.map_err(|error| stale(&error))?;
     }
 
-    // Retention can remove records between the checkpoints of the tables and that of the log. Neither would have them.
+    // The tables are dumped before the checkpoint of the shard. If retention meanwhile removes a record that a table
+    // has not stored, neither part of the backup has it. Both are then taken again.
     for _ in 0..ATTEMPTS_MAX {
         let needed = needed_by_tables(&sender);
         let views = dump_views(&sender).await.transpose().map_err(|error| stale(&error))?;

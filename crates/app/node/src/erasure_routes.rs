@@ -1,7 +1,12 @@
 //! The HTTP routes of `daybook erase`, and the same steps for the records that the statement `ERASE` has found.
 //!
-//! A selector identifies a person. It appears only in the body of a request: never in a path, an answer, an error or the
-//! audit topic.
+//! An *erasure* removes records, or fields of them, from everywhere that the server has a copy. A request first becomes
+//! a `Plan`, by a search of the topic. The SQL process then checks the plan against tables, views and sinks, and it is
+//! committed to the log. Each *place* with a copy, such as a shard, a view or the bucket, then cleans itself and
+//! reports its state.
+//!
+//! A *selector* is a key, a header, a tag or an offset that chooses the records. It identifies a person, so it appears
+//! only in the body of a request: never in a path, an answer, an error or the audit topic.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -156,7 +161,8 @@ impl ErasureApi {
             .finish()
     }
 
-    /// A user knows the topic of one of our own tables by the columns of that table, whose fields can have other names.
+    /// If the topic belongs to a table that SQL writes, replaces the column names in `request` by the names of their
+    /// fields in the records. The user knows only the columns, and the two names can differ.
     fn translate_columns(&self, request: &mut Request) {
         let definitions = SqlCatalog::new(self.shard.definitions());
         let table = definitions.tables().find(|table| table.own_topic.is_some() && table.topic == request.topic);
@@ -169,7 +175,8 @@ impl ErasureApi {
         request.translate_fields(&Vec::from_iter((0..table.columns.len()).filter_map(with_field).chain(dropped)));
     }
 
-    /// Adds the other spellings of the selected keys as selectors. Returns these, and the selectors that have any.
+    /// Adds the other spellings of the selected keys as selectors. For a table, the keys `7` and `{"id":7}` can mean
+    /// the same row. Returns the added selectors, and the original ones that have another spelling.
     async fn add_key_spellings(&self, request: &mut Request) -> Result<Vec<Selector>, Problem> {
         let key = |selector: &Selector| if let Selector::Key(key) = selector { Some(key.clone()) } else { None };
         let keys = Vec::from_iter(request.selectors.iter().filter_map(key));
@@ -253,6 +260,7 @@ impl ErasureApi {
             return Err(Problem::change_refused(views.refusals.join("\n")));
         }
 
+        // A stored table keeps rows whose records retention has removed, so the search of the topic has missed them.
         let daybook_view::StoredMatches { records, used_selectors, used_fields, not_json, current_row, .. } =
             views.stored;
         plan.add_stored(records, used_selectors, used_fields, not_json).map_err(problem)?;
@@ -278,9 +286,10 @@ impl ErasureApi {
         Ok(answer)
     }
 
-    /// A source writes a row again whenever it compares or copies its table, so it would undo the erasure of data that its
-    /// database still has. `stored` is a record of a present row that only a table has. If the source skips changes, the
-    /// records do not show what the database has, so only the user can say that.
+    /// Refuses to erase a row that a source has copied from a database which still has it. A source writes a row again
+    /// whenever it compares or copies its table, so it would undo the erasure of data that its database still has.
+    /// `stored` is a record of a present row that only a table has. If the source skips changes, the records do not
+    /// show what the database has, so only the user can say that.
     fn check_captured_rows(
         &self,
         plan: &Plan,

@@ -199,6 +199,7 @@ impl Worker {
             return Ok(self.report(PromotionState::Planned));
         }
 
+        // If the remaining entries cannot be applied here, the next start restores from the bucket before it promotes.
         let needs_restore = match self.apply_rest() {
             Ok(is_complete) => !is_complete,
             Err(_) if request.accept_gaps => false,
@@ -214,7 +215,8 @@ impl Worker {
         Ok(report)
     }
 
-    /// Returns false if only a restore can give the last state that all shards in the bucket have.
+    /// Applies all that remains in the bucket. Returns false if only a restore can give the last state that all shards
+    /// in the bucket have.
     fn apply_rest(&self) -> anyhow::Result<bool> {
         let mut feed = Feed::open(&self.parts)?;
         self.apply_listed(&mut feed, Limit::Stored)?;

@@ -2,6 +2,10 @@
 //!
 //! The verification checks the WAL, the index store and all segments, and applies the log in memory. It thus finds the
 //! damage that would stop the next start or a later read. The dump returns the entries of the WAL with their commands.
+//!
+//! The *index store* is the key-value store with the state of the last checkpoint. Shard 0 orders all writes, and a
+//! *data shard* stores the records of the *spread* partitions. The *position* of a data shard is the last of its
+//! entries that shard 0 refers to.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -74,7 +78,8 @@ pub fn verify(path: &Path, tier: &TierSettings, mut progress: impl FnMut(u64)) -
     let mut verify = |id| verify_shard(StoppedShard::open(&data, &tier_options(tier), id)?, &mut progress);
     let (mut verified, mut main) = verify(SHARD)?;
 
-    // The logs of a member can end at different times, and it stores only some shards.
+    // Only on a single node must each data shard exist and fit shard 0. The logs of a member of a cluster can end at
+    // different times, and it stores only some shards.
     let mut needed = main.data_shard_positions();
     needed.retain(|_, at| *at > Lsn(0) && main.derived().members().iter().count() <= 1);
     for id in stored_data_shards(&data)? {
@@ -273,8 +278,8 @@ fn verify_derived_state(
     verify_streams(&derived, verified)
 }
 
-/// Checks the stream index: only timelines have skipped positions, every location is within its partition, and every stream has one
-/// location per version.
+/// Checks the stream index: positions are skipped only where a restore or a similar loss of entries has recorded a gap,
+/// every location is within its partition, and every stream has one location per version.
 fn verify_streams(derived: &DerivedState, verified: &mut Verified) -> anyhow::Result<()> {
     const BLOCK: usize = 1000;
     let index = derived.streams();

@@ -32,6 +32,7 @@ pub(crate) fn issuers(settings: &Settings) -> anyhow::Result<Vec<JwtOptions>> {
     Ok(all)
 }
 
+/// How the people who sign in to the console through OpenID Connect become users. `None` without a provider.
 pub(crate) fn staff(Settings { oidc, .. }: &Settings) -> Option<TokenUsers> {
     oidc.issuer.is_some().then(|| TokenUsers {
         issuer_name: "oidc".to_owned(),
@@ -80,7 +81,8 @@ fn named_issuer(settings: &IssuerSettings) -> JwtOptions {
         scope: settings.scope.clone(),
         users: TokenUsers {
             issuer_name: settings.section.name.clone(),
-            // A name that is not stored could also be the `current_user` of an end user of the default issuer.
+            // `AnyUser` accepts a subject as a user name even if no such user is stored. A named issuer must not do
+            // that, because the name could also be the `current_user` of a customer of the default issuer.
             holder: if settings.stored_users { Holder::StoredUser } else { Holder::EndUser },
             user_claim: settings.user_claim.clone(),
             groups_claim: settings.groups_claim.clone(),

@@ -3,6 +3,10 @@
 //! Clients can still hold identities that the lost entries gave out. The node therefore begins a new *timeline*, which
 //! is a branch of the history with its own id, and skips the numbers that may have been used. Each data shard is
 //! brought to the state that shard 0 expects.
+//!
+//! A *data shard* stores records whose offsets shard 0 has assigned, and its *position* is the last of its entries that
+//! shard 0 refers to. After a loss, either can have offsets that the other lacks. *Aligning* makes the two agree, and
+//! returns those offsets as *mismatches*.
 
 mod lost_time;
 
@@ -76,10 +80,12 @@ pub(crate) fn begin(
         adopt().with_context(|| format!("can't prepare data shard {id}"))?;
     }
 
-    // Last, so that a repetition still has the decisions for the replicas.
+    // Shard 0 is changed last. If the call is interrupted, the repetition needs its old state to align the replicas.
+    // The stored prefix records the last entry that was kept.
     Prefix::of_checkpoint(node, &main.kv)?.store(&main.kv)?;
     begin_timeline(&mut state, main, origin, lost)?;
-    // Without a checkpoint, new members would replay the log and miss the timeline.
+    // The timeline exists only in the state, and in no entry. If the shard had no checkpoint, the second branch creates
+    // one, because new members would otherwise replay the log and miss the timeline.
     if positions.is_empty() && Storage::checkpoint_id(&main.kv)?.is_some() {
         let mut content = state.take_checkpoint();
         for deferred in content.deferred_ops {

@@ -6,6 +6,9 @@
 //!
 //! A stop first hands over the leadership, so that clients continue on another member. It then closes the listeners,
 //! completes the accepted requests, and writes a final checkpoint.
+//!
+//! A *service* is a background task of the shard. One that is added with `add` runs only while this node leads, and one
+//! with `add_local` on every member. The *SQL process* is the child that runs queries, views and sinks.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -122,6 +125,7 @@ impl Node {
         let sources =
             Sources::start(store.clone(), settings.node.run_sources, policy, UPSTREAM_KINDS, parts, owner_loss)
                 .context("can't start the sources")?;
+        // The sampler measures the lag of all readers. It and the SQL process call each other, so it is set later.
         let sampler = Arc::new(OnceLock::new());
         let source_control = Arc::new(sources.clone());
         let sql_process = SqlProcess::start(
@@ -137,6 +141,7 @@ impl Node {
         kafka.set_constraint_checker(sql_process.constraint_checker());
 
         let follower = Follower::start(settings, &member, &sql_process, &mut services).await?;
+        // Tells everything that removes records which of them tables, views and sinks have not read yet.
         let holds: Arc<dyn daybook_upkeep::Holds> = Arc::new(ClusterHolds {
             shard: shards.of_metadata().clone(),
             definitions: CatalogReader::new(shards.of_metadata().clone().into()),
@@ -426,6 +431,8 @@ fn cleaner_options(settings: &Settings, holds: Arc<dyn daybook_upkeep::Holds>) -
     }
 }
 
+/// For the tables over `topic`, the functions that compute which row the key of a record means. The keys `7` and
+/// `{"id":7}` can mean the same row.
 fn row_identities(shard: &ShardHandle, topic: &str) -> Result<Vec<daybook_upkeep::IdentifyRows>, String> {
     let definitions = daybook_view::SqlCatalog::new(shard.definitions());
     let decoders = KeyDecoder::all_of_topic(topic, definitions.tables(), &shard.clone().into());

@@ -3,6 +3,10 @@
 //!
 //! The member file is marked before anything else changes, and a server refuses a marked directory. So entries that were
 //! applied here without a commit never reach the old cluster, and an interrupted recovery can be repeated.
+//!
+//! A recovery applies the whole log, and any later entries in the bucket. It then begins a *timeline*, a new branch of
+//! the history, and takes a new cluster id, so that old members that return cannot delete its objects in the bucket. A
+//! *mismatch* is a range of offsets that only shard 0 or only the data shard with the records still has.
 
 mod later_writes;
 
@@ -134,6 +138,8 @@ fn examine(
         }
     }
 
+    // The witness is a file outside the WAL with the last acknowledged entry. It shows whether the WAL has lost its
+    // end.
     let witnessed = Witness::open(Arc::clone(&main.disk), Storage::witness_path(&Storage::shard_dir(SHARD)))?.get();
     let is_shortened = witnessed.is_some_and(|witnessed| witnessed.is_log_incomplete || witnessed.acknowledged > last);
 

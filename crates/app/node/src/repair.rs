@@ -2,6 +2,10 @@
 //!
 //! Nothing changes before the whole loss is known and accepted. The damaged files are kept by hard links. Each step is
 //! atomic, so an interrupted repair can be repeated.
+//!
+//! The *index store* has the state of the last checkpoint, and can be rebuilt only if the log is complete since LSN 0.
+//! A `Salvage` is the part of a damaged log that can be kept. A *mismatch* is a range of offsets that only shard 0 or
+//! only the data shard with the records still has. If entries are lost, the node begins a new branch of its history.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -86,7 +90,7 @@ struct Plan {
     kv: Arc<Store>,
     salvage: Option<Salvage>,
     rebuilds_index: bool,
-    /// With the positions of the damaged segments.
+    /// The list of segments of each damaged partition, and the indexes of the damaged ones in that list.
     partitions: BTreeMap<PartitionId, (FileEnds, Vec<usize>)>,
 }
 
@@ -129,6 +133,7 @@ pub fn repair(
     let mut report = Report::default();
     let plans = examine_all(&data, &tier, &mut report, &mut progress)?;
 
+    // A member of a cluster must not lose anything that it has acknowledged, including its vote in Raft.
     let loses_vote = plans.iter().any(|plan| plan.salvage.as_ref().is_some_and(|salvage| salvage.loses_hard_state));
     let is_refused =
         if report.is_in_cluster { report.loses_data() || loses_vote } else { report.loses_data() && !accept_loss };
@@ -136,7 +141,7 @@ pub fn repair(
         return Ok(report);
     }
 
-    // A chunk can have records that the repair removes.
+    // The column cache has copies of rows, which can be from records that the repair removes.
     let chunks = data.path.join(Storage::shard_dir(SHARD)).join(daybook::COLUMN_CACHE_DIR);
     if report.loses_data() && chunks.exists() {
         fs::remove_dir_all(&chunks).with_context(|| format!("cannot remove {}", chunks.display()))?;
@@ -207,7 +212,8 @@ fn examine(
     let checkpoint = *derived.applied().borrow();
     let salvage = examine_log(&*disk, &kv, &mut state, last, names, &mut report)?;
     if let Some(index) = &mut report.index {
-        // An incomplete log was not applied. An empty one does not show what the checkpoint contained.
+        // The index store is damaged, so the log was applied to an empty state. That advances the state only if the log
+        // is complete and has entries. Otherwise the index store cannot be rebuilt.
         index.can_be_rebuilt = *derived.applied().borrow() > checkpoint;
     }
 

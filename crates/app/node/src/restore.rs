@@ -2,6 +2,10 @@
 //!
 //! The directory is assembled in a subdirectory and moved up with `node.toml` last. A server refuses a directory that
 //! has files but no `node.toml`, so it never starts on an incomplete one.
+//!
+//! The restored node begins a *timeline*, a new branch of the history, because clients may know the lost writes. A
+//! *mismatch* is a range of offsets that only shard 0 or only the data shard with the records has. The *attached pages*
+//! of a backup are the stored tables and views for shard 0, and the log for a data shard.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -30,7 +34,7 @@ const STAGING_DIR: &str = "restoring";
 /// The result of a restore.
 pub struct Restored<T> {
     pub outcome: T,
-    /// The new directory has no key, so these are all stored secrets.
+    /// The encrypted secrets in the definitions. None of them can be read, because no backup has their key.
     pub secrets: UnreadableSecrets,
 }
 
@@ -184,7 +188,7 @@ fn examine_definitions(data: &DataDir, erasures: &RepeatedErasures) -> anyhow::R
     Ok(UnreadableSecrets::find(&restored.definitions().borrow(), &[]))
 }
 
-/// Leaves those that `to` already has.
+/// Moves the files of all shards, except those that `to` already has.
 fn move_shards(from: &Path, to: &Path) -> io::Result<()> {
     let is_moved = |name: &&OsString| name.to_string_lossy().starts_with(SHARD_PREFIX) && !to.join(name).exists();
     names(from)?.iter().filter(is_moved).try_for_each(|name| fs::rename(from.join(name), to.join(name)))

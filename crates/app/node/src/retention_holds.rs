@@ -4,6 +4,9 @@
 //! `daybook-upkeep` asks through the trait `Holds`, because it cannot parse SQL definitions. This implementation finds
 //! the readers of a topic in the catalog, and takes their positions from the SQL process and from the reports of the
 //! other members.
+//!
+//! Each member computes its own tables and views, so a record is needed until all their `Copies` have stored it. A
+//! relation can be *placed* on only some members. The `Binding` of a view records which topics its query reads.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +36,8 @@ impl Holds for ClusterHolds {
         Some(HeldRecords { for_tables: held.for_tables, for_views: held.for_all })
     }
 
-    /// A member that maintains no views takes the reports of the others.
+    /// Like `held`, but for the readers on this member alone. A member that maintains no views takes the reports of the
+    /// others.
     fn held_here(&self) -> Option<HeldRecords> {
         let mut copies = Copies { has_bucket: false, ..self.copies() };
         if self.sql.holds.own()?.is_kept() {
@@ -61,7 +65,8 @@ impl Holds for ClusterHolds {
             || definitions.of_kind(DefinitionKind::MaterializedView).filter_map(|view| view.binding()).any(reads_topic)
     }
 
-    /// A sink that names its topic also reads a later topic with that name.
+    /// Whether a sink of `topic` has not yet stored which of its records it needs. A sink with `FROM TOPIC` also reads
+    /// a later topic with the same name, and is then new to that one.
     fn has_new_sink(&self, topic: &Topic) -> bool {
         let is_new = |sink: &SinkDefinition| match self.shard.sink(&sink.name).needed {
             Some(needed) => needed.topic != topic.id && matches!(sink.input, SinkInput::Topic(_)),
@@ -71,7 +76,8 @@ impl Holds for ClusterHolds {
         definitions.sinks().filter(|sink| sink.reads_records_of(topic.id, topic.name.as_str())).any(is_new)
     }
 
-    /// A table without a key reads them in each query, and a view with `FOR SYSTEM_TIME AS OF` whenever it is built again.
+    /// Whether a reader needs the records that a later one with the same key has replaced. A table without a key reads
+    /// them in each query, and a view with `FOR SYSTEM_TIME AS OF` whenever it is built again.
     fn needs_replaced_records(&self, topic: &str) -> bool {
         let definitions = self.definitions.current();
         let mut bindings = definitions.of_kind(DefinitionKind::MaterializedView).filter_map(|view| view.binding());

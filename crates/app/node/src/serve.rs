@@ -162,8 +162,8 @@ async fn report_readiness(
     notifier.report_readiness(|| options.readiness_problem()).await
 }
 
-/// Prints the number of working voters repeatedly, until the supervisor stops reading. It has no credentials to ask for them.
-/// Never returns.
+/// Prints the number of working voters repeatedly, until the parent `serve --members` stops reading. That process has
+/// no credentials with which it could ask over HTTP. Never returns.
 async fn report_voters(member: &LocalMember) {
     const INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
     let mut voters = 0;

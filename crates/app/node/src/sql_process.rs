@@ -53,7 +53,7 @@ pub(crate) const VIEWS_DIR: &str = "views";
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a request waits for a new child.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a dump waits for each of its pages.
+/// How long a *dump*, which copies the stored views for a backup or another member, waits for each of its pages.
 const DUMP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The node's handle to whichever child is running. Clones are cheap.
@@ -62,7 +62,9 @@ pub(crate) struct SqlProcess {
     pub address: SocketAddr,
     /// `None` between two children. The sender is dropped after the last one.
     link: watch::Receiver<Option<Arc<Link>>>,
+    /// The state of each table and view, as the child last sent it. The node passes it on to the other members.
     view_reports: Arc<Mutex<Vec<(String, ViewReport)>>>,
+    /// The offsets that the tables and views have stored, so that retention keeps what they still need.
     pub holds: Arc<RetentionHolds>,
 }
 

@@ -1,9 +1,10 @@
-//! Removes erased data from the states of folds that do not run, and reports the progress of all folds.
+//! Removes erased data from the states of folds that do not run, and reports the progress of all folds. A *fold* is a
+//! function of the embedding program that computes stored states from the events of a category.
 //!
-//! Suppose that a program has stored a fold, and that an operator then runs `daybook serve` on the directory to erase
-//! a person. The server does not have the code of the fold, but must not leave its files. So the engine always runs
-//! this task, which removes every version whose category has had an erasure since its checkpoint. A running fold does
-//! that itself, and confirms it in its claim.
+//! Suppose that a program has stored a fold, and that an operator then runs `daybook serve` on the directory to erase a
+//! person. The server does not have the code of the fold, but must not leave its files. So the engine always runs this
+//! task, which removes every version whose category has had an erasure since its checkpoint. A running fold does that
+//! itself, and confirms it in its *claim*, the entry in the registry that reserves its directory.
 
 use std::path::Path;
 use std::sync::Arc;

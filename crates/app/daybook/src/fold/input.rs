@@ -1,4 +1,6 @@
-//! Reads the events of a category for a fold, and finds those that are no longer in the log.
+//! Reads the events of a category for a *fold*, and finds those that are no longer in the log. A fold is a function of
+//! the embedding program that computes stored states from events. The *position* of an event is its number in `$all`,
+//! the order of all events.
 //!
 //! An ordinary read of a category omits the events that a deletion or a limit has hidden. A fold that used only such
 //! reads would get other events when it lags than when it is up to date. So it takes the positions from the stream

@@ -1,6 +1,7 @@
-//! Adds the data shards to a backup. This member reads each from any of its replicas, so the client needs only one
-//! address. A backup must restore all shards to states that fit together, although their checkpoints are from different
-//! moments.
+//! Adds the data shards to a backup. A *data shard* is a further Raft group that stores the records of some partitions,
+//! while shard 0 *orders* them, which assigns their offsets. This member reads each from any of its replicas, so the
+//! client needs only one address. A backup must restore all shards to states that fit together, although their
+//! checkpoints are from different moments.
 //!
 //! So the checkpoints of the data shards are *pinned*, or kept for the backup, before that of shard 0. None of them is
 //! then ahead of shard 0. Their logs then supply the batches that shard 0 has ordered since.
@@ -81,7 +82,10 @@ pub(super) async fn pin_all(local: &Local, main: &ShardHandle, allows_stale: boo
     Ok(shards)
 }
 
-/// Adds `shards` to `main_pin`. The present positions are not before those in that checkpoint, so the logs end there.
+/// Adds `shards` to `main_pin`, the pinned checkpoint of shard 0, and returns the id and the pin of each.
+///
+/// The *position* of a data shard is the last of its entries that shard 0 has ordered. The backup needs each log up to
+/// the position in the checkpoint. Positions only grow, so it is enough to copy up to the present ones.
 pub(super) fn attach(
     PinnedShards { pinned: shards, omitted }: PinnedShards,
     main: &ShardHandle,
@@ -105,7 +109,8 @@ pub(super) fn attach(
     Ok(attached)
 }
 
-/// Errors are left to the next request of the backup.
+/// Keeps the pin alive until `dropped` resolves, and then releases it. An error is ignored here, because the next
+/// request of the backup gets it too.
 async fn hold(id: PinId, pin: Arc<Mutex<ShardPin>>, mut dropped: oneshot::Receiver<()>) {
     while timeout(KEEP_ALIVE_INTERVAL, &mut dropped).await.is_err() {
         let _ = pin.lock().await.read(id.keep_alive_request()).await;

@@ -24,7 +24,8 @@ use crate::restored_erasures::ExportedErasures;
 use crate::sql_process::VIEWS_DIR;
 use crate::stopped_shard::{StoppedShard, WHOLE_LOG, stored_data_shards};
 
-/// No plan gives a replica this incarnation, so no decision of the followed cluster can mean one of this server.
+/// An *incarnation* distinguishes the successive replicas that one member has of a data shard. The followed cluster
+/// never assigns this value, so none of its entries can refer to a replica of this server.
 const INCARNATION: u32 = 0;
 
 /// The objects of the followed cluster.
@@ -106,8 +107,8 @@ impl Followed {
         Ok(LogReader::open(&self.url, &self.options, &self.file.cluster_id, shard, last)?)
     }
 
-    /// Creates the replica of a data shard at its position `at`, or as soon after it as the bucket allows. Does nothing
-    /// if the bucket does not have it yet.
+    /// Creates the replica of a data shard at `at`, the last of its entries that shard 0 refers to, or as soon after it
+    /// as the bucket allows. Does nothing if the bucket does not have it yet.
     pub fn restore_replica(&self, data: &DataDir, id: ShardId, at: Lsn) -> anyhow::Result<()> {
         let bucket = self.bucket()?;
         let Some(lsn) = bucket.restorable_from(id, at)? else { return Ok(()) };
@@ -130,7 +131,8 @@ impl Followed {
         for id in [vec![SHARD], stored_data_shards(data)?, data.shards()?].concat() {
             data.delete_shard(id)?;
         }
-        // The restore point can be older than the last scavenge.
+        // The restore point can be older than the last scavenge, which removed deleted events from the files.
+        // Forgetting that scavenge makes this server repeat it.
         MemberFile::read(&data.path, MEMBER_FILE)?.update(|file| file.scavenged = 0)?;
 
         let views = data.path.join(Storage::shard_dir(SHARD)).join(VIEWS_DIR);

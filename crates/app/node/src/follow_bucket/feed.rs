@@ -2,6 +2,10 @@
 //! each data shard have their own log in the bucket, and their entries refer to each other. The *feed* decides which
 //! can be applied next.
 //!
+//! A write has three entries. The data shard stores a batch. Shard 0 *orders* it, which assigns its offsets and makes a
+//! numbered *decision*. The data shard then *places* that decision, and only then can the batch be read. So each step
+//! of the feed applies the stored batches first, then the entries of shard 0, and then the placements.
+//!
 //! Invariants:
 //! - shard 0 orders a batch only after the replica has stored it, so a promotion never lacks ordered records;
 //! - records are removed only after the local tables and views have stored them. The followed cluster does not know
@@ -180,7 +184,8 @@ impl<'a> Feed<'a> {
             is_abandoned || (last >= order.at && (is_placed || limit == Limit::Stored))
         };
 
-        // Other commands also cause decisions, but only apply can tell which. The next upload of a data shard has them.
+        // Other commands than orders also cause decisions, but only apply can tell which. So every entry waits for two
+        // upload intervals, by which time the data shards should have uploaded the placements of its decisions.
         let is_delayed = limit == Limit::Readable && self.shard().has_data_shards();
         let until = self.listed_at.0.saturating_sub_unsigned(2 * self.parts.followed.options.interval_ms);
         let is_ready =
@@ -198,6 +203,7 @@ impl<'a> Feed<'a> {
             return count;
         }
 
+        // The next entry removes records. It is admitted once the tables and views have stored all earlier input.
         let is_unplaced = self.replicas.iter().any(|(id, log)| log.placed() < decided(self.shard(), *id));
         let is_stored = self.parts.runtime.block_on(self.parts.sql.store_views(self.shard().applied(), None));
         if is_stored || (is_unplaced && since.elapsed() > UNPLACED_WAIT_MAX) {

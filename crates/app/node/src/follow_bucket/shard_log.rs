@@ -84,7 +84,8 @@ impl ShardLog {
         self.local.shard.stage_progress().borrow().placed
     }
 
-    /// For a data shard, the oldest batch that is still staged after all waiting entries.
+    /// For a data shard, the oldest batch that is still *staged* after all waiting entries, which means that it is
+    /// stored but no decision has appended or discarded it.
     pub fn first_unplaced_batch(&self) -> BatchNumber {
         let mut placed = self.placed();
         let decisions = self.waiting.iter().flat_map(|next| next.place(&mut placed));
@@ -112,6 +113,8 @@ impl ShardLog {
         let entry = Entry::decode(record.payload.clone());
         let mut entry =
             entry.with_context(|| format!("can't read the entry at LSN {}; upgrade this server", record.lsn))?;
+        // These commands report how far the other cluster has compacted its files, and apply then forgets the aborted
+        // transactions below that offset. The local files can still have those records, so the offset is lowered.
         if entry.commands.iter().any(compacts) {
             entry.commands.iter_mut().for_each(|command| Replay::limit_to_files(command, self.local.shard.files()));
             record.payload = entry.encode().concat().into();

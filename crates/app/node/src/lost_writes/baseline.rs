@@ -20,6 +20,7 @@ const FORMAT_VERSION: u8 = 1;
 #[derive(Debug, Codec)]
 #[codec(version = FORMAT_VERSION)]
 pub(crate) struct Baseline {
+    /// The last entry of shard 0 that the promotion has kept.
     pub kept: Prefix,
     partitions: BTreeMap<PartitionId, KeptRecords>,
     pub(super) facts: Fingerprints,

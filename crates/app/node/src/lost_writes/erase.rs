@@ -76,6 +76,8 @@ fn rewrite(mut file: LostWrites, new: &[&Arc<Erasure>]) -> anyhow::Result<()> {
 fn rules_for(lost: &LostRecord, erasures: &[&Arc<Erasure>]) -> Erasures {
     let all = erasures.iter().flat_map(|erasure| &erasure.rules);
     let of_topic = all.filter(|rule| rule.topic == lost.partition.topic || rule.topic_name == lost.topic);
+    // A rule normally ends where each partition ended at the erasure. The saved records have the offsets of another
+    // history, so here it applies to all of them.
     let unlimited = |rule: &ErasureRule| {
         let ends = (0..=lost.partition.index.0).map(|_| Offset(i64::MAX)).collect();
         ErasureRule { ends, origin_ends: Vec::new(), ..rule.for_predecessor(lost.partition.topic) }

@@ -29,7 +29,7 @@ use crate::stopped_shard::{StoppedShard, WHOLE_LOG};
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 pub(crate) struct Saved {
-    /// The new timeline must apply them.
+    /// The erasures that only this member has. The caller must send them to the promoted cluster.
     pub erasures: Vec<LostErasure>,
     /// The term of the last entry of shard 0.
     pub last_term: Term,
@@ -52,6 +52,7 @@ pub(crate) fn save(
 ) -> anyhow::Result<Saved> {
     let data = &member.data;
     let main = open_shard(member, SHARD)?.replayed_to(WHOLE_LOG)?;
+    // If both sides have had a promotion, their histories have parted at the earlier of the two baselines.
     if let Some(id) = discarded
         && let Some(own) = main.kv.get(Space::Meta, id.key().as_bytes())?
     {
@@ -93,7 +94,8 @@ pub(crate) fn save(
     Ok(Saved { erasures, last_term: last.term })
 }
 
-/// A producer is answered when its batch is ordered, which is before the log of the data shard has placed it.
+/// Appends the batches of a data shard to which shard 0 has already assigned offsets. A producer is answered at that
+/// assignment, so these writes were acknowledged although the partitions of the data shard do not have them yet.
 fn place_acknowledged(main: &ShardState, shard: &StoppedShard) -> anyhow::Result<()> {
     let last = last_entry(shard)?;
     let mut replica = ShardState::restore(&shard.kv)?;
@@ -101,7 +103,8 @@ fn place_acknowledged(main: &ShardState, shard: &StoppedShard) -> anyhow::Result
     store(shard, replica, EntryId { lsn: last.lsn.next(), ..last })
 }
 
-/// Omits the follow-ups, because the new timeline derives its own.
+/// The erasures after the baseline. It omits the *follow-ups*, which the server adds for data derived from erased
+/// records, because the promoted cluster adds its own.
 fn lost_erasures(state: &DerivedState, baseline: &Baseline) -> Vec<LostErasure> {
     let all = state.erasures();
     let lost = all.iter().filter(|erasure| erasure.lsn > baseline.kept.lsn && erasure.parent.is_none());

@@ -5,6 +5,10 @@
 //! until one of them gives a reason to stop.
 //!
 //! The member port opens before the shard starts and closes after it has stopped, so that a leader can hand over.
+//!
+//! Shard 0 is the Raft group of all members, and a *data shard* is a further one on three of them. The *tier* keeps
+//! copies in the bucket. The *member file* has what this member remembers outside its log. A *promotion* lets a
+//! *standby*, a member in a second region, take over on a new *timeline*, which is a branch of the history.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -105,6 +109,7 @@ impl LocalMember {
 
         let network = Network::new(credentials, SHARD, Handle::current());
         let election_timeout = Duration::from_millis(settings.cluster.election_timeout_ms);
+        // On a standby, this holds each shard back until the others have the entries that it refers to.
         let prefix = ConsistentPrefix::default();
         stored.iter().for_each(|shard| prefix.set_stored(*shard, true));
         let cluster_options = ClusterOptions {
@@ -350,7 +355,7 @@ impl LocalMember {
 
     /// Makes other voters the leaders of the shards that this member leads, where one is in sync.
     pub async fn hand_over(&self) {
-        // A member that is fenced must close its listeners at once.
+        // After a promotion, this member must close its listeners at once, because further writes here would be lost.
         if *self.ending.borrow() == Some(Ending::OtherTimeline) {
             return;
         }
@@ -374,7 +379,9 @@ impl LocalMember {
             file.removed |= ending == Some(Ending::Removed);
             let last = local.main.shard.applied();
             match &mut file.timeline_change {
-                // Until a member has caught up, its views can be ahead of its log.
+                // This member has missed a promotion. The next start keeps its views only if they contain no lost
+                // entry, so it needs the last applied one. Until a member has caught up, its views can be ahead of its
+                // log.
                 Some(TimelineChange::Fenced { applied, .. }) => {
                     *applied = local.main.shard.status().borrow().caught_up.then_some(last)
                 }
@@ -386,14 +393,15 @@ impl LocalMember {
                 file.replace_state_at = local.main.shard.applied().0;
             }
         })?;
-        // Another leader may have sent the log during the pull. Only a damaged state may go back, and the WAL must
-        // still have the entries after the snapshot.
+        // A snapshot was pulled, but another leader may have sent the log meanwhile, so it can be older than the state.
+        // It is then installed only to replace a damaged state, and only if the WAL still has the entries after it.
         if let Some(Ending::Snapshot(lsn)) = ending
             && local.file.get().timeline_change.is_none()
             && (lsn > local.main.shard.applied()
                 || (local.main.has_pulled_for_repair() && lsn >= self.data.purged_lsn(SHARD)?))
         {
-            // The sender may not have finished its scavenge.
+            // The sender may not have removed the deleted events from its files yet, so the last scavenge must run
+            // again.
             local.file.update(|file| file.scavenged = 0)?;
             self.data.accept_snapshot(SHARD)?;
         }

@@ -31,6 +31,7 @@ pub(super) async fn open_directory(
     let token = settings.cluster.join.as_ref();
     let lock = spawn_blocking(move || DataDirLock::acquire(&path)).await??;
     let file = MemberFile::read(&settings.data, MEMBER_FILE)?;
+    // What this node has remembered from its earlier runs.
     let before = file.get();
     let shown = settings.data.display();
     let secret = settings.cluster.secret.as_ref().map(|secret| secret.0.clone());
@@ -42,7 +43,8 @@ pub(super) async fn open_directory(
             "the node in {shown} was removed from its cluster; to add this machine again, use --join with an empty directory"
         );
     }
-    // Only a member that has served clients can have voted.
+    // A member that has lost its vote could vote twice in one term. The vote is in the WAL, and has a copy in the
+    // *witness* file. Only a member that has served clients, and so has recorded a Kafka port, can have voted.
     let wal = Storage::wal_dir(&settings.data.join(Storage::shard_dir(SHARD)));
     let has_wal = wal.read_dir().is_ok_and(|mut files| files.next().is_some());
     let has_witness = settings.data.join(Storage::witness_path(&Storage::shard_dir(SHARD))).exists();
@@ -53,7 +55,8 @@ pub(super) async fn open_directory(
         );
     }
 
-    // A restored directory has not run yet. With identical settings, it is the node that the empty ones join.
+    // With `cluster.bootstrap`, all nodes have the same `cluster.join`. A restored directory has data but has not run
+    // yet, so it has no address. It must not be refused below, because it is the node that the empty ones join.
     let founds_cluster = settings.cluster.bootstrap && before.address.is_empty();
     let (data, port) = match token {
         Some(token) if lock.is_new() => {

@@ -4,6 +4,9 @@
 //!
 //! The old files stay until the snapshot is complete and verified, unless it needs their space. The WAL and the vote are
 //! kept, so the member forgets nothing that it has acknowledged.
+//!
+//! A pull resets `scavenged`, the last *scavenge* that this member has completed. A scavenge removes deleted events
+//! from the files, and must run again because the sender of the snapshot may not have finished it.
 
 use daybook::{DataDir, OpenError, SHARD};
 use daybook_cluster_api::SnapshotTarget;

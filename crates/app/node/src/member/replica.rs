@@ -5,6 +5,10 @@
 //! whole process for that, whereas a replica is only closed and opened again.
 //!
 //! Its files are replaced or deleted only after the last reader has dropped its handle.
+//!
+//! A *data shard* is a Raft group that stores the records of some partitions. Shard 0 has a *plan* of the members that
+//! should hold it, and gives each new replica an *incarnation*, a number that distinguishes it from earlier ones on the
+//! same member. The *relay* is the service that has shard 0 assign offsets to the stored batches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,9 +39,11 @@ const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const READERS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) struct Replica<'a> {
+    /// What the replicas of this member share. Its `publish` shows the state of a replica to the other members.
     pub all: &'a Replicas,
     pub shard: ShardId,
     pub id: MemberId,
+    /// What the replica remembers outside its log.
     pub file: ReplicaFile,
     /// Closed when the replica must be deleted, or the member stops.
     pub needed: watch::Receiver<()>,
@@ -105,7 +111,8 @@ impl Replica<'_> {
 
         match ending? {
             _ if must_recover => self.recover().await,
-            // As for shard 0: only a damaged state may go back, and the WAL must have the entries after the snapshot.
+            // A snapshot that is not ahead of the state is installed only to repair damage, and only if the WAL still
+            // has the entries after it.
             Some(Ending::Snapshot(lsn)) if lsn > applied || (is_repair && lsn >= self.purged_lsn().await?) => {
                 all.on_disk(move |data| data.install_snapshot(id)).await
             }
@@ -116,8 +123,9 @@ impl Replica<'_> {
         }
     }
 
-    /// A voter that has lost its files must not start empty under its old incarnation. It returns false when the plan no
-    /// longer has that incarnation. The remaining files are kept until then, because the directory may return.
+    /// Whether the replica may be opened. A voter that has lost its files has forgotten its vote, so it must not start
+    /// empty under its old incarnation. This then waits, and returns false when the plan no longer has that
+    /// incarnation. The remaining files are kept until then, because the directory may return.
     async fn may_open(&self) -> bool {
         let data = &self.all.data;
         let has_vote = data.has_log_or_witness(self.shard) || self.other_voters().is_empty();
@@ -161,6 +169,7 @@ impl Replica<'_> {
         let main = self.all.local.main.shard.clone();
         let shard = self.shard;
         let cluster = ClusterOptions {
+            // The replica votes only for a log that has every entry of this shard that shard 0 refers to.
             floor: Some(ElectionFloor(Arc::new(move || main.election_floor(shard)))),
             gate: Some(self.all.prefix.gate(shard)),
             incarnation: self.id.incarnation,
@@ -342,7 +351,8 @@ impl Replica<'_> {
     }
 }
 
-/// Flushes, which limit the memory for records, begin only after it. If it fails, a regular checkpoint follows.
+/// Writes a checkpoint as soon as a new replica has caught up. *Flushes*, which move records from memory to the
+/// segments, begin only after the first checkpoint. If this one fails, a regular checkpoint follows.
 async fn write_first_checkpoint(local: &LocalShard) {
     let is_due = local.shard.status().wait_for(|now| now.caught_up).await.is_ok_and(|now| now.checkpoint == Lsn(0));
     if is_due {
@@ -350,7 +360,8 @@ async fn write_first_checkpoint(local: &LocalShard) {
     }
 }
 
-/// Without another voter, the open files are the only copy, so the replica keeps serving them.
+/// Resolves when someone has deleted the directory of the running replica. Without another member, the open files are
+/// the only copy, so the replica keeps serving them.
 async fn until_deleted(local: &LocalShard) {
     while !local.is_deleted() || local.shard.members().len() < 2 {
         sleep(DIRECTORY_CHECK_INTERVAL).await;
@@ -358,7 +369,8 @@ async fn until_deleted(local: &LocalShard) {
     tracing::error!("the directory of this replica was deleted; it is copied again from the other members");
 }
 
-/// A damaged index store is left to the repair, whose snapshot can take longer.
+/// Resolves some time after the replica has failed, so that it is reopened. It never resolves if the index store is
+/// damaged, because that would interrupt the repair, which pulls a snapshot.
 async fn until_failed(local: &LocalShard) {
     let _ = local.shard.status().wait_for(|status| status.failure.is_some()).await;
     sleep(FAILED_PAUSE).await;

@@ -1,8 +1,12 @@
 //! The supervisor of this member's replicas: creates, reopens and deletes them as shard 0 has planned.
 //!
-//! Each data shard has its own task, so a replica that cannot open delays no other. A stored replica opens without waiting
-//! for shard 0. One is created or deleted only after a read barrier, because an old plan could bring back an incarnation
-//! that has voted, or delete the only copy. [`needs_current_plan`] has the exception.
+//! A *data shard* is a Raft group that stores the records of some partitions, and its *plan* lists the members that
+//! should have a replica. Each new replica gets another *incarnation*, so that Raft treats it as a new member.
+//!
+//! Each data shard has its own task, so a replica that cannot open delays no other. A stored replica opens without
+//! waiting for shard 0. One is created or deleted only after a read barrier, because an old plan could bring back an
+//! incarnation that has voted, or delete the only copy. The exception is a *standby*, a member in a second region that
+//! never votes ([`needs_current_plan`]).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -48,6 +52,8 @@ impl Replicas {
         let mut map = self.local.main.shard.shard_map();
         let mut known = BTreeSet::new();
         let mut tasks = JoinSet::new();
+        // Staged batches are stored in a log but not yet in their partitions. They count as bytes that the disk must
+        // take.
         let mut staged = self.data.pending.new_part();
 
         loop {
@@ -75,7 +81,8 @@ impl Replicas {
     /// Gives up the leadership of all data shards, and keeps it from being handed back.
     pub async fn hand_over(&self) {
         let hand_over_one = |open: Arc<LocalShard>| async move {
-            // Producers get the answers for their staged batches first, so that they need not send them again.
+            // Producers first get the answers for the batches that are stored but have no offsets yet, so that they
+            // need not send them again.
             let stager = self.local.main.shard.stager(open.shard.id()).ok();
             let _paused = match &stager {
                 Some(stager) => Some(stager.pause().await),

@@ -4,7 +4,8 @@
 //! that, and would answer the stale reads of that user permanently. So it counts the time since it was last up to date,
 //! and becomes *outdated* at a limit. A new leader alone does not end this: the member must first apply what it has missed.
 //!
-//! A standby also serves after a restart without a leader. It therefore stores that time in its member file.
+//! A *standby*, which is a member in a second region, has its own limit. It also serves after a restart without a
+//! leader, so it stores that time in its member file.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +67,8 @@ impl StaleReadLimit {
         }
     }
 
-    /// Whether a member that receives the log has applied all that it missed. At its start, the status already says so.
+    /// Whether a member that receives the log has applied all that it missed. The first contact after a start needs no
+    /// read barrier, because the status shows when the member has caught up.
     async fn confirm(&self) -> bool {
         let shard = &self.local.main.shard;
         let has_gap = self.up_to_date_at.is_some_and(|at| at.elapsed() >= UNCONFIRMED_MAX);
@@ -93,6 +95,8 @@ impl StaleReadLimit {
     }
 
     fn age_and_limit(&self) -> (Duration, Duration) {
+        // The server of `daybook restore --follow` has no leader. Its lag behind the bucket counts, but only while it
+        // cannot advance.
         if let Some(follower) = self.local.follower.get() {
             let status = follower.status();
             let lag_seconds = if status.problem.is_some() { status.lag_seconds } else { 0.0 };

@@ -3,6 +3,10 @@
 //! writes of the failed region cannot be confused with new ones.
 //!
 //! Unlike a recovery, this keeps the cluster id and all members, so clients and the bucket need no change.
+//!
+//! A *standby* is a member in a second region. The `PromotionPlan` is what it recorded before its restart, including
+//! the last LSN to keep. The `Baseline` summarizes the kept state, so that members of the failed region can later find
+//! their lost writes.
 
 use anyhow::Context;
 use daybook::SHARD;
@@ -24,6 +28,7 @@ pub(super) fn begin_timeline(member: &StoppedMember, plan: &PromotionPlan) -> an
     let data = &member.data;
     let mut main = open_shard(member, SHARD)?;
     let timelines = ShardState::restore(&main.kv)?.derived().timelines().unwrap_or_default();
+    // After a crash, an earlier attempt may already have begun this timeline.
     if timelines.current_branch().is_none_or(|branch| branch.began != plan.id.time()) {
         replay(member, &mut main, plan, plan.lsn)?;
         change_states(member, &main, plan)?;
@@ -42,7 +47,8 @@ pub(super) fn begin_timeline(member: &StoppedMember, plan: &PromotionPlan) -> an
     complete(member, [member.file.get().promotions, vec![plan.id]].concat())
 }
 
-/// Shard 0 is stored last, so that a repetition still has the decisions for the replicas.
+/// Makes each data shard agree with shard 0, and then begins the timeline. Shard 0 is stored last, because a repetition
+/// after a crash needs its old state for the data shards.
 fn change_states(member: &StoppedMember, main: &StoppedShard, plan: &PromotionPlan) -> anyhow::Result<()> {
     let node = NodeId(member.data.node_id);
     let mut kept = Prefix { gaps: plan.gaps.clone(), ..Prefix::of_checkpoint(node, &main.kv)? };
@@ -73,6 +79,8 @@ fn change_states(member: &StoppedMember, main: &StoppedShard, plan: &PromotionPl
     store(main, state, EntryId { lsn: last.lsn.next(), ..last })
 }
 
+/// Brings the replica of a data shard to `at`, the last of its entries that shard 0 refers to, and makes it the only
+/// voter. Returns the offsets that only one of the two shards had.
 fn promote_replica(
     member: &StoppedMember,
     main: &mut ShardState,

@@ -3,6 +3,11 @@
 //! then replaces its state by a snapshot.
 //!
 //! Invariant: its state is replaced only after its lost writes are saved, and its lost erasures are in the new log.
+//!
+//! A *promotion* lets a standby, a member in a second region, take over. `Later` is a running member that has a later
+//! promotion than this one. The member file records the step, so that a restart continues there: `Fenced` until the
+//! lost writes are saved, and then `Replacing`. `views_fit` names a promotion after which the stored views are still
+//! valid. Without one, they are deleted.
 
 use std::sync::Arc;
 
@@ -58,6 +63,7 @@ async fn save_lost_writes(
     let own = member.file.get().promotions;
     let (missed, discarded) =
         PromotionId::fork(&own, promotions).context("too many were missed").with_context(failed)?;
+    // The baseline summarizes the state that the promotion has kept. All that this member has beyond it is lost.
     let baseline = later.baseline(missed).await?.with_context(failed)?;
     let baseline = Baseline::decode(baseline).with_context(failed)?;
     let kept = baseline.kept.clone();

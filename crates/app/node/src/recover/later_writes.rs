@@ -3,6 +3,9 @@
 //! writes that still exist.
 //!
 //! Nothing is changed here. An interrupted recovery downloads again what it has not applied yet.
+//!
+//! Each shard has its own log in the bucket. An entry of shard 0 can *order* records of a data shard, which assigns
+//! their offsets. It is usable only if the log of that data shard has those records.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +65,8 @@ impl OwnLogs {
         };
         let reader_of = |id| LogReader::open(url, tier, &data.cluster_id, id, Default::default());
 
-        // An interrupted recovery or repair can have begun its timeline. The old one must not continue that.
+        // An interrupted recovery or repair can already have begun a new branch of the history, and has then stored the
+        // last entry that it kept. The bucket has the old branch, whose entries must not follow.
         let main = StoppedShard::open(data, tier, SHARD)?;
         if Prefix::stored(&main.kv)?.is_some_and(|kept| kept.term >= self.ends[&SHARD].committed.0) {
             return Ok(LaterWrites::default());

@@ -3,6 +3,11 @@
 //! Queries, views and sinks run here, so that a crash or a lack of memory cannot stop the log. The child gets its
 //! settings, the SQL port and a link to the shard from the node. It then opens the views, starts the sinks and serves
 //! SQL clients, until the node stops it or ends.
+//!
+//! The two processes share four counters in memory. The child counts heartbeats, and notes the view or the user that
+//! makes it end, so that the node can suspend them. The node counts its running fsyncs, to which scans yield. The
+//! *column cache* has copies of rows in Parquet files, its *chunks*. A *stored relation* is a materialized view or a
+//! table with a key.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -222,7 +227,8 @@ fn scrub_views(views: Views, settings: &Settings) {
     }));
 }
 
-/// Each channel to the shard has a thread in the node. Only a call closes the unused ones, and idle tables make no calls.
+/// Each socket to the shard occupies a thread in the node. Unused ones are closed only during a call, and idle tables
+/// make no calls, so this makes a trivial one at intervals.
 fn close_unused_channels(shard: ShardClient) -> io::Result<()> {
     spawn_detached("shard-channels", move || {
         loop {

@@ -42,13 +42,17 @@ daybook_net::ipc::requests! {
         let sql = child.sql.clone();
         child.runtime.block_on(child.runtime.spawn(async move { sql.check_batch(&topic, &batch).await }))?
     };
+    /// The states of the tables and views that are placed on the members with a label.
     LabeledCopies fn labeled_copies() -> Vec<PlacedCopy> = child.labeled_copies()?;
+    /// Has tables and views read up to `lsn` and write their checkpoints. Answers false if one has not done so in time.
     StoreViews fn store_views(lsn: Lsn, topics: Option<Vec<TopicId>>) -> bool = child.store_views(lsn, topics)?;
     PlanErasure fn plan_erasure(request: ErasureRequest) -> Result<ErasurePlan, String> = child.plan_erasure(request)?;
+    /// For an erasure: the other keys that mean the same rows as `keys`, such as `{"id":7}` for `7`.
     FindKeySpellings fn key_spellings(topic: String, keys: Vec<bytes::Bytes>) -> Result<daybook_view::KeySpellings, String> =
         child.key_spellings(topic, keys)?;
 
-    /// The first page is empty. It is sent once the checkpoints are fixed.
+    /// Sends the stored state of all tables and views, or of one, in pages. The first page is empty, and is sent once
+    /// the checkpoints are fixed.
     Dump fn dump(only: Option<String>) -> Option<Page> as stream receiving () = child.dump(only.as_deref(), stream);
     Http fn http(request: Box<ForwardedRequest>) -> ResponsePart as stream receiving () = child.http(*request, stream);
     /// Continues with the bytes of another member's SQL process.
@@ -86,6 +90,7 @@ impl ChildServices {
         let views = self.views.clone();
         let all = self.runtime.block_on(self.runtime.spawn_blocking(move || {
             let definitions = views.definitions();
+            // A replacement is the new state of a view whose query changes. It is built under a temporary name.
             let replacements = definitions.all().filter(|item| item.future_name().is_some());
             let all = replacements.filter_map(|item| views.view(&item.name)).chain(views.with_tables());
             Vec::from_iter(all.filter(|view| topics.as_ref().is_none_or(|topics| view.may_read_any(topics))))

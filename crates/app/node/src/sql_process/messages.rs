@@ -22,9 +22,9 @@ pub(super) struct Start {
     pub memory_bytes_max: u64,
     /// The bucket and the prefix of the tier. The child gets no other setting of it.
     pub own_bucket: Option<String>,
-    /// As in [`daybook_view::ViewOptions::suspended`].
+    /// The views that must not run because they have ended earlier processes, by id, each with the cause.
     pub suspended_views: BTreeMap<u64, String>,
-    /// As in [`daybook_session::SqlOptions::suspended_users`].
+    /// The users whose statement has ended a process, by the hash of their name, each with the end of its suspension.
     pub suspended_users: BTreeMap<u64, SystemTime>,
 }
 

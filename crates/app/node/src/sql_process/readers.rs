@@ -3,6 +3,10 @@
 //! The node's *sampler* measures the lag of all readers, and warns before retention removes unread records. These
 //! readers run in the SQL process, so the sampler asks for them at intervals. The answer also has the *flows*, which
 //! say which reader gets its data from which topic or view.
+//!
+//! Each reader becomes an `Observation`. Its *subject* is what a user must be allowed to describe in order to see it.
+//! Its *hold* is the size of the changes that an input keeps for it, with their limit. A *replacement* is the new state
+//! of a view whose query changes, which is built under a temporary name.
 
 use std::time::Duration;
 
@@ -64,6 +68,7 @@ fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Opt
     })
 }
 
+/// How far a view is behind. `is_own` is false if it only waits for an input or a source.
 fn delay_of(view: &ViewHandle) -> Option<Delay> {
     let delay = view.delay();
     let age = delay.age.filter(|age| *age >= DELAY_MIN)?;

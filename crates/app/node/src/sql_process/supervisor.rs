@@ -113,7 +113,8 @@ impl Supervisor {
 
         self.current.send_replace(None);
         self.services.view_reports.lock().clear();
-        // A changelog is written exactly once only if no proposal of this child follows one of the next.
+        // This thread proposes the commands of the child, and must end before the next child starts. A late proposal
+        // could otherwise write the changes of a view to its topic a second time.
         let _ = shard_thread.join();
         status
     }
