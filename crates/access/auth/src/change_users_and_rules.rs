@@ -61,6 +61,8 @@ impl Identity {
                 "the first administrator needs a password, because no client could sign in otherwise".to_owned();
             return Err(AccessRefusal::Invalid { reason }.into());
         }
+        // An unknown user gets a made-up salt at sign-in, so that it looks like a real one. All members must derive the
+        // same salt, so the log gets a key for that before the first user.
         if self.access().state().decoy_key().is_none() {
             self.access().0.shard.propose(SetDecoyKey(SecretBytes(Bytes::copy_from_slice(&random::<32>())))).await?;
         }

@@ -2,6 +2,9 @@
 //! password therefore does not lock out the others on its machine, and no client can lock out a user elsewhere.
 //!
 //! The counters are a table of fixed size, indexed by a keyed hash, so an attacker can neither grow it nor evict a counter.
+//!
+//! A counter is the time at which all its failures will be forgotten. Each failure moves that time ahead, by two
+//! seconds at a limit of 30 per minute. An attempt is refused if that would move it more than a minute into the future.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};

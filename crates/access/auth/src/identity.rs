@@ -6,6 +6,10 @@
 //! operation, and none that denies it. The grants of SQL are in `identity/definitions.rs`.
 //!
 //! `allows…` methods are silent, for filtering lists. `authorize…` methods also record a denial in the audit topic.
+//!
+//! An *open* node has no users, and lets every client do everything. Event streams are authorized by their *category*,
+//! the part of the name before the first hyphen. Most categories have a topic with their name. The others share one,
+//! and so do the *standalone* streams, such as `Account17`, in whose names no hyphen separates a category from an id.
 
 mod definitions;
 
@@ -449,6 +453,7 @@ impl Identity {
     /// Neither locks nor allocates for a user without roles.
     fn roles_in(&self, state: &Arc<AccessState>) -> Option<Arc<Roles>> {
         let groups: &[String] = if let Proof::Jwt { groups, .. } = &self.0.proof { groups } else { &[] };
+        // The JWT user `jwt::ada` also has the short name `ada` in SQL, and the denials for that name apply too.
         let has_one_name = self.0.role.is_none() && short_name(self.name()).is_none();
         if has_one_name && groups.is_empty() && !state.is_member(self.name()) {
             return None;

@@ -81,6 +81,7 @@ impl Access {
             return checked;
         }
 
+        // This member can be behind, and may not know a new user or password yet. Clients take a refusal as final.
         self.catch_up().await?;
         let current = self.password_verifier(user);
         if current == used { checked } else { self.check_password(from, user, password, current).await }

@@ -15,7 +15,8 @@ use crate::token_users::short_name;
 /// What the memberships mean for one identity in one state.
 #[derive(Debug)]
 pub(crate) struct Roles {
-    /// While this reference exists, the state cannot be changed in place, and no other state can get its address.
+    /// The users, roles and rules from which this was computed. Only the address is compared: while this reference
+    /// exists, the state cannot be changed in place, and no other state can get its address.
     made_in: Weak<AccessState>,
     /// The roles of the current user, without that user itself.
     pub names: BTreeSet<String>,
@@ -32,6 +33,7 @@ impl Roles {
     pub fn of_user(state: &Arc<AccessState>, user: &str, groups: &[String]) -> Self {
         let names = state.roles_of(user, groups);
         let principals = names.iter().map(|role| Acl::principal_of(role)).collect();
+        // The holder of a JWT is `jwt::ada` here, but has the short name `ada` in SQL.
         let short_name = short_name(user).filter(|name| !names.contains(*name));
         let restricted_as = short_name.into_iter().map(Acl::principal_of).collect();
         Self { made_in: Arc::downgrade(state), names, principals, restricted_as, is_allowed: true }

@@ -61,6 +61,7 @@ impl Access {
         let first = parse_first(client_first, binding).map_err(|reason| self.malformed(from, reason))?;
         let user = user.map_or(first.user, str::to_owned);
         self.limit_failures(from, &user, false)?;
+        // An unknown user gets a made-up salt and keys, so that the exchange does not show which users exist.
         let verifier = self.verifier_or_decoy(&user, mechanism);
         let nonce = format!("{}{:032x}", first.nonce, u128::from_be_bytes(random()));
         let server_first = format!("r={nonce},s={},i={}", STANDARD.encode(&verifier.salt), verifier.iterations);
@@ -96,6 +97,7 @@ impl ScramExchange {
         let proof = is_correct.then(|| Proof::Password { mechanism, verifier: verifier.clone() });
         let concluded = access.conclude(from, &user, proof);
         if matches!(concluded, Err(SignInError::Invalid)) {
+            // This member can be behind, and may not know a new user or password yet. Clients take a refusal as final.
             access.catch_up().await?;
             // The client has computed its proof with the salt of the earlier verifier, so it must begin again.
             if access.verifier_or_decoy(&user, mechanism) != verifier {

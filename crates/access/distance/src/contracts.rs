@@ -150,7 +150,11 @@ fn combine_fixes(checks: &mut [ContractCheck]) {
     }
 }
 
-/// With capacity c and write rate w, a reader is current again T · c / (c − w) after an outage of T began.
+/// Checks that a reader survives an `outage` within the `window`, the time for which the topic keeps a record.
+///
+/// Its *capacity* is the rate at which it reads a backlog. With capacity c and write rate w, it is current again T · c
+/// / (c − w) after an outage of T began, and the window must last that long. For example, at twice the write rate, an
+/// outage of one hour needs two hours.
 fn check_reader(window: &Window, outage: f64, distance: &Distance) -> ContractCheck {
     /// Rates vary, so a retention that is derived from them gets some reserve.
     const MARGIN: f64 = 1.25;

@@ -83,7 +83,7 @@ impl ShardHandle {
         if self.follows_bucket() { Arc::default() } else { self.derived.members() }
     }
 
-    /// The LSN of the last request for a scavenge, or 0.
+    /// The LSN of the last request for a *scavenge*, which removes deleted events from the disk, or 0.
     pub fn scavenge_requested(&self) -> Lsn {
         self.derived.members().scavenge_requested
     }

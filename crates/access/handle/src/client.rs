@@ -57,11 +57,16 @@ pub trait ShardConnection: Debug + Send + Sync {
 /// The conditions under which a proposal of a [`ShardClient`] is made and answered.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct ProposalTerms {
+    /// If set, the proposal is refused in any other Raft term.
     term: Option<Term>,
+    /// If set, apply skips the proposal after this lease has ended. A *lease* is the right of one member to run a sink
+    /// or similar work.
     lease: Option<LeaseId>,
+    /// If set, apply skips the proposal after this session has lost its advisory locks.
     lock_holder: Option<LockHolder>,
     stage: Stage,
-    /// Whether to answer at `stage` if that is before apply.
+    /// Whether to answer at `stage` if that is before apply. The *stage* says how far a write must have come, from
+    /// accepted in memory to applied.
     answers_early: bool,
 }
 

@@ -4,6 +4,9 @@
 //! A record is visible at a cut if it is below its partition's end at that cut, is not a control record, and does not
 //! belong to a transaction that is aborted or open at the cut. A transaction therefore becomes fully visible at the LSN
 //! of its commit, even while an older one is open.
+//!
+//! The state keeps the changes of the partition ends for the recent entries in memory, and calls them *steps*. All cuts
+//! here are computed from those.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,6 +6,11 @@
 //!
 //! The methods belong to the handle of the main shard. A replica can be reopened or deleted at any time, so callers look
 //! it up for each request.
+//!
+//! A batch is first *staged*, which stores it in the data shard. The main shard then *orders* it, which assigns its
+//! offsets and queues a *decision*. The data shard finally *places* that decision, which appends the batch to its
+//! partition. The *relay* on its leader drives these steps. A data shard is *formed* once its first set of replicas is
+//! complete, and *abandoned* if an operator has given up its records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -100,7 +105,8 @@ impl ShardHandle {
     pub async fn recovery_plan(&self, shard: ShardId) -> Result<Option<RecoveryPlan>, ProposeError> {
         self.read_barrier().await?;
         let outline = self.derived.shard_outline(shard);
-        // The outline can show a part of an entry whose decisions are not queued yet.
+        // The outline, which lists the partitions of the data shard, can show a part of an entry whose decisions are
+        // not queued yet. The second barrier waits for the rest of that entry.
         self.read_barrier().await?;
         Ok(self.derived.recovery_plan(outline, TimestampMs(self.clock().now_ms())))
     }
@@ -229,7 +235,8 @@ impl ShardHandle {
         report.voters.iter().any(is_full) && 2 * with_space <= report.voters.len()
     }
 
-    /// A transaction can always end. Its markers count when it adds their partitions.
+    /// The data shards that `commands` write to. The end of a transaction is omitted, because it must always be
+    /// possible. Its markers are counted earlier, when the transaction adds their partitions.
     fn written_shards(&self, commands: &[Command]) -> BTreeSet<ShardId> {
         let mut shards = BTreeSet::new();
         if !self.derived.has_data_shards() {

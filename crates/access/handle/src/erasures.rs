@@ -5,7 +5,10 @@
 //! completed. This file combines those reports.
 //!
 //! A location that must exist but has not reported counts as waiting, so an erasure never appears complete too early.
-//! The locations that an erasure cannot clean follow from what the topics are derived from.
+//!
+//! Topics record which other topics they are derived from. If a *changelog* or a sink has written erased rows to a
+//! topic, the server adds a further erasure for that topic, a *follow-up*, whose `parent` is the original one. A
+//! derived topic that nothing cleans is *unreached*, and is reported as out of reach together with its readers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -219,7 +222,8 @@ impl ShardHandle {
     }
 
     fn locations_of_erasures(&self, lsn: Lsn, is_wanted: fn(&Erasure) -> bool) -> Vec<ErasureLocation> {
-        // In this order, because a location reports that it is done after it has derived its erasures.
+        // The reports are read before the erasures. A location adds its follow-ups before it reports that it is done,
+        // so the list then has every follow-up of a completed location.
         let reports = self.all_locations();
         let all = self.erasures();
         let catalog = self.catalog();
@@ -235,6 +239,8 @@ impl ShardHandle {
         let waiting = Vec::from_iter(waiting.map(|((_, report), _)| report));
         let erased = erased_topics(&related);
         let rules = Vec::from_iter(related.iter().flat_map(|erasure| &erasure.rules));
+        // A derived topic counts as reached if a rule or a follow-up cleans it, or if a waiting location may still do
+        // so.
         let unreached = catalog.unreached_topics(&erased, |topic| {
             topic.loses_caused_events(&rules)
                 || related.iter().any(|erasure| erasure.rewritten_topic() == Some(topic.id))

@@ -3,6 +3,10 @@
 //! This file has the type, and its methods for proposing commands and for asking who leads. The other modules of this
 //! crate add the reads. A clone can have other terms for its proposals. For example, a *fenced* handle proposes only in
 //! one Raft term, so that a service cannot write after its member has lost the leadership.
+//!
+//! The *stage* of a proposal says how far it must have come before it is answered: accepted in memory, written, durable
+//! on disk, replicated, committed or applied. A client chooses it, and the *contract* in the configs of a topic can
+//! require a minimum.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -191,7 +195,8 @@ impl ShardHandle {
     /// A handle for callers that pass `stage` to [`Pending::reached`].
     pub fn acknowledging(&self, stage: Stage) -> Self {
         let syncs = stage == Stage::Durable;
-        // Otherwise a client would never learn that all its writes are refused.
+        // `Accepted` is normally answered before the log can refuse the write. If a refusal is likely, the answer waits
+        // until the entry is written. Otherwise a client would never learn that all its writes are refused.
         let reports_written = stage == Stage::Written || (stage == Stage::Accepted && self.expects_refusal());
         Self { terms: Terms { reports_written, syncs, ..self.terms }, ..self.clone() }
     }
@@ -277,7 +282,8 @@ impl ShardHandle {
         for (partition, configured) in configured {
             wanted = wanted.max(self.replicas_above_majority(partition, configured)?);
         }
-        // The records of a spread partition are in this shard's entry until they are placed.
+        // The records of a partition in a data shard are only in this entry until they are copied there. So the
+        // required number of replicas applies to the voters of this shard too.
         let replicas = self.replicas.map_or_else(|| self.voters_above_majority(wanted), Ok)?;
         Ok(Terms { lowest: Some(lowest), replicas, ..self.terms })
     }

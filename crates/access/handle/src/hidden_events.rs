@@ -1,8 +1,9 @@
 //! Decides which events of a stream are hidden by a deletion, a tombstone, `$tb`, `$maxCount` or `$maxAge`.
 //!
-//! The index has only the present state of each stream, but SQL reads at a cut. Suppose that a query reads at offset 10,
-//! and that the stream is deleted at offset 12. The query must still return its events. If a stream has changed since the
-//! cut, its earlier state is therefore computed from the records of its metadata stream.
+//! The index has only the present state of each stream, but SQL reads at a *cut*, the ends of all partitions at one
+//! LSN. Suppose that a query reads at offset 10, and that the stream is deleted at offset 12. The query must still
+//! return its events. If a stream has changed since the cut, its earlier state is therefore computed from the records
+//! of its metadata stream.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -119,6 +120,9 @@ impl<'a> StreamEvents<'a> {
     }
 
     /// Repeats what apply has done with the events and the metadata before `cut`.
+    ///
+    /// A soft-deleted stream is *recreated* by its next append, and continues with the next version. `created_version`
+    /// is the first version after the last such deletion, and all earlier events are hidden.
     fn state_at(&self, cut: &HidingCut, metadata: &Self) -> Result<Stream, QueryError> {
         let next = self.first_version(|event| cut.has_event(event))?;
         let created = self.stream.created_version;

@@ -1,7 +1,8 @@
 //! Takes and renews the leases under which this member runs sinks, changelogs and watermarks.
 //!
-//! Such work must run on one member at a time, and the leader may lack its input. So the log has a numbered *lease* for
-//! each definition, and apply skips the proposals under a lease that has ended. A *candidate* is a member on which the
+//! A *changelog* writes the changes of a view to a topic, and a *watermark* advances the event time of a table. Such
+//! work must run on one member at a time, and the leader may lack its input. So the log has a numbered *lease* for each
+//! definition, and apply skips the proposals under a lease that has ended. A *candidate* is a member on which the
 //! definition is placed.
 //!
 //! The leader holds a lease whenever it is a candidate, and its term then replaces the renewals. Otherwise the first
@@ -95,6 +96,7 @@ impl LeaseKeeper {
         let mut takes = Vec::new();
         for definition in wanted {
             let is_candidate = |node| roles.role(node) != NodeRole::Standby && may_run(definition, node);
+            // `term` is set only on the leader. A follower leaves the lease to a leader that is a candidate.
             if !is_candidate(own) || (term.is_none() && leader.is_some_and(is_candidate)) {
                 continue;
             }
@@ -104,12 +106,14 @@ impl LeaseKeeper {
             let id = LeaseId { definition: definition.id, altered: definition.altered, number };
             let kept =
                 before.remove(&definition.id).filter(|lease| lease.id == id && lease.term == term && !lease.is_lost());
+            // As long as no lease was ever taken, each leader has lease 0 for its term, without an entry in the log.
             let of_term = || (term.is_some() && last.is_none()).then(|| HeldLease::new(id, term));
             if let Some(lease) = kept.or_else(of_term) {
                 held.insert(definition.id, lease);
                 continue;
             }
 
+            // Only a follower waits for a lease to expire, and only if its holder is another candidate.
             let must_expire = |last: &StoredLease| term.is_none() && last.holder != own && is_candidate(last.holder);
             let unused_ms = if last.is_some_and(must_expire) { LEASE_MS } else { 0 };
             if leader.is_some() && last.is_none_or(|last| last.is_unused_for(unused_ms, now)) {

@@ -63,7 +63,8 @@ pub struct ReplicaReport {
     pub has_leader: bool,
 }
 
-/// The requests for a scavenge, named by their LSNs, that a member has handled.
+/// The requests for a *scavenge*, which removes deleted events from the disk, named by their LSNs, that a member has
+/// handled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scavenged {
     /// The last one whose run has ended in any way.
@@ -86,7 +87,8 @@ pub struct ViewReport {
     pub has_lost_input: bool,
     pub has_failing_rows: bool,
     pub presence: Presence,
-    /// For the replacement of the view of a sink that appends: the delivered mark, if it can continue from there.
+    /// For the new version of a view that feeds an appending sink: the LSN up to which the sink has delivered, if the
+    /// sink can continue from there with this version.
     pub continues_at: Option<Lsn>,
     /// The records in the member's log that it has not processed, and the age of the oldest of them.
     pub lag_records: u64,
@@ -137,6 +139,8 @@ impl MemberReport {
 }
 
 impl MissedOffsets {
+    /// The offsets `start..end`. The checksum is a difference of two hashes, so those of adjacent ranges add up to that
+    /// of their union.
     pub(crate) fn between(partition: PartitionId, start: Offset, end: Offset) -> Self {
         let mix = |value: u64| (value ^ (value >> 31)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let seed = mix(partition.topic.0.as_u64_pair().1 ^ partition.index.0 as u64);

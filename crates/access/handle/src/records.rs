@@ -1,8 +1,9 @@
 //! Reads the record batches of a partition by offset or by time, for Kafka's Fetch and for all other readers.
 //!
-//! The newest batches are in memory, and older ones in segment files. This file joins the two, and can return a range
-//! of a file for `sendfile` instead of a copy. It reads only what one shard stores. `spread_read.rs` adds the
-//! partitions whose records are in data shards.
+//! The newest batches are in memory, in the `Tail` of the partition, which also has its start, its end and its aborted
+//! transactions. The batches below `memory_start` are in segment files. This file joins the two, and can return a range
+//! of a file for `sendfile` instead of a copy. It reads only what one shard stores. If a partition has a `placement`,
+//! its records from that offset on are in a *data shard*, a further Raft group, and `spread_read.rs` reads those.
 
 use std::ops::Range;
 use std::time::Instant;

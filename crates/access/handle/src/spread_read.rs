@@ -132,6 +132,7 @@ impl ShardHandle {
             match self.ask(node, shard, &read) {
                 // The replica only lacks the newest batches, or has them in the bucket.
                 Ok(ReadValue::Unavailable | ReadValue::Removed) if read.kind.is_statistic() => break,
+                // The replica is ahead. Wait until this member has applied the trim or the deletion too.
                 Ok(ReadValue::Removed) => _ = self.block_until(|| self.check_exists(&read).is_err()),
                 Ok(ReadValue::Unavailable) => {}
                 Ok(value) if self.block_until(|| self.has_applied(id, &value)) => {

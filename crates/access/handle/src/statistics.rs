@@ -3,6 +3,9 @@
 //!
 //! These reads wait neither for a replica that is behind nor for the bucket. `None` means that the value is not known
 //! now, and must not be shown as zero.
+//!
+//! A partition can have a `placement`: from that offset on, its records are in a *data shard*, a further Raft group,
+//! and a replica of that shard supplies the figures. Methods that end in `_here` look only at this shard.
 
 use std::ops::Range;
 

@@ -58,7 +58,8 @@ impl ShardHandle {
         }
         rewrites.extend(gap(next..memory_start));
 
-        // A recovery can lose records at any offset.
+        // The later records can be in a data shard. The recovery of that shard from one replica can lose records at any
+        // offset. Each recovery skips `SKIPPED_BATCHES` batch numbers, so the division counts the recoveries.
         if let Some(placement) = placement
             && let Some(progress) = self.order_progress(placement.shard)
             && let recoveries @ 1.. = progress.borrow().ordered.0 / SKIPPED_BATCHES

@@ -5,6 +5,9 @@
 //! offsets. It omits markers and aborted or open transactions, and includes the earlier records of a transaction that
 //! has committed between the two cuts. Erased data is omitted at every cut. If retention or compaction has removed
 //! needed records, the reader is told so.
+//!
+//! The reader also counts the *missed* offsets, whose records were removed before it reached them. Members compare
+//! these counts to see whether their views have had the same input.
 
 use std::ops::Range;
 
@@ -197,8 +200,11 @@ impl VisibleRecords {
         Ok(found)
     }
 
-    /// Missed offsets must not depend on whether this member has rewritten its files. Erased records therefore always
-    /// count as missed if gaps can have another cause, and otherwise never.
+    /// Whether compaction or a scavenge can leave gaps in this topic.
+    ///
+    /// The missed offsets must not depend on whether this member has already removed erased records from its files.
+    /// After that, they are a gap like any other. So they always count as missed if gaps can have another cause, and
+    /// otherwise never.
     fn has_other_gaps(&self) -> bool {
         let catalog = self.shard.catalog();
         catalog

@@ -62,8 +62,9 @@ struct Copied<T> {
     value: watch::Sender<Arc<T>>,
 }
 
-/// Connects to the [`crate::ShardServer`] at the other end of `link`, for the rest of the process's life. Proposals wait
-/// on the blocking threads of `runtime`. Most reads cannot report an error, so they call `lost` if the link fails.
+/// Connects to the [`crate::ShardServer`] at the other end of `link`, for the rest of the process's life. Proposals
+/// wait on the blocking threads of `runtime`. Most reads cannot report an error. If the link fails, they call `lost`,
+/// which must end the process.
 pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Result<ShardClient> {
     let counters = ChangeCounters(SharedCounters::open(link.receive_descriptor()?)?.values);
     let id = link.call(ToShard::id())?;

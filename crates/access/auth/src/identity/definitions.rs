@@ -5,6 +5,9 @@
 //!
 //! Except for [`Identity::describes`], these methods do not read the rules.
 //! A caller also asks [`Identity::denies`], because a denial overrides every grant.
+//!
+//! `decide` answers true for an administrator, and false for a client that is no longer signed in. Otherwise it calls
+//! its argument with the client's current `Rights`.
 
 use daybook_command::{DefinitionChange, Grantee, Operation, Privilege};
 use daybook_handle::Definition;

@@ -48,8 +48,8 @@ impl<'a> Window<'a> {
         Self { topic, clause, limits }
     }
 
-    /// The window as it applies to one kind of reader. It is longer for sinks, views and stalled tables, because
-    /// retention by age waits for them up to a limit.
+    /// The window as it applies to one kind of reader. It can be longer for sinks, views and tables, because retention
+    /// by age waits for them up to a limit.
     pub fn for_reader(&self, kind: ReaderKind, has_access_rules: bool) -> Self {
         let mut limits = self.limits.clone();
         if kind.holds_retention() {

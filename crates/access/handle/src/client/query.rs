@@ -4,6 +4,11 @@
 //! declares a request, its answer, and how the shard computes it. The macro generates the client's method from it.
 //!
 //! The shard's side runs in the process that takes writes, so it must not interpret the values of records.
+//!
+//! A *cut* has the end and the open transactions of each partition at one LSN. A *watermark* is the event time up to
+//! which a table assumes that all records have arrived. A *limited* event stream has metadata or a tombstone, which can
+//! hide some of its events. A *captured* table is one that a source copies from a database. A *parked* row is one that
+//! a sink could not deliver.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -4,7 +4,8 @@
 //! shard in a command called an *order*, and passes the answers on to the waiting producers. Several orders can be in
 //! flight. After a failure, it continues with the first batch that the main shard has not ordered.
 //!
-//! An order also reports which decisions the data shard has placed, so that the main shard can forget them. One without
+//! The main shard queues a *decision* for each batch, which the data shard later *places* by appending or discarding
+//! the batch. An order also reports which decisions are placed, so that the main shard can forget them. One without
 //! headers is sent only for that purpose.
 
 use std::collections::VecDeque;
@@ -153,7 +154,8 @@ impl<'a> Orders<'a> {
         }
     }
 
-    /// Ends the wait for batches that were ordered by a command whose answer was lost.
+    /// Tells the producers that no more answers will come for the batches below `from`. That ends the wait for batches
+    /// that were ordered by a command whose answer was lost.
     fn publish_none_below(&self, from: BatchNumber) {
         let _ = self.link.answers.send(Arc::new(Ordered { from, answers: Vec::new() }));
     }

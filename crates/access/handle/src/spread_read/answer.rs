@@ -4,6 +4,10 @@
 //! The reader knows from the main shard where the partition ends, but this replica can be behind. An incomplete answer
 //! would make a query omit rows. So the replica waits up to two seconds until it has applied all that can change the
 //! answer. Otherwise it answers "unavailable", and the reader asks another replica.
+//!
+//! A *data shard* stores the records of some partitions, and repeats the numbered *decisions* of the main shard, such
+//! as appends and trims. The request has the reader's range of the partition (`held`) and its count of decisions
+//! (`decided`). The `Tail` has this replica's start, end and last stable offset.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -19,6 +19,7 @@ const FORMAT_VERSION: u8 = 1;
 #[codec(version = FORMAT_VERSION)]
 pub struct ReplicaRead {
     pub(crate) partition: PartitionId,
+    /// How many *decisions*, such as appends and trims, the main shard has made for the data shard to repeat.
     pub(crate) decided: DecisionNumber,
     /// The start and the end of the partition.
     pub(crate) held: Range<Offset>,
