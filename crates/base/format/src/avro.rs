@@ -20,7 +20,7 @@ use crate::path::PathStep;
 use crate::schema::avro_types;
 use crate::shape::Shape;
 
-/// An attribute of a field in a derived schema: its strings contain JSON.
+/// An attribute of a field in a schema that Daybook has generated from columns: its strings contain JSON.
 pub(crate) const JSON_ATTRIBUTE: &str = "daybook.json";
 
 #[derive(Debug)]

@@ -50,6 +50,7 @@ pub(crate) struct Container<'w> {
     is_json: bool,
     start: usize,
     items: usize,
+    /// The wanted fields that have occurred with their exact name, so that another case of it does not replace them.
     exact: FieldSet,
 }
 

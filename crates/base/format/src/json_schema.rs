@@ -21,7 +21,7 @@ const SCANNED_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub(crate) struct JsonSchema {
     /// Empty if all are allowed.
     types: Vec<String>,
-    /// The keyword `format`, or the SQL type in a derived schema.
+    /// The keyword `format`, or else `$comment`, in which the schemas that Daybook generates have the SQL type.
     format: String,
     properties: Vec<(String, JsonSchema)>,
     required: Vec<String>,
@@ -163,7 +163,8 @@ impl<'s> Parser<'s> {
     /// `None` if nothing is known about the values.
     fn schema(&mut self, node: Input<'s>, root: Input<'s>, depth: usize) -> Option<JsonSchema> {
         self.scanned_bytes += node.json().len();
-        // The columns must not depend on how much an earlier property has used.
+        // The first levels become the columns of a table. They get twice the budget, so that they are still read after
+        // the deep parts of an earlier property have used it up.
         if depth > DEPTH_MAX || self.scanned_bytes > SCANNED_BYTES_MAX * if depth <= 3 { 2 } else { 1 } {
             return None;
         }

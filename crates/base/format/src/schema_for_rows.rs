@@ -13,7 +13,7 @@ use crate::avro::JSON_ATTRIBUTE;
 use crate::input::Input;
 use crate::shape::{NamedShape, Shape};
 
-/// The start of all full names in a derived schema.
+/// The start of all full names in a *derived* schema, which is one that this file has generated.
 pub(crate) const NAMESPACE: &str = "daybook.topics.";
 /// The Protobuf message that wraps JSON text.
 pub(crate) const JSON_MESSAGE: &str = "JsonText";
@@ -170,7 +170,8 @@ fn protobuf_message(name: &str, fields: &[NamedShape], previous: Option<&Message
     format!("message {name} {{\n  {}\n}}\n", lines.join("\n  "))
 }
 
-/// A property can be added only to a closed object, and none can be removed from it.
+/// In a compatible JSON Schema, a property can be added only to an object without additional properties, and none can
+/// be removed from such an object. So the object is closed, and keeps the properties of `previous`.
 fn json_object(fields: &[NamedShape], previous: Option<Input<'_>>) -> String {
     let mut known = previous.and_then(|previous| previous.get("properties")?.entries().ok()).unwrap_or_default();
 

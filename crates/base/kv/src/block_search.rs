@@ -1,4 +1,5 @@
-//! Decodes the blocks of the index store and of tables, for the search that verifies an erasure.
+//! Decodes the blocks of the index store and of tables, for the search that verifies an erasure. That search reads the
+//! raw files, to show that no copy of a person's data is left. The blocks have the format of the library `lsm-tree`.
 //!
 //! A block can be compressed, and omits the beginning that a key shares with an earlier one. A search of its bytes can
 //! therefore miss a text. This module needs no list of valid files, also returns removed keys, and accepts any input.

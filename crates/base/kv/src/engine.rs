@@ -2,6 +2,10 @@
 //!
 //! The engine is fjall, an LSM tree. Simulations use a map in memory instead, which needs no files or threads. This
 //! file gives both the same reads, snapshots and atomic commits, so `store.rs` need not know which one it has.
+//!
+//! The keys are divided into *spaces*, one for each kind of state, and each key begins with the one-byte *tag* of its
+//! space. `Generations` has the current database, which a *rewrite* replaces by a copy without deleted data.
+//! `Integrity` records the damage that reads find.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

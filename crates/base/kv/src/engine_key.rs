@@ -1,6 +1,6 @@
-//! Converts the keys of the index store into those that its storage engine, fjall, receives: the tag of the space, and
-//! then the key (`docs/formats/index.md`). A key that is too long is replaced by a hash, under which its entry is
-//! stored in parts.
+//! Converts the keys of the index store into those that its storage engine, fjall, receives: the one-byte tag of the
+//! *space*, which is the kind of state that the key belongs to, and then the key (`docs/formats/index.md`). A key that
+//! is too long is replaced by a hash, under which its entry is stored in parts.
 //!
 //! The engine panics on a key of more than 65,535 bytes, also in a read. It therefore receives only [`EngineKey`]s, and
 //! no constructor returns a longer one.

@@ -155,6 +155,7 @@ impl Generations {
         let mut bytes = 0;
         for entry in current.keyspaces()[keyspace].range((after.clone(), Bound::Unbounded)) {
             let (key, value) = entry.into_inner().map_err(|error| current.integrity.noted(error))?;
+            // The markers number the commits of one generation, so that a lost one is noticed. The copy writes its own.
             if !key.starts_with(MARKER_PREFIX) {
                 bytes += key.len() + value.len();
                 batch.insert(next.keyspaces()[keyspace], &key[..], &value[..]);

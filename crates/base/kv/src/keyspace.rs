@@ -48,7 +48,7 @@ pub enum Space {
     Access,
     /// The watermarks of tables, by table and LSN.
     Watermarks,
-    /// Earlier cuts of the log.
+    /// The ends of the partitions at earlier LSNs, for queries with `AS OF`.
     History,
     /// The schemas and subjects of the registry.
     Schemas,
@@ -60,7 +60,8 @@ pub enum Space {
     RowLocks,
     /// The progress and the parked rows of sinks.
     Sinks,
-    /// The decisions for data shards that are not known to be placed, by shard and number.
+    /// The decisions of shard 0, such as the offsets of a batch, that a data shard may not have applied yet, by shard
+    /// and number.
     Decisions,
     /// The batches of a data shard that wait for their decisions, by number.
     Staged,

@@ -247,7 +247,7 @@ pub(crate) fn open(dir: &Path, options: Options) -> fjall::Result<Files> {
 
     let config = Database::builder(dir)
         .worker_threads(WORKERS)
-        // The search after an erasure does not decode this journal.
+        // An erasure is verified by a search of all files for the erased data, which cannot decompress this journal.
         .journal_compression(CompressionType::None)
         .max_journaling_size(JOURNAL_BYTES_MAX)
         .max_cached_files(Some(FILES_OPEN_MAX))

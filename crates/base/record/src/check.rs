@@ -120,7 +120,8 @@ pub fn check_records(batch: &[u8], bytes_max: usize) -> Result<CheckedRecords, B
     }
 }
 
-/// Like [`check_records`], and calls `each` with the index of every record and the heads of its key and value.
+/// Like [`check_records`], and calls `each` with the index of every record and the *heads* of its key and value. A head
+/// is the first five bytes, which can name a schema of the registry.
 pub fn check_records_with_heads(
     batch: &[u8],
     bytes_max: usize,

@@ -16,11 +16,13 @@ use crate::{BatchError, Record, records, verify};
 #[derive(Debug, Default)]
 pub struct DecodedRecords {
     pub records: Vec<Record>,
-    /// The size of their batches after expansion. The records keep that much in memory.
+    /// The decompressed size of their batches, plus the memory of the decoded records. The records keep that much in
+    /// memory.
     pub expanded_bytes: usize,
     /// Follows the last of `records`.
     pub invalid: Option<InvalidRecords>,
-    /// The base offset of each batch, with its producer if it is transactional. Only readers of a cut fill this.
+    /// The base offset of each batch, with its producer if it is transactional. Only the reader of committed records
+    /// for SQL fills this.
     pub batches: Vec<(Offset, Option<ProducerId>)>,
 }
 

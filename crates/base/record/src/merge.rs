@@ -1,7 +1,8 @@
 //! Joins small stored batches, so that their records are compressed together.
 //!
-//! A captured row of 60 bytes is a record of about 600, because it has the names of its columns and an envelope. Alone
-//! in a batch, it hardly shrinks. Together with some hundred others, it needs about 40 bytes.
+//! A row of 60 bytes that a source copies from a database is a record of about 600, because it has the names of its
+//! columns and Debezium's envelope. Alone in a batch, it hardly shrinks. Together with some hundred others, it needs
+//! about 40 bytes.
 //!
 //! Each record keeps its offset, timestamp, key, value and headers. Only batches whose header says nothing else about
 //! their records are joined: they have no producer, no transaction, no time of the log, and the same leader epoch.

@@ -3,6 +3,9 @@
 //! A compressed batch is decompressed first. The keys, values and headers of the records are then slices of that
 //! buffer, and are not copied. Producers choose the bytes, so the memory after decompression has a limit, and invalid
 //! input is an error.
+//!
+//! That limit counts *bytes after expansion*: the decompressed bytes, plus the memory of each decoded record and
+//! header.
 
 use bytes::Bytes;
 use daybook_types::{Offset, TimestampMs};
@@ -33,8 +36,9 @@ pub fn records(batch: &Bytes) -> Result<Records, BatchError> {
     records_within(batch, EXPANDED_BYTES_MAX)
 }
 
-/// Like [`records`], but accepts any offsets, and limits only the decompressed bytes. The outcomes of existing entries
-/// depend on this, so it must not change. The proposer of a batch limits its expansion.
+/// Like [`records`], but accepts any offsets, and limits only the decompressed bytes. *Apply*, which executes the
+/// entries of the log, uses it. A replay of old entries must give the same results, so it must not change. The code
+/// that writes a batch to the log limits its expansion instead.
 pub fn records_for_apply(batch: &Bytes) -> Result<Records, BatchError> {
     const DECOMPRESSED_BYTES_MAX: usize = 128 * 1024 * 1024;
 
@@ -88,7 +92,8 @@ impl Records {
         &self.body
     }
 
-    /// Checks the remaining records without allocating. Returns the size of the batch after expansion.
+    /// Checks the remaining records without copying their keys and values. Returns the size of the batch after
+    /// expansion.
     pub fn check(&self) -> Result<usize, BatchError> {
         let mut rest = self.clone();
         while rest.cursor.next(&self.header, &self.body, |_| ()).transpose()?.is_some() {}

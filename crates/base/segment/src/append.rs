@@ -24,8 +24,8 @@ const BATCHES_PER_WRITE_MAX: usize = 512;
 const BYTES_PER_WRITE_MAX: u64 = 1024 * 1024;
 /// Maximum segments that one flush or checkpoint starts in a partition because of `segment_ms`. Each is another file to fsync.
 const AGED_SEGMENTS_MAX: usize = 64;
-/// A larger rewritten segment gets no more batches. The column cache recognizes such a segment by its size, and would
-/// decode all of it again after each append.
+/// A larger rewritten segment gets no more batches. The column cache, which has copies of rows for SQL, recognizes such
+/// a segment by its size, and would decode all of it again after each append.
 const CONTINUED_BYTES_MAX: u64 = 256 * 1024;
 /// An index entry has 32 bits for a position.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
@@ -33,7 +33,7 @@ pub(crate) const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 /// A batch with its assigned offsets.
 #[derive(Clone, Debug)]
 pub struct StampedBatch {
-    /// Its first bytes as they are stored, see [`daybook_record::stamp`].
+    /// Its first bytes as they are stored, with the base offset and the leader epoch ([`daybook_record::stamp`]).
     pub head: [u8; STAMP_BYTES],
     /// With the assigned offsets.
     pub header: BatchHeader,
@@ -178,6 +178,8 @@ impl PartitionFiles {
         Ok(())
     }
 
+    /// Decides whether new appends continue the last visible segment. They do not if it is damaged, is closed for a
+    /// rewrite, or is large and was rewritten before, which a `generation` above 0 shows.
     fn begin(&self) -> Result<UnpublishedAppends, DiskError> {
         let Some(ends) = self.visible.read().last().map(|segment| segment.ends) else {
             return Ok(UnpublishedAppends::default());

@@ -60,7 +60,8 @@ impl PartitionFiles {
         self.shared.damaged.lock().contains_key(&(self.id, segment))
     }
 
-    /// Like [`StoreContext::reported`], and ends the verifications on which sendfile relies.
+    /// Like [`StoreContext::reported`], and forgets which ranges of the segment were verified recently. `sendfile`
+    /// would otherwise send them without a check.
     pub(crate) fn report(&self, ends: SegmentEnds, error: ReadError) -> ReadError {
         if let Some(segment) = self.visible.read().iter().find(|segment| segment.ends.name() == ends.name()) {
             segment.seen.verified.lock().clear();

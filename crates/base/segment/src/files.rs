@@ -3,6 +3,10 @@
 //! A *segment* is a file of consecutive record batches with a sparse index, as in Kafka. This type has the list of the
 //! segments, with the lengths up to which readers may see them. Appended or rewritten data becomes visible only when it
 //! is *published*. Other files add the methods for appending, reading and rewriting.
+//!
+//! The *ends* of a segment are its name, its offsets and the valid lengths of its files. A *rewrite*, as for
+//! compaction, writes new files for a segment. The next checkpoint *adopts* it by listing those files, and it is
+//! published when that checkpoint is committed.
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
@@ -60,6 +64,7 @@ pub struct PartitionFiles {
     /// Changes only while `visible` is locked for writing.
     rewrite_count: AtomicU64,
     pub(crate) removed: AtomicBool,
+    /// How far the segments are in the bucket.
     pub(crate) tiered: Mutex<TieredOffsets>,
 }
 

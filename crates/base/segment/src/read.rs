@@ -3,6 +3,8 @@
 //!
 //! A lookup finds a nearby position in the index and then scans batch headers. The checksum does not cover base
 //! offsets, so their order is checked during the scan. Where batches have no gaps, this detects any wrong base offset.
+//!
+//! A [`View`] is one open segment. Its `ends` have its offsets and the lengths up to which its files are valid.
 
 use bytes::Bytes;
 use daybook_record::{BatchError, BatchHeader, HEADER_BYTES, verify};
@@ -232,7 +234,8 @@ impl View<'_> {
             scan = self.scan(first.at, first.header.base_offset);
         }
         loop {
-            // Not the next batch's own base offset: a damaged one would make the reader skip what lies between.
+            // The reader continues where the last returned batch ends, and not at the base offset of the next batch. If
+            // that offset were damaged, the reader would skip the records in between.
             let expected = scan.expected;
             match scan.next()? {
                 Some(placed) if placed.end() > limit => return Ok((placed.at, expected)),
@@ -357,7 +360,8 @@ impl View<'_> {
         Ok(LocatedBatch { at, header })
     }
 
-    /// The checksum is correct, so a repair would not help.
+    /// The error for a batch whose records cannot be decoded. Its checksum is correct, so a repair would not help, and
+    /// the segment is not reported as damaged.
     pub(crate) fn undecodable(&self, at: u64, offset: Offset, fault: BatchError) -> ReadError {
         let file = self.files.path(self.ends.name(), FileKind::Data);
         ReadError::Damaged { file, at, offset, damage: Damage::Batch(fault) }

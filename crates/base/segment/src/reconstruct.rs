@@ -1,8 +1,9 @@
 //! Restores the original content of a damaged segment while the shard runs.
 //!
-//! The entries of the index divide the data into extents. Only damaged extents come from other copies, and they must fit
-//! exactly. The new file replaces the old one under the same name and length, so no checkpoint is involved, and a crash
-//! leaves one of the two.
+//! The entries of the index divide the data into *extents*, which are runs of whole batches. Only damaged extents come
+//! from the bucket or from other members. They must fit exactly, because another member can have compacted further, and
+//! a mixture of both states could keep a record without its tombstone. The new file replaces the old one under the same
+//! name and length, so no checkpoint is involved, and a crash leaves one of the two.
 
 use std::io::IoSlice;
 use std::ops::Range;
@@ -87,6 +88,7 @@ impl Reconstruction<'_> {
         let Self { files, ends, .. } = self;
         let mut replaced = 0;
         if !self.is_intact()? {
+            // The directory itself can have been deleted.
             self.if_unchanged(|| files.shared.disk.create_dir_all(&files.dir()))?;
             replaced = self.repair_data()?;
             if !self.is_intact()? {
@@ -242,7 +244,9 @@ impl Reconstruction<'_> {
         Ok(extent.ends_with(&check))
     }
 
-    /// Checkpoints record the length of the index, so the number of entries stays the same even if the interval has changed.
+    /// Writes a new index for the intact data. Checkpoints record its length, so it must have as many entries as
+    /// before, even if the configured interval has changed. The interval shrinks until there are enough, and they are
+    /// then picked evenly.
     fn rebuild_index(&self, mut interval_bytes: u64) -> Result<(), ReconstructError> {
         let data = self.files.shared.disk.open(&self.path)?;
         let count = self.ends.index_bytes as usize / ENTRY_BYTES;

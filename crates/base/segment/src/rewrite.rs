@@ -3,10 +3,14 @@
 //!
 //! A rewritten segment is a new pair of files with the next generation number. It spans its first to its last batch, so
 //! it is read, checked and indexed like any other. Removed records leave gaps between segments, between batches or
-//! within a batch. A segment with no records left is deleted. The partition's last batch stays or becomes a filler, so
-//! the end offset does not change. Adjacent segments can be merged, so that small segments do not accumulate.
+//! within a batch. A segment with no records left is deleted. The partition's last batch stays or becomes a *filler*, a
+//! batch that only occupies its offsets, so the end offset does not change. Adjacent segments can be merged, so that
+//! small segments do not accumulate.
 //!
 //! A segment is closed while it is rewritten; concurrent appends start a new segment.
+//!
+//! Readers see the result only after a checkpoint has *adopted* it, which means that it lists the new files. A *run* is
+//! a series of adjacent segments that become one.
 
 mod progress;
 mod repair;

@@ -175,7 +175,8 @@ impl OpenSegment {
         check.update(buffer, drop).map_err(|damage| self.damaged(check.at, check.next_offset, damage))
     }
 
-    /// Threads take turns, so that none repeats the work of another.
+    /// Verifies the parts of `left` that are not in `seen.verified`, the ranges of this file that were verified
+    /// recently. Threads take turns, so that none repeats the work of another.
     fn verify_missing(&self, mut left: Range<u64>, first_min: Offset, now: Instant) -> Result<(), ReadError> {
         let first_missing =
             |left: &Range<u64>| self.seen.verified.lock().at(now).missing(left.clone()).into_iter().next();

@@ -111,7 +111,9 @@ impl PartitionStore {
         Ok(files)
     }
 
-    /// A disk that reads from the bucket does not list chunk lists. Without one, they are removed as unknown files.
+    /// Whether `file` can be downloaded. An uploaded file has a *chunk list* beside it, which says where the bucket has
+    /// it. A `Disk` that reads from the bucket omits these lists from its listings. If one is listed, the server runs
+    /// without its bucket.
     fn is_in_bucket(&self, file: &Path) -> Result<bool, DiskError> {
         let list = chunk_list_path(file);
         let names = self.shared.disk.list(file.parent().unwrap_or(file))?;

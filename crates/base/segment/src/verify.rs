@@ -48,6 +48,7 @@ impl PartitionFiles {
 
     /// Verifies what the local disk has of a segment, and reports damage to [`PartitionStore::damage`].
     pub fn scrub(&self, ends: SegmentEnds, worked: Worked<'_>) -> Result<(), ReadError> {
+        // A file that is only in the bucket has no descriptor, and is not downloaded for this check.
         let is_local =
             |kind| self.shared.disk.open(&self.path(ends.name(), kind)).map(|file| file.descriptor().is_some());
         let mut verify = || -> Result<(), ReadError> {

@@ -51,7 +51,8 @@ position! {
     Offset(i64)
 }
 position! {
-    /// Number of an event in its shard, over all event topics: gapless, monotonic, the order of `$all`.
+    /// Number of an event in its shard, over all event topics, in the order of `$all`. It has gaps only where a restore
+    /// or a similar loss of entries has skipped numbers.
     Position(u64)
 }
 position! {
@@ -63,11 +64,11 @@ position! {
     LeaderEpoch(i32)
 }
 position! {
-    /// Number of a staged batch in its data shard, from 0.
+    /// Number of a batch in a *data shard*, from 0. Such a shard stores a batch before shard 0 assigns its offsets.
     BatchNumber(u64)
 }
 position! {
-    /// Number of a decision among those for one data shard, from 0.
+    /// Number of a *decision* of shard 0, such as an append or a trim, that one data shard must repeat, from 0.
     DecisionNumber(u64)
 }
 

@@ -1,4 +1,5 @@
-//! The columns that the records of a captured topic have had, and their ids.
+//! The columns that the records of a *captured* topic have had, and their ids. A source copies a table of PostgreSQL or
+//! MySQL into such a topic.
 //!
 //! A record has the names that its columns had when it was written, and a name can later mean another column. For example,
 //! a table has the columns `id`, `amount` and `cents`. A migration drops `amount`, and gives that name to `cents`:
@@ -77,6 +78,7 @@ pub struct SchemaHistory {
     last_id: ColumnId,
 }
 
+/// Maps the database's numbers of the columns of one table to ids. A table that replaces it has a new numbering.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
 struct Numbering {
     numbering: u64,
@@ -177,7 +179,7 @@ impl SchemaHistory {
         self.key_fields.get(&id).map(String::as_str)
     }
 
-    /// The id of each column, unless it is new.
+    /// The id of each column, unless it is new. A column is found by its number in the database, or else by its name.
     fn known_ids(&self, upstream: &UpstreamColumns) -> Vec<Option<ColumnId>> {
         let numbering = self.numberings.iter().find(|known| known.numbering == upstream.numbering);
         let numbers = numbering.map(|known| &known.ids).filter(|ids| !ids.is_empty());

@@ -2,6 +2,9 @@
 //!
 //! A restore, a recovery and a repair that cuts the log each begin a timeline, which uses the lost LSNs again. An LSN
 //! therefore names an entry only together with the timeline that wrote it. The timelines of a running cluster never change.
+//!
+//! Producers can still have ids that the lost entries gave out. The upper bits of a producer id are therefore a
+//! *prefix* that is derived from its timeline, and only the lower bits are a counter.
 
 use std::fmt;
 use std::str::FromStr;

@@ -182,7 +182,8 @@ pub trait Target: Send {
 
     /// Removes the rows that the load did not write. If the target has [`Self::contents`], the runtime has done that.
     ///
-    /// `parked` has the keys whose current rows could not be written, and can be empty. These keep their earlier rows.
+    /// `parked` has the keys whose current rows the target has refused, and can be empty. These keep their earlier
+    /// rows.
     async fn end_load(&mut self, _version: WriteVersion, _parked: &SinkBatch) -> Result<(), TargetError> {
         Ok(())
     }
@@ -232,7 +233,8 @@ pub trait Target: Send {
         Duration::ZERO
     }
 
-    /// Whether a changelog must commit before it writes its next step, so that the step is not divided.
+    /// For a *changelog*, which writes the changes of a view to a topic: whether it must commit before it writes the
+    /// changes of the next LSN, so that those are not divided between two commits.
     fn is_full(&self) -> bool {
         false
     }

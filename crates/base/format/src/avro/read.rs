@@ -3,6 +3,9 @@
 //! It builds no tree. It passes each part to an `Extractor`, which keeps the parts that the columns of a table need.
 //! The bytes come from producers, so lengths and the depth are checked, and invalid input is an error. The same code
 //! measures the length of a value, for replacing one field.
+//!
+//! A `Target` says what happens to one part: it is skipped, kept for a column, or written as JSON. The extractor
+//! returns the target of each field and element.
 
 use daybook_types::calendar::DAY_MICROS;
 

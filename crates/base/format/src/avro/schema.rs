@@ -150,7 +150,7 @@ struct Converter<'p> {
     parsed: &'p parsed::Types,
     types: Vec<Type>,
     names: HashMap<&'p str, TypeId>,
-    /// Whether the strings of the current field contain JSON.
+    /// Whether the strings of the current field contain JSON. The schemas that Daybook generates mark such fields.
     is_json: bool,
 }
 

@@ -28,7 +28,8 @@ const WELL_KNOWN: [(&str, Kind); 11] = [
     ("BytesValue", Kind::Wrapper(Scalar::Bytes)),
 ];
 
-/// `is_proto3` replaces the syntax that the file declares.
+/// `is_proto3` replaces the syntax that the file declares. A text from the definition of a table is compiled without
+/// its syntax, which decides whether an absent field is null or zero.
 pub(super) fn convert(file: &FileDescriptor, is_proto3: Option<bool>) -> Result<Schema, String> {
     let pool = file.parent_pool();
     let is_plain = |message: &MessageDescriptor| {

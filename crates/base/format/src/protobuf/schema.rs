@@ -54,7 +54,7 @@ pub(super) enum Kind {
     Timestamp,
     Duration,
     Wrapper(Scalar),
-    /// The message of derived schemas that wraps JSON text.
+    /// The message that wraps JSON text, in the schemas that Daybook generates from columns.
     Json,
 }
 

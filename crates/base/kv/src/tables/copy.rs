@@ -3,6 +3,9 @@
 //!
 //! Tables get their numbers in the order of their first use, which can differ between members. An entry therefore names
 //! its table. The first section has an empty name, and lists the tables, including those without entries.
+//!
+//! In the store, each key begins with the number of its table, and the table `NAMES` maps the names to these numbers. A
+//! small store has only a *journal* of its commits. A large one has *runs*, which are sets of sorted files.
 
 use std::collections::HashMap;
 use std::path::Path;

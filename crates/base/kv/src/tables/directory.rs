@@ -49,6 +49,8 @@ impl Directory {
     /// Opens or creates the directory. The caller keeps the claim until it has stopped the merges.
     pub fn open(path: &Path, options: TablesOptions) -> fjall::Result<(Arc<Self>, Claim)> {
         fs::create_dir_all(path)?;
+        // A claim keeps this process from opening the directory twice. The first one covers the creation of the
+        // journal, and the second one the journal with this id.
         let _creation = Claim::take(path, None)?;
         if !path.join(journal::FILE_NAME).try_exists()? {
             if !files_with_extension(path, run::EXTENSION)?.is_empty() {
@@ -102,6 +104,7 @@ impl Directory {
         let mut next = Version::clone(&self.current());
         next.add(Arc::clone(&changes));
 
+        // The buffers also become a run if they remove much, because only a merge of runs frees that space.
         if next.buffered_bytes() as u64 > self.options.memtable_bytes_max || merge::needs_buffered_removals(&next) {
             self.write_run(&mut writer, next)?;
         } else {
@@ -129,7 +132,8 @@ impl Directory {
 
     /// Makes `next` the current version, with a new run in place of its buffers.
     pub fn write_run(&self, writer: &mut Writer, mut next: Version) -> lsm_tree::Result<()> {
-        // Rows must not be left in a directory that has replaced this one.
+        // A caller can replace the directory while it is open. Opening the journal checks its id, so that no file of
+        // this store is written into the new directory.
         writer.journal.open_file()?;
         let mut run = Run::write(&self.path, &self.options.cache, next.buffered_changes())?;
         run.removed_bytes = std::mem::take(&mut next.removed_bytes);

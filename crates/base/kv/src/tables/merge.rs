@@ -30,7 +30,7 @@ use super::version::{Version, interleave};
 const INPUTS_MIN: usize = 4;
 /// Less removed content is not worth a merge.
 const REMOVED_BYTES_MIN: u64 = 256 * 1024;
-/// Enough for several files of the log.
+/// The most disk space that a merge must leave free. It is enough for several files of the log.
 const SPARE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// After this many entries, a merge checks whether it should stop.
 const ENTRIES_PER_CHECK: usize = 256;
@@ -224,7 +224,8 @@ impl Merge {
         let mut output = Run::write(&directory.path, &directory.options.cache, kept)?;
         if !self.includes_oldest {
             let freed_bytes = content_bytes(&self.inputs) - output.content_bytes();
-            // What this merge has freed can also be replaced values, so half of the estimate always remains.
+            // `removed_bytes` estimates how much content of older runs the removals have made needless. This merge has
+            // freed some of that. But it can also have freed replaced values, so half of the estimate always remains.
             let estimate = removed_bytes(&self.inputs);
             output.removed_bytes = estimate - freed_bytes.min(estimate / 2);
         }

@@ -3,6 +3,9 @@
 //! into one.
 //!
 //! `lsm-tree` writes and reads the files, with their indexes, Bloom filters and checksums.
+//!
+//! A store has several named *tables*. Each key begins with two bytes for the number of its table, so they share the
+//! files. The *journal* of the store lists the runs, each with a summary of its files.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

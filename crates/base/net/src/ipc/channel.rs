@@ -21,7 +21,7 @@ const LENGTH_BYTES: usize = size_of::<u32>();
 #[derive(Debug)]
 pub struct Channel(BufReader<UnixStream>);
 
-/// A channel that belongs to one request, with the types of that request's row.
+/// A channel that belongs to one request, with the types of the messages that the declaration of that request names.
 #[derive(Debug)]
 pub struct Stream<Sent, Received>(Channel, PhantomData<fn(Sent) -> Received>);
 

@@ -3,6 +3,10 @@
 //! It has a rule for each affected topic. A rule selects records by the hashes of their keys, headers or offsets, so
 //! the erasure does not itself contain the personal data. It applies only below the offsets at which the partitions
 //! ended. Commands, checkpoints, buckets and exported files share this encoding (`docs/formats/entry.md`).
+//!
+//! A *dead letter* is the copy of a record that a share group could not deliver, so it must be erased with its
+//! original. A *changelog* writes the changes of a view to a topic. After an erasure, it writes its rows again, and the
+//! server adds a *follow-up* erasure for the older records of that topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -120,7 +124,8 @@ impl ErasureRule {
         self.kinds.contains(&SelectorKind::Key) && self.fields.is_empty() && self.letters_of.is_empty()
     }
 
-    /// The rule that removes the events of `topic` whose causes this rule removes by their keys. `None` if it removes no keys.
+    /// An event can name the key of a record as its *cause*. Returns the rule that removes the events of `topic` whose
+    /// causes this rule removes by their keys. `None` if it removes no keys.
     pub fn for_caused_events(&self, topic: TopicId, topic_name: &str) -> Option<Self> {
         self.removes_keys().then(|| Self {
             topic,

@@ -113,13 +113,15 @@ impl Erasures {
         let Some(topic) = self.topics.get(&partition.topic).filter(|topic| is_below(&topic.ends)) else { return rules };
 
         for (salt, letters_of, kind) in &topic.kinds {
+            // Such a rule applies only to dead letters, the copies of undeliverable records of the topic `letters_of`.
             if !letters_of.is_empty() && !is_letter_of(record, letters_of) {
                 continue;
             }
 
             let applies = |rule: &&ErasureRule| {
                 let has_origin = rule.origin_ends.is_empty() || is_from_below(record, letters_of, &rule.origin_ends);
-                // A key and a cause have the same hash.
+                // The kind must be compared too: a key has the same hash as the header that names it as an event's
+                // cause.
                 rule.kinds.contains(kind) && rule.letters_of == *letters_of && is_below(&rule.ends) && has_origin
             };
             kind.each_value(partition.index, record, letters_of, |value| {

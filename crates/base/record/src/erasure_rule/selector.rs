@@ -81,13 +81,14 @@ impl SelectorKind {
             Self::Offset => visit(offset_text(index, record.offset).as_bytes()),
             Self::Values if record.value.is_none() => {}
             Self::Tombstones if record.value.is_some() => {}
-            // Such a letter only describes its record.
+            // A dead letter without a key and a value is not a tombstone. Its headers only describe the original.
             Self::Tombstones if is_letter && record.key.is_none() => {}
             Self::All | Self::Values | Self::Tombstones => visit(&[]),
         }
     }
 
-    /// The topic is the salt. With one for each rule, a reader would have to hash each record once for each rule.
+    /// Hashes the value of a selector, with the topic as the salt. With a salt for each rule, a reader would have to
+    /// hash each record once for each rule.
     pub(crate) fn hash(&self, topic: TopicId, value: &[u8]) -> SelectorHash {
         if matches!(self, Self::Cause(_)) {
             return Self::Key.hash(topic, value);
@@ -119,7 +120,8 @@ impl SelectorKind {
     }
 }
 
-/// Such a record has nothing to erase, and consumers may still need it.
+/// Whether `record` only deletes its key or its stream. Such a record has nothing to erase, and consumers may still
+/// need it.
 fn is_only_deletion(record: &Record) -> bool {
     let ends_stream = || crate::event::Facts::of(record).is_ok_and(|facts| facts.is_tombstone());
     record.value.is_none() && (record.headers.is_empty() || ends_stream())

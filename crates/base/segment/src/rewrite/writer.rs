@@ -73,6 +73,8 @@ impl<'a> GenerationWriter<'a> {
                     removed += records;
                     return Ok(BatchOutcome::Wrote(0));
                 }
+                // The last batch of the partition has lost all records. A filler, which consumers skip, keeps its
+                // offsets.
                 BatchRemainder::Filler(old) => {
                     removed += u64::from(old.record_count.unsigned_abs());
                     let (header, bytes) = filler(old.base_offset, old.last_offset_delta, old.max_timestamp);

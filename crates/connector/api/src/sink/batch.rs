@@ -24,7 +24,8 @@ pub struct SinkBatch {
     pub rows: RecordBatch,
     /// For each row, whether its key is deleted. The key may not exist in the target.
     pub deletes: Vec<bool>,
-    /// For each row of a changelog or a multiset, how many rows have its key. Otherwise empty.
+    /// For each row, how many rows of the input have its key. It is filled only for a *changelog*, which writes the
+    /// changes of a view to a topic, and for a *multiset*, which is an input without a key.
     pub counts: Vec<usize>,
     /// For each row, true if the sink has not written its key, or has deleted it since. False if that is not known. A target
     /// can rely on this only if it discards the writes that were not committed. For an append, it is true if no earlier
@@ -36,7 +37,8 @@ pub struct SinkBatch {
     pub origins: Vec<Origin>,
     /// For each row of appends, a hash of its key, unless that is NULL. Empty if the order of the rows does not matter.
     pub order_keys: Vec<Option<u128>>,
-    /// Increases with each load and after a restore, when LSNs and offsets can be used again.
+    /// Increases with each *load*, which sends all rows again, and after a restore, when LSNs and offsets can be used
+    /// again.
     pub generation: u64,
     /// No row is from after this LSN.
     pub lsn: Lsn,

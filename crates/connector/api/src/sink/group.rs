@@ -6,6 +6,9 @@
 //!
 //! A system that can commit several tables together implements it. Any other system implements [`crate::sink::Target`] for one
 //! table, and [`crate::sink::SeparateTargets`] combines those.
+//!
+//! A connection first *claims* the target with its *epoch*, a number that makes the target refuse older writers. Each
+//! commit stores the *position* up to which the sink has read its input. A *load* sends all rows of a table.
 
 use std::time::Duration;
 

@@ -100,7 +100,8 @@ pub async fn check_owner(
         spec.cluster.check(location, name, timeline)?;
     }
 
-    // The option stays in the definition, so two sinks that have it would take the location from each other endlessly.
+    // Even `overwrite` does not take a location from a sink that runs. The option stays in the definition, so two sinks
+    // that have it would take the location from each other endlessly.
     if let Some(owner) = spec.active_sinks.iter().find(|name| Some(name.as_str()) == owner && **name != spec.name) {
         return Err(TargetError::Invalid(format!(
             "{location} belongs to the sink {owner}; choose another name, or drop or pause that sink and set overwrite = 'true'"

@@ -27,6 +27,7 @@ pub struct WriteVersion(pub u64);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SinkPosition {
     pub sink: Uuid,
+    /// Increases with each *load*, which sends all rows again, and after a restore.
     pub generation: u64,
     /// The version of the commit that stored this position. Each commit has another one.
     pub version: WriteVersion,

@@ -167,7 +167,8 @@ impl Runner {
         }
     }
 
-    /// Waits until what the owner lacks differs from `known`.
+    /// Waits until the *loss*, which is the reason and the remedy for a right that the owner lacks, differs from
+    /// `known`.
     async fn next_loss(&self, known: Option<&(String, String)>) -> Option<(String, String)> {
         let shard = self.environment.store.shard();
         let mut access = shard.watch_access();
@@ -240,6 +241,7 @@ impl Runner {
         shard.propose(change).await?.map(drop).map_err(|refusal| CaptureError::new(refusal.to_string()))
     }
 
+    /// Asks the other system for the figures in the status, such as the retained WAL, without reading any changes.
     async fn observe(&self) {
         let Ok(upstream) = self.environment.upstream(self.context.source.kind) else { return };
         if !matches!(timeout(OBSERVE_INTERVAL, upstream.observe(&self.context)).await, Ok(Ok(()))) {

@@ -101,6 +101,7 @@ impl Sources {
                 let report =
                     |stored: &Arc<Definition>| Some((report_key(stored), self.local_status(&stored.name)?.to_json()));
                 let reports: BTreeMap<_, _> = definitions.of_kind(DefinitionKind::Source).filter_map(report).collect();
+                // An empty report is sent only once, to withdraw the previous one.
                 if std::mem::replace(&mut has_reported, !reports.is_empty()) || has_reported {
                     self.shard().report_sources(reports);
                 }
@@ -114,7 +115,8 @@ impl Sources {
         }
     }
 
-    /// Finds out whether a source that fails on the leader could run on this member. Never returns.
+    /// Finds out whether a source that fails on the leader could run on this member. If only the leader cannot reach
+    /// the other system, the leadership then moves. Never returns.
     async fn check_abilities(&self) {
         let mut checks = AbilityChecks::new(WorkKind::Source);
         loop {

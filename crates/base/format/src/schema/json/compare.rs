@@ -4,6 +4,12 @@
 //! As in Confluent's registry, a required property with a default may be absent, the branches of a `oneOf` are assumed not
 //! to overlap, and a keyword such as `properties` implies its type. Apart from that, a change is refused unless a rule
 //! shows that it is compatible.
+//!
+//! Each schema is a graph of `Node`s, in which `ANYTHING` and `NOTHING` are the schemas `true` and `false`. The
+//! *reader* must accept all values of the *writer*. In a `Typed` node, `others` is the schema of the additional
+//! properties or items. An `Opaque` node is a keyword such as `if`, whose effect is not computed: its `fixed`
+//! subschemas must be equal, and its `widening` ones may accept more. `Search` ends cycles and limits the work. In
+//! *lenient* mode, optional properties can be added and removed whatever `additionalProperties` says.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -2,6 +2,10 @@
 //!
 //! It refuses keywords of the wrong form, such as a `required` that is not a list. Clients choose the schema, so the
 //! parser keeps a list of pending subschemas instead of recursing, and deep nesting cannot overflow the stack.
+//!
+//! Each subschema becomes an `AllOf` node of its constraints. A keyword whose effect the check does not compute, such
+//! as `if`, becomes an `Opaque` node. It lists the subschemas that a new version must not change (`fixed`), and those
+//! that may accept more (`widening`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -89,7 +89,7 @@ impl Comparison {
             }
             (Kind::Message(_), _) | (_, Kind::Message(_)) => mismatch("FIELD_KIND_CHANGED"),
             (reader, writer) if encoding(&reader) != encoding(&writer) => mismatch("FIELD_SCALAR_KIND_CHANGED"),
-            // Repeated numbers are packed.
+            // Repeated numbers are packed into one field, which the reader of a single number cannot decode.
             (reader, _) if encoding(&reader) != Kind::Bytes && read.is_list() != written.is_list() => {
                 fail("FIELD_NUMERIC_LABEL_CHANGED", "the number is repeated in only one of the schemas", read.name())
             }
