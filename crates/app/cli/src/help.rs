@@ -27,7 +27,8 @@ pub fn command() -> Command {
     let root = Arguments::command();
     let globals: Vec<Arg> = root.get_arguments().filter(|option| option.is_global_set()).cloned().collect();
 
-    // A subcommand does not inherit an option that it declares itself.
+    // Each subcommand gets a hidden copy of the global options. This keeps them off its page, because clap does not
+    // pass on an option that the subcommand declares itself.
     let root = root.mut_subcommands(|mut command| {
         for global in &globals {
             if command.get_arguments().all(|own| own.get_id() != global.get_id()) {

@@ -61,7 +61,8 @@ struct Queue {
 
 #[derive(Default)]
 struct OutputState {
-    /// Never grows, because an allocation in the SQL process can stop its thread while it holds the lock.
+    /// Never grows beyond its first capacity. In the child process that runs SQL, the allocator can stop a thread that
+    /// exceeds a memory limit, and that must not happen while the thread holds this lock.
     buffer: Vec<u8>,
     dropped: u64,
     has_unwritten: bool,

@@ -17,6 +17,7 @@ pub enum Unit {
 pub struct ProgressDisplay {
     bar: ProgressBar,
     starts_at: Instant,
+    /// Whether the bar needs no further setup. True from the start without a terminal, so that the bar stays hidden.
     is_drawn: bool,
     total: Option<u64>,
     unit: Unit,

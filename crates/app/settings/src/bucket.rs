@@ -1,4 +1,5 @@
-//! The values of the section `[tier]`. They become parts of HTTP requests, so their characters are restricted.
+//! Parses the values of the server's settings in the section `[tier]`, which configures the bucket of an object store
+//! to which data is uploaded. They become parts of HTTP requests, so their characters are restricted.
 
 use daybook_bucket::Provider;
 pub use daybook_bucket::{BucketUrl, Encryption, Endpoint, SigningText};

@@ -1,4 +1,8 @@
-//! The value of `kafka.extra_listeners`.
+//! Parses and prints the setting `kafka.extra_listeners`, which opens further ports for Kafka's protocol.
+//!
+//! A Kafka server tells its clients at which address to connect, and clients in different networks need different
+//! addresses. For example, `host=0.0.0.0:19092@127.0.0.1:9092` listens on port 19092 in a container, and tells the
+//! clients of that port to use `127.0.0.1:9092`.
 
 use crate::value::{Address, SettingValue};
 

@@ -1,4 +1,5 @@
-//! Parses the TOML file into keys and text values, without checking which keys exist.
+//! Parses the server's TOML file into dotted keys, such as `kafka.listen`, and their values as text. `layers.rs` then
+//! checks that the keys exist and that the values are valid, and names the line in its errors.
 
 use std::path::Path;
 

@@ -1,4 +1,7 @@
 //! The sections `[issuer.NAME]`, each of which describes one issuer of JSON Web Tokens.
+//!
+//! The user chooses the names, so these options cannot be rows of the table of settings in `keys.rs`. They are
+//! collected and validated here instead.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
-//! Descriptions of keys and their values.
+//! The types that describe a *key*, which is one setting of the server, such as `kafka.listen`.
+//!
+//! [`KeyInfo`] is what the table in `keys.rs` declares about a key. [`Entry`] is the value that is in effect, with the
+//! place where it was set, which `daybook config` and error messages show. The *SQL process* is the child process of
+//! the server that runs queries, views and sinks.
 
 use std::fmt;
 use std::path::PathBuf;

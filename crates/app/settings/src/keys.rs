@@ -1,4 +1,4 @@
-//! The table of keys.
+//! Declares all settings of the server in one table. The name of a setting, such as `kafka.listen`, is its *key*.
 //!
 //! A row has a description (as a comment), the key, its type, its default as text and, for numbers, an inclusive range.
 //! To add a key, add a row.
@@ -6,8 +6,9 @@
 //! Some keys exist only so that a test can reach a mechanism with little data or in little time. Begin the description of
 //! such a key with "For tests." It then works like any other, but the reference and `daybook config --keys` omit it.
 //!
-//! The SQL process receives only the keys and sections that are marked `for sql_process`, and sees the defaults of all
-//! others. A secret cannot have this mark, because its value is hidden in the entries that are sent.
+//! The SQL process, which is the child process that runs queries, views and sinks, receives only the keys and sections
+//! that are marked `for sql_process`, and sees the defaults of all others. A secret cannot have this mark, because its
+//! value is hidden in the entries that are sent.
 
 #[macro_use]
 mod declare;

@@ -1,4 +1,9 @@
-//! Merges the sources of configuration values by priority.
+//! Computes the server's [`Settings`] from its inputs. A flag overrides an environment variable, which overrides the
+//! TOML file, which overrides the default.
+//!
+//! A *key* is the name of one setting, such as `kafka.listen`, and `KEYS` lists them all. An unknown key is an error
+//! that suggests the most similar one, so that a typing error is not ignored. The sections `[issuer.NAME]`, for issuers
+//! of JSON Web Tokens, are collected separately, because the user chooses their names.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -78,6 +83,7 @@ impl Layers {
         if let Some((path, text)) = &self.file {
             for found in file::read(path, text)? {
                 let source = Source::File { path: path.clone(), line: found.line };
+                // Sources and sinks are defined in SQL. Their sections get an error of their own that says so.
                 if let Some((kind @ ("source" | "sink"), name, _)) = named_section_option(&found.key) {
                     return Err(SettingsError::Connector {
                         kind: kind.to_owned(),
@@ -94,6 +100,7 @@ impl Layers {
         }
         for (variable, value) in &self.environment {
             let Some(key) = KEYS.iter().find(|key| key.environment_name() == *variable) else {
+                // Kubernetes sets variables such as `DAYBOOK_SERVICE_HOST` if a service is named daybook.
                 if is_service_link(variable, value) {
                     continue;
                 }
@@ -139,6 +146,7 @@ fn set(entries: &mut [Entry], key: &str, value: &str, form: Form, source: Source
     let Some((at, info)) = KEYS.iter().enumerate().find(|(_, info)| info.name == key) else {
         return Err(SettingsError::UnknownKey { key: key.to_owned(), from: source, nearest: nearest_key(key) });
     };
+    // In the file, only numbers and booleans may lack quotes. Flags and variables always count as quoted.
     let is_right_form = form == Form::Quoted || (form == Form::Bare && info.is_bare);
     match (info.normalise)(value).filter(|_| is_right_form) {
         Some(value) => {

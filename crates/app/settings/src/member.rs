@@ -1,4 +1,8 @@
-//! The values that describe a member: its role, its region and its labels.
+//! Parses and prints the settings that describe a *member*, which is one server of a cluster: its role, its region and
+//! its labels.
+//!
+//! A *voter* takes part in elections, a *serving* member follows the log without a vote, and a *standby* keeps a copy
+//! of all data in another region. *Labels* are names by which a view or a sink selects the members that run it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Values that contain a secret. Neither `Debug`, `daybook config` nor an error shows it.
+//! The types of the server's settings that contain a secret. Neither `Debug`, `daybook config` nor an error shows it.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The types a value can have: how each is read from text, printed, and described to people.
+//! The types that a setting of the server can have: how each is read from text, printed, and described to people.
 
 use std::fmt;
 use std::path::PathBuf;

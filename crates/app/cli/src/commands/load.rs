@@ -198,7 +198,8 @@ impl Load {
     }
 }
 
-/// An error of the server is printed without its context.
+/// Adds the name of the input to an error. `main` prints an error of the server without its `anyhow` context, so the
+/// name is also put into its message.
 fn in_file(mut error: anyhow::Error, label: &str) -> anyhow::Error {
     if let Some(server) = error.downcast_mut::<ServerError>() {
         server.message = format!("{label}: {}", server.message);

@@ -4,6 +4,10 @@
 //! A bucket has *restore points*, which are complete states, and the log after them. So it can be restored up to a
 //! chosen LSN or time, or followed by a read-only server. The node's crate does the work. This file has the arguments,
 //! and prints the report.
+//!
+//! An *LSN* is the number of an entry in the log. An *erasure* is a permanent removal of personal data. An older backup
+//! still contains that data, so the restored server must repeat the erasures at its first start. They come from the
+//! bucket, or from the file of `--erasures`.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -135,6 +139,7 @@ fn from_bucket(session: &Session, arguments: &RestoreArguments, url: &BucketUrl)
     let flags = &arguments.bucket;
     let settings = arguments.tier.resolve()?;
     if flags.follow
+        // An earlier run with --follow has left this file, so the directory only needs to be served again.
         && let Some(file) = FollowFile::read(&arguments.data)?
     {
         ensure!(

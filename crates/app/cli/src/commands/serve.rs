@@ -51,6 +51,8 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     // Read now, because the path is lost when an upgrade replaces the file.
     let program = std::env::current_exe();
     let options = ServeOptions { is_supervised: arguments.supervised, is_announced: arguments.announced };
+    // A member that has fallen far behind fetches a snapshot of another member's data. To install it, the process
+    // executes itself again, which ends every reader of the old files. The ready line is printed only once.
     let AfterServe::Restart { is_announced } = daybook_node::serve(&settings, options)? else { return Ok(()) };
     let flag = (is_announced && !arguments.announced).then_some("--announced");
     standard_error::flush();
@@ -61,7 +63,8 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     Err(error).context("can't restart to install a snapshot; start the server again")
 }
 
-/// Like [`start_log`]. A panic can quote a value that a query has read, so only a constant message is logged.
+/// Like [`start_log`], for the child process that runs SQL. A panic can quote a value that a query has read, so only a
+/// constant message is logged.
 pub fn start_sql_log(filter: &str) -> anyhow::Result<()> {
     std::panic::set_hook(Box::new(|panic| {
         let location = panic.location().map(ToString::to_string).unwrap_or_default();
@@ -69,7 +72,7 @@ pub fn start_sql_log(filter: &str) -> anyhow::Result<()> {
         log_panic(&format!("a SQL thread panicked at {location}: {message}"));
     }));
 
-    // After a fatal error, this process ends without returning from `main`.
+    // Errors are flushed at once, because after a fatal one, this process ends without returning from `main`.
     start_log(filter, true)
 }
 

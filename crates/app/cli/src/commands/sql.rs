@@ -69,6 +69,7 @@ pub fn run(session: &Session, arguments: &SqlArguments) -> anyhow::Result<()> {
     interrupt::install(client.canceller());
     let as_of = arguments.as_of.as_deref().map(as_of_clause);
     let mut work = SqlSession { client, printer: Printer::new(format), as_of };
+    // With this setting, the server computes an old state of a view from its inputs if it is no longer stored.
     if work.as_of.is_some() {
         work.run_quietly("SET daybook.rebuild = on")?;
     }

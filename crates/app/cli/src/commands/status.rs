@@ -3,6 +3,10 @@
 //!
 //! It prints the first page of each list that the HTTP routes below `/distances` return. These are sorted with the
 //! worst or busiest item first.
+//!
+//! A *reader* is anything that consumes a topic, such as a consumer group, a view or a sink. A *contract* is a
+//! requirement in the configs of a topic, such as "consumers can replay one day". A *data shard* is a Raft group that
+//! stores the records of some partitions.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
 //! `daybook stream`: the event store from the command line, over its HTTP API.
+//!
+//! A *stream* is a named sequence of events, such as `order-10491`, and its *category* is the part of the name before
+//! the first hyphen. An event has a *version*, which counts within its stream, and a *position*, which orders it among
+//! all events. This file only selects the subcommand.
 
 mod append;
 mod delete;

@@ -1,7 +1,9 @@
 //! `daybook table` lists, describes and deletes SQL tables. `describe` prints the definition of a table for Daybook,
 //! for Apache Flink or for Apache Spark.
 //!
-//! Flink and Spark read the topic of the table through their Kafka connectors.
+//! The rows of a table are decoded from the records of a topic, so Flink and Spark read that topic through their Kafka
+//! connectors. The table's *envelope* says what a record means: a new row, the new row of its key, or a change event in
+//! Debezium's format.
 
 mod flink;
 mod spark;
@@ -107,7 +109,8 @@ fn readable_table(name: &str, statement: &str) -> anyhow::Result<TableDefinition
         bail!("{name} has no key, and only Daybook understands the records that remove its rows; {ADVICE}");
     }
 
-    // The other engines know no schema versions.
+    // A `Captured` column belongs to a table that is copied from another database, and its field can have another name
+    // in each version of the schema. The other engines know no versions, so they read the field with the current name.
     for column in table.columns.iter_mut().filter(|column| matches!(column.origin, ColumnOrigin::Captured(_))) {
         column.origin = ColumnOrigin::Value(JsonPath::field(&column.name));
     }

@@ -235,7 +235,8 @@ async fn describe(session: &Session, cluster: &mut Cluster, arguments: &Describe
         }
         configs => configs?,
     };
-    // The server reports this as a default.
+    // This config says that the partitions are distributed over several Raft groups. The server always reports it as a
+    // default, so that tools do not copy it to other clusters, but it is worth showing.
     let is_spread = |config: &ConfigEntry| config.name == "daybook.spread" && config.value.as_deref() == Some("true");
     let is_shown = |config: &ConfigEntry| {
         arguments.all_configs || session.is_json || config.origin == ConfigOrigin::Topic || is_spread(config)

@@ -1,4 +1,9 @@
 //! The macro that turns the table of keys into the type `Settings` and the list `KEYS`.
+//!
+//! The table is in `keys.rs`, and has one row for each setting of the server, in the form `name: Type = "default" in
+//! MIN..=MAX;` with an optional range. Each row becomes a typed field, such as `settings.kafka.listen`, and a
+//! `KeyInfo`, with which text is validated and the reference is printed. The suffix `for sql_process` marks a key or a
+//! section that the server passes to its child process for SQL.
 
 macro_rules! settings {
     (

@@ -39,7 +39,7 @@ pub(super) fn run(session: &Session, node: Option<u32>, waits: bool) -> anyhow::
         (false, false) => Ok(()),
     };
 
-    // A closed pipe counts as success, so the refusal is returned first.
+    // The refusal is returned before an error of printing, because `main` treats a closed pipe as success.
     let reasons: String = answer.risks.iter().map(|risk| format!("\n  {}", risk.reason)).collect();
     ensure!(answer.can_stop, "node {node} cannot stop now; use --wait to wait until it can{reasons}");
     printed

@@ -1,8 +1,8 @@
 //! `daybook cluster promote` makes a standby region take over after the primary region was lost.
 //!
-//! The standbys can lack the latest writes, which are then lost. So the command first only reports what would be kept,
-//! and acts only if the operator confirms that the primary region is stopped. It then waits until the members have
-//! restarted in their new roles.
+//! *Standbys* are members in a second region that receive all data, but do not vote. They can lack the latest writes,
+//! which are then lost. So the command first only reports what would be kept, and acts only if the operator confirms
+//! that the primary region is stopped. It then waits until the members have restarted in their new roles.
 
 use std::time::{Duration, Instant};
 
@@ -54,7 +54,8 @@ pub fn run(session: &Session, arguments: PromoteArguments) -> anyhow::Result<()>
     Ok(())
 }
 
-/// All members restart meanwhile, so errors are expected.
+/// Polls by repeating the request without the confirmation, which only returns the report. All members restart
+/// meanwhile, so errors are expected.
 fn wait_until_done(session: &Session, request: PromoteRequest, node: u32) -> anyhow::Result<PromotionReport> {
     let body = serde_json::to_string(&PromoteRequest { primary_is_stopped: false, without_bucket: true, ..request })?;
     let deadline = Instant::now() + WAIT_MAX;
@@ -77,6 +78,7 @@ fn wait_until_done(session: &Session, request: PromoteRequest, node: u32) -> any
 }
 
 fn print_report(report: &PromotionReport) -> anyhow::Result<()> {
+    // A promotion reuses the log positions (LSNs) of the lost writes. The new timeline tells the two histories apart.
     let position = format!("LSN {}, written at {}", report.lsn, time_text(report.time_ms));
     print_line(&match &report.timeline {
         Some(timeline) => format!("node {} continues from {position}, on timeline {timeline}", report.node),

@@ -4,6 +4,11 @@
 //! They create shards, move all replicas away from a member that is removed, and give up or recover a shard that has
 //! lost its majority. The server does the work. A command sends the request, and then polls the status and prints the
 //! progress. The table of shards in `daybook cluster status` is here too.
+//!
+//! Each data shard is a Raft group. In its `ShardRow`, `voters` are the members that have its replicas now, and
+//! `wanted` are those that should have them. A member is *draining* while its replicas move away before its removal.
+//! The server tracks that removal as a *job*, which an operator can cancel. A topic is *spread* if its partitions are
+//! in data shards.
 
 use std::io::{self, Write};
 use std::sync::mpsc::{self, RecvTimeoutError};

@@ -58,7 +58,8 @@ pub fn columns(input: &Input, needs_types: bool) -> anyhow::Result<Vec<FileColum
         .collect())
 }
 
-/// The columns of a table for all inputs. Names are in lower case, unless that makes two columns equal.
+/// The columns of a table for all inputs. Names that differ only in the case of ASCII letters become one column. Names
+/// are then put in lower case, unless that makes two of them equal, as with `Ä` and `ä`.
 pub fn merge(inputs: &[Vec<FileColumn>]) -> anyhow::Result<Vec<FileColumn>> {
     let mut merged: Vec<FileColumn> = Vec::new();
     for column in inputs.iter().flatten() {

@@ -124,6 +124,8 @@ impl JsonRows {
                 self.names.push(name.to_string());
             }
 
+            // No field points to the name, or to the flag for NULL below. They are added so that the checksum of the
+            // row, by which a repeated load recognizes it, covers them.
             row.append(name.as_bytes());
             row.fields.resize(self.names.len(), None);
             ensure!(row.fields[column].is_none(), "the object has \"{name}\" twice; rename one of them");

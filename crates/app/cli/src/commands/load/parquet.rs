@@ -42,6 +42,7 @@ impl ParquetRows {
         let types = sql_types(&metadata);
         let row_groups = Vec::from_iter(0..metadata.metadata().num_row_groups());
         let columns = Vec::from_iter(0..fields.len());
+        // Arrow's reader would drop the months of an interval without an error.
         refuse_months(file.try_clone()?, &metadata, &columns, row_groups, BATCH_ROWS_MAX as usize)?;
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
 
@@ -80,6 +81,7 @@ impl ParquetRows {
         };
 
         for (cells, sql_type) in self.batch.iter().zip(&self.types) {
+            // This lets the checksum of the row, by which a repeated load recognizes it, tell NULL from an empty value.
             row.bytes.push(cells.is_null(at).into());
             if cells.is_null(at) {
                 row.fields.push(None);

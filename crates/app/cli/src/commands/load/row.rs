@@ -27,9 +27,11 @@ pub trait RowReader: Send {
 pub struct Row {
     /// Where the row begins, from 1. In Parquet, the number of the row.
     pub line: u64,
-    /// Contains the values. Depends only on the input, because the checksums of earlier loads cover it.
+    /// Contains the values. It must depend only on the input, because a repeated load compares checksums of these bytes
+    /// to recognize the rows that it has already loaded.
     pub bytes: Vec<u8>,
-    /// By column. `None` is NULL, as are the columns after the last.
+    /// For each column, how its value is written (as SQL text, as JSON, or as the contents of a JSON string), and where
+    /// it is in `bytes`. `None` is NULL, as are the columns after the last.
     pub fields: Vec<Option<(Notation, Range<usize>)>>,
 }
 

@@ -172,7 +172,7 @@ pub fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
-/// Case matters only if a name matches exactly.
+/// Finds `field` among the names. An exact match is preferred, and otherwise case is ignored.
 fn position(names: &[&str], field: &str) -> Option<usize> {
     let lower = field.to_lowercase();
     names.iter().position(|name| *name == field).or_else(|| names.iter().position(|name| name.to_lowercase() == lower))

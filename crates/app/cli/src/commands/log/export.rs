@@ -1,5 +1,8 @@
 //! `daybook log export` prints all records that can still be read from the data directory of a stopped node, as lines
 //! of JSON. It saves the data of a directory that is too damaged for a repair.
+//!
+//! Each line has a status. A record is *undecided* if the end of its transaction was not found. It is *proposed* if it
+//! was read from the write-ahead log, so the server may have refused it, or it may be printed twice.
 
 use std::io::{self, BufWriter, Write};
 

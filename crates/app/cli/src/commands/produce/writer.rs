@@ -13,7 +13,8 @@ use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, sequence_p
 use daybook_types::{PartitionIndex, TimestampMs};
 use serde::Serialize;
 
-/// The same as librdkafka's default. An event topic refuses a batch with too many streams.
+/// The same as librdkafka's default. A limit is needed because a topic of the event store, whose keys name streams of
+/// events, refuses a batch with too many different keys.
 const BATCH_RECORDS_MAX: usize = 10_000;
 
 #[derive(Debug)]
@@ -169,6 +170,7 @@ impl<'a> RecordWriter<'a> {
         }
         let next = self.lanes.iter().filter_map(|lane| lane.first_open_line).min().unwrap_or(self.lines + 1);
         let mut text = format!("stopped with {} written; continue at line {next}", counted(written, "line"));
+        // Partitions are sent separately, so lines after the first unwritten one can already be stored.
         if written >= next {
             text += &format!(", which repeats {} of other partitions", counted(written + 1 - next, "line"));
         }

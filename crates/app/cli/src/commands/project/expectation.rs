@@ -14,7 +14,8 @@ use crate::commands::sql::Client;
 
 const EXPECTED: &str = "pg_temp.daybook_expected";
 const SHOWN_ROWS_MAX: usize = 20;
-/// A watermark advances once a second. The first comparison waits for two such rounds, and the retries for ten more.
+/// A table's watermark, which is the event time up to which its windows are closed, advances once a second. The first
+/// comparison waits for two such rounds, and the retries for ten more.
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const RETRIES_MAX: usize = 100;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

@@ -19,7 +19,7 @@ use crate::commands::sql::Client;
 
 pub(super) const PROJECT_FILE: &str = "project.toml";
 const TESTS: &str = "tests";
-/// It runs before the definitions of each test.
+/// The file in `tests` that runs in each test before the project is applied.
 const SETUP_FILE: &str = "setup.sql";
 
 pub(super) struct Folder {

@@ -17,7 +17,8 @@ use tempfile::TempDir;
 use crate::commands::child_server::{self, address};
 use crate::commands::sql::Client;
 
-/// A write to this table gives the log the time of the clock.
+/// Views take the current time from the latest entry of the log. So after the clock is set, a row is written to this
+/// table, only to add an entry with the new time.
 const CLOCK_TABLE: &str = "daybook_test_clock";
 
 pub(super) struct TestServer {
@@ -59,7 +60,7 @@ impl TestServer {
         self.now_ms = now_ms;
         write_clock(&self.dir, now_ms)?;
 
-        // The session of the test can have another role, or an open transaction.
+        // This uses a new connection, because that of the test can have another role, or an open transaction.
         let mut client = Client::new(&self.session)?;
         client.execute(&format!("CREATE TABLE IF NOT EXISTS {CLOCK_TABLE} (time_ms bigint)"), None)?;
         client.execute(&format!("INSERT INTO {CLOCK_TABLE} VALUES ({now_ms})"), None).map(drop)
@@ -68,7 +69,7 @@ impl TestServer {
 
 impl Drop for TestServer {
     fn drop(&mut self) {
-        // This closes its standard input first. The directory is removed afterwards.
+        // `wait` first closes the server's standard input, which makes it stop. The directory is removed afterwards.
         let _ = self.process.wait();
     }
 }

@@ -8,7 +8,8 @@ use anyhow::bail;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unset {
     Fails,
-    /// Tests omit the connectors, so they need neither addresses nor secrets.
+    /// The name of the variable becomes its value. Tests omit sources and sinks, so they need neither their addresses
+    /// nor their secrets.
     IsPlaceholder,
 }
 

@@ -1,6 +1,10 @@
 //! `daybook serve --members N`: a cluster of child processes on this machine.
 //!
 //! A child stops when its standard input closes, so none outlives this process. A child that ends is not restarted.
+//!
+//! Each child is a *member* of the cluster, and prints a *ready line* with its addresses once it serves clients. This
+//! process prints one combined ready line, but only after enough members have become voters of the Raft group, so that
+//! a script can stop a member at once without stopping the cluster.
 
 use std::io::{BufRead, BufReader, Lines};
 use std::path::PathBuf;
@@ -102,7 +106,7 @@ impl LocalCluster<'_> {
             command.arg("--config").arg(file);
         }
         command.args(self.flags.assignments().iter().map(|(key, value, _)| format!("--set={key}={value}")));
-        // The configured ports belong to the first member.
+        // The configured ports belong to the first member. The others get port 0, so the system chooses free ones.
         for port in Port::ALL.into_iter().filter(|_| number > 1) {
             let (listen, advertised) = port.configured(self.settings);
             for (key, address) in [("listen", Some(listen)), ("advertised", advertised)] {
@@ -122,7 +126,7 @@ impl LocalCluster<'_> {
             let end_users = self.settings.http.end_user_listen.clone().map(|address| Address { port: 0, ..address });
             command.args(end_users.map(|address| format!("--set=http.end_user_listen={address}")));
         }
-        // Other users can read arguments, but not the environment.
+        // The token for joining contains the cluster's secret. Other users can read arguments, but not the environment.
         command.envs(token.map(|token| ("DAYBOOK_CLUSTER_JOIN", token)));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().with_context(|| format!("can't start member {number}"))?;

@@ -24,7 +24,8 @@ use postgres_types::{Kind, Type};
 /// Memory for the values that are not converted yet.
 const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 const ROW_GROUP_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The least scale for a `numeric` without a declared one, if more rows can follow.
+/// The least scale for a `numeric` without a declared one, if more rows can follow. The first batch fixes the type of
+/// the column, so it must leave room for later values with more decimal places.
 const OPEN_SCALE: usize = 10;
 
 type Texts = Vec<Option<String>>;
@@ -132,6 +133,7 @@ fn file_type(pg_type: &Type, modifier: i32, texts: &Texts, scale_min: usize) -> 
 
 /// `None` if the values do not fit the 38 digits that most readers support.
 fn decimal_type(modifier: i32, texts: &Texts, scale_min: usize) -> Option<DataType> {
+    // PostgreSQL's type modifier is `(precision << 16 | scale) + 4`, or -1 if none was declared.
     let (precision, scale) = match modifier {
         4.. => (u8::try_from((modifier - 4) >> 16).ok()?, i8::try_from((modifier - 4) & 0xffff).ok()?),
         _ => (DECIMAL128_MAX_PRECISION, i8::try_from(largest_scale(texts).max(scale_min)).ok()?),

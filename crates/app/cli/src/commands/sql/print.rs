@@ -1,8 +1,9 @@
 //! Prints the results of `daybook sql` as an aligned table, as CSV, as JSON or as Parquet.
 //!
-//! Rows are printed as they arrive, because a result can be very large, and a subscription never ends. An aligned table
-//! needs the widths of its columns first, so it collects a limited number of rows. Other commands use the same printer
-//! to collect rows for their own use.
+//! Rows are printed as they arrive, because a result can be very large, and a *subscription* (the statement
+//! `SUBSCRIBE`, which streams the changes of a result) never ends. An aligned table needs the widths of its columns
+//! first, so it collects a limited number of rows. Other commands use the same printer to collect rows for their own
+//! use.
 
 use std::io::{self, BufWriter, Stdout, Write};
 use std::time::Instant;
@@ -21,6 +22,7 @@ const LIVE_WIDTH: usize = 8;
 /// The first column of a subscription.
 const LIVE_COLUMN: &str = "daybook_lsn";
 
+// PostgreSQL's object ids of types.
 const BOOL: u32 = 16;
 const JSON: [u32; 2] = [114, 3802];
 const NUMBERS: [u32; 7] = [20, 21, 23, 26, 700, 701, 1700];
@@ -77,6 +79,7 @@ struct ResultTable {
     /// Column widths of the rows already printed.
     widths: Option<Vec<usize>>,
     count: usize,
+    /// Whether the result is a subscription.
     is_live: bool,
 }
 

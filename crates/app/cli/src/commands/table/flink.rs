@@ -2,6 +2,11 @@
 //!
 //! With it, Flink reads and writes the topic of a Daybook table through its Kafka connector. Columns, types, the key
 //! and the watermark are translated as far as Flink supports them, and notes say what differs.
+//!
+//! A column's `origin` is the part of the record from which it is read, and its `unit` is set if a time is stored as a
+//! number. The table's `envelope` says whether a record adds a row, replaces the row of its key (`Upsert`), or is a
+//! change event of Debezium. A format *is whole* if one column takes the entire value as text or bytes. `own_topic` is
+//! set if the topic was created with the table, so that Daybook's SQL writes its records.
 
 use arrow::datatypes::DataType;
 use daybook_table::{Column, ColumnOrigin, Envelope, Format, TableDefinition, TimeUnit};
@@ -80,7 +85,8 @@ impl<'a> FlinkTable<'a> {
 
     /// Declares a JSON field. Flink finds it by its own name, so any conversion is a second, computed column.
     fn add_field(&mut self, column: &Column, field: &str, precision: u8) -> String {
-        // SQL writes the offset +00:00, and Flink accepts only Z.
+        // Daybook's SQL writes times with the offset +00:00, and Flink accepts only Z. So such a field is read as a
+        // string, and converted below.
         let has_offsets = self.table.own_topic.is_some();
         let with_zone = if has_offsets { "STRING".to_owned() } else { format!("TIMESTAMP_LTZ({precision})") };
         let stored = backquoted(field);

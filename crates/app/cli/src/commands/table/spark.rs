@@ -2,6 +2,10 @@
 //!
 //! With it, Spark reads the topic of a Daybook table through its Kafka connector, and parses the JSON into the table's
 //! columns. The expression is the same in Python and in Scala.
+//!
+//! A column's `origin` is the part of the record from which it is read, and its `unit` is set if a time is stored as a
+//! number. The table's `envelope` says whether a record adds a row, replaces the row of its key (`Upsert`), or is a
+//! change event of Debezium. A format *is whole* if one column takes the entire value as text or bytes.
 
 use arrow::datatypes::DataType;
 use daybook_table::{Column, ColumnOrigin, Envelope, Format, TableDefinition, TimeUnit};
