@@ -164,7 +164,12 @@ fn alter_column(words: &mut TokenCursor<'_>) -> Result<TableAction, SqlError> {
         return Ok(TableAction::SetDefault { column, default: None });
     }
     if words.accept(&["SET", "DEFAULT"]) {
-        return Ok(TableAction::SetDefault { column, default: Some(read_default(words)?) });
+        let default = Some(read_default(words)?);
+        // As in PostgreSQL, this collation belongs to the expression, and does not change the column.
+        if words.accept(&["COLLATE"]) {
+            words.qualified_name()?;
+        }
+        return Ok(TableAction::SetDefault { column, default });
     }
     if !words.accept(&["RESTART"]) {
         return Err(SqlError::unsupported("this form of ALTER COLUMN is not supported")

@@ -21,7 +21,9 @@ const PARTITIONS_MAX: i32 = 1000;
 /// The longest topic name that is derived from a table's name. It leaves room within Kafka's limit for a number that
 /// makes the name unique.
 const DERIVED_NAME_BYTES_MAX: usize = 240;
-const AFTER_DEFAULT: [&str; 12] = [
+/// The words that begin the next clause of a column, and so end the expression after `DEFAULT`.
+const AFTER_DEFAULT: [&str; 13] = [
+    "COLLATE",
     "NOT",
     "NULL",
     "PRIMARY",
