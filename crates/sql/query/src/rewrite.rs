@@ -297,7 +297,7 @@ fn qualified_subscript(expr: &mut Expr) {
 fn field(root: &mut Expr, access: &[AccessExpr]) -> Option<Expr> {
     let Expr::Nested(value) = root else { return None };
     let name = |access: &AccessExpr| match access {
-        AccessExpr::Dot(Expr::Identifier(name)) => Some(Expr::value(Value::SingleQuotedString(name.value.clone()))),
+        AccessExpr::Dot(Expr::Identifier(name)) => Some(Expr::value(Value::SingleQuotedString(folded(name)))),
         _ => None,
     };
     let names = access.iter().map(name).collect::<Option<Vec<_>>>()?;
