@@ -249,7 +249,7 @@ impl Capture {
         let table = quote_table(name);
         let account = self.connection.account.clone();
         // Writers overtake a request for a read lock, but a read-only server grants no other.
-        let is_read_only = self.connection.row("SELECT @@read_only").await.is_ok_and(|[value]| value == "1");
+        let is_read_only = self.connection.is_read_only().await.unwrap_or(false);
         let mode = if is_read_only { "READ" } else { "WRITE" };
         let lock = format!("SET lock_wait_timeout = {LOCK_WAIT_SECONDS_MAX}; LOCK TABLES {table} {mode}");
 
