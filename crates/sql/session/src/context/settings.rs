@@ -547,7 +547,7 @@ fn checked(row: &Row, value: &str) -> Result<String, SqlError> {
             .map(|stage| stage.name().to_owned())
             .map_err(|error| invalid().with_hint(error.to_string())),
         Kind::Zone => zone(value).ok_or_else(|| {
-            invalid().with_hint("a name of the IANA database (Europe/Berlin) or an offset from UTC (+02:00)")
+            invalid().with_hint("a name of the IANA database (Europe/Berlin) or whole hours east of UTC (2, -5)")
         }),
         Kind::DateStyle => {
             let is_default =
