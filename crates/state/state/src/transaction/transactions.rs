@@ -107,6 +107,9 @@ impl Transactions {
     /// Fences the producers after a restore or a promotion, by raising each epoch to the highest one that a producer
     /// can have. Open transactions time out at once, and the next initialization of a transactional id takes a new
     /// producer id.
+    ///
+    /// A producer that already has exactly that epoch is not fenced. The epoch cannot be raised further, because the
+    /// markers that abort an open transaction need the next one.
     pub fn fence_all(&mut self) {
         for (id, mut fenced) in self.by_id.clone() {
             fenced.epoch = fenced.epoch.max(LAST_EPOCH);
