@@ -85,7 +85,10 @@ pub struct ViewReport {
     pub is_stalled: bool,
     /// It is stalled because input that it needs was removed.
     pub has_lost_input: bool,
+    /// Some of its rows cannot be read, because its query or one of its inputs has failing rows.
     pub has_failing_rows: bool,
+    /// Its query has failing rows, and its result can be read without them.
+    pub omits_failing_rows: bool,
     pub presence: Presence,
     /// For the new version of a view that feeds an appending sink: the LSN up to which the sink has delivered, if the
     /// sink can continue from there with this version.

@@ -27,6 +27,7 @@ pub(crate) fn encode_view((name, view): (String, ViewReport)) -> ReportedView {
         is_stalled: view.is_stalled,
         has_lost_input: view.has_lost_input,
         has_failing_rows: view.has_failing_rows,
+        omits_failing_rows: view.omits_failing_rows,
         lag_records: view.lag_records,
         lag_ms: view.lag_ms,
     }
@@ -42,6 +43,7 @@ fn decode_view(view: &ReportedView) -> (String, ViewReport) {
         is_stalled: view.is_stalled,
         has_lost_input: view.has_lost_input,
         has_failing_rows: view.has_failing_rows,
+        omits_failing_rows: view.omits_failing_rows,
         lag_records: view.lag_records,
         lag_ms: view.lag_ms,
     };

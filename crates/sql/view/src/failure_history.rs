@@ -90,6 +90,11 @@ impl FailureHistory {
         })
     }
 
+    /// Whether the query has failing rows now, which the view skips.
+    pub fn omits_own_rows(&self) -> bool {
+        self.skips_errors && !self.own.current.is_empty()
+    }
+
     pub fn fails_by_own_rows(&self, lsn: Lsn) -> bool {
         !self.skips_errors && self.own.overlapping(lsn..=lsn, false).next().is_some()
     }

@@ -177,11 +177,13 @@ impl SharedView {
         let is_live = !is_stalled && self.status.state() == ViewState::Live;
         let is_replacement = matches!(self.links().role, Role::Unnamed);
         let lsn = *self.lsn.borrow();
+        let omits_failing_rows = self.status.failures().omits_own_rows();
 
         ViewReport {
             is_live,
             is_stalled,
             has_failing_rows: is_live && self.failure_at(lsn).is_some(),
+            omits_failing_rows,
             presence: self.presence(),
             continues_at: if is_replacement { self.continues_at() } else { None },
             ..known

@@ -141,6 +141,13 @@ impl Views {
         state.is_some_and(|state| self.other_copies(&state).values().any(|copy| copy.has_failing_rows))
     }
 
+    /// Whether another member has reported that the view skips failing rows. Such a view stays readable, so
+    /// [`Self::has_failing_rows_elsewhere`] does not count those rows.
+    pub fn omits_failing_rows_elsewhere(&self, name: &str) -> bool {
+        let state = self.inner.running.lock().views.get(name).map(|running| state_name(&running.dir));
+        state.is_some_and(|state| self.other_copies(&state).values().any(|copy| copy.omits_failing_rows))
+    }
+
     /// Whether the view is stalled or cannot be read because of failing rows, here or on the members that keep it.
     pub fn is_stalled_or_failing(&self, name: &str) -> bool {
         let Some(view) = self.view(name) else { return false };
