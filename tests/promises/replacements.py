@@ -169,6 +169,54 @@ def test_dbt_replaces_a_view_that_it_believes_to_be_dropped():
         assert delivered(app, receiver) == [("deleted", 9)]
 
 
+def capture_orders(app):
+    app.upstream.sql("CREATE TABLE orders (id int PRIMARY KEY, amount int)", "INSERT INTO orders VALUES (1, 1), (2, 2), (3, 3), (4, 4)")
+    app.capture()
+
+
+def send_only_changes(app, sink, source):
+    receiver = Receiver()
+    app.sql(f"CREATE SINK {sink} FROM {source} INTO " + receiver.target("load = 'false'"))
+    wait(app, sink)
+    return receiver
+
+
+def test_a_new_type_in_its_view_fails_a_sink_without_loads_with_the_cause():
+    with Deployment() as app:
+        capture_orders(app)
+        app.sql("CREATE MATERIALIZED VIEW amounts AS SELECT id, amount FROM orders")
+        receiver = send_only_changes(app, "feed", "amounts")
+
+        app.migrate("ALTER TABLE orders ALTER amount TYPE bigint", "UPDATE orders SET amount = 5000000000 WHERE id = 2")
+        app.wait_for_rows("SELECT state FROM daybook.sinks", [("failed",)])
+        [(error,)] = app.sql("SELECT last_error FROM daybook.sinks")
+        assert 'view "amounts"' in error and "changes the type of a column" in error and "RELOAD" in error, error
+        assert receiver.take() == []
+
+        app.sql("ALTER SINK feed RELOAD")
+        app.wait_for_rows("SELECT state FROM daybook.sinks", [("running",)])
+        assert delivered(app, receiver) == [("upserted", 1, 1), ("upserted", 2, 5000000000), ("upserted", 3, 3), ("upserted", 4, 4)]
+
+
+def test_a_new_type_does_not_stop_a_sink_of_the_table_or_behind_a_view_that_casts():
+    with Deployment() as app:
+        capture_orders(app)
+        app.sql("CREATE MATERIALIZED VIEW typed AS SELECT id, amount::bigint AS amount FROM orders",
+                "CREATE MATERIALIZED VIEW amounts AS SELECT id, amount FROM typed")
+        receivers = {sink: send_only_changes(app, sink, source) for sink, source in [("of_table", "orders"), ("of_view", "amounts")]}
+
+        app.sql(*(f"ALTER SINK {sink} PAUSE" for sink in receivers))
+        app.wait_for_rows("SELECT DISTINCT state FROM daybook.sinks", [("paused",)])
+        app.migrate("UPDATE orders SET amount = 10 WHERE id = 1",
+                    "ALTER TABLE orders ALTER amount TYPE bigint USING CASE id WHEN 2 THEN 5000000000 ELSE amount END", "DELETE FROM orders WHERE id = 3")
+        app.wait_for_rows("SELECT id, amount FROM amounts", [(1, 10), (2, 5000000000), (4, 4)])
+
+        for sink, receiver in receivers.items():
+            app.sql(f"ALTER SINK {sink} RESUME")
+            wait(app, sink)
+            assert receiver.take() == [("deleted", 3), ("upserted", 1, 10), ("upserted", 2, 5000000000)], sink
+
+
 def test_an_erasure_removes_the_stored_difference():
     with Deployment() as app:
         start(app, "listed")

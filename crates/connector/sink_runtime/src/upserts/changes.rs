@@ -188,8 +188,18 @@ impl Upserts {
 
     fn handle_gap(&mut self, table: usize, cause: String) -> Result<(), Fault> {
         if self.writer.connection.skips_load {
+            // The cause has only LSNs. If the target has the rows of another result, the view has usually been built again.
+            let InputTable { view, next_basis, .. } = &self.tables[table];
+            let cause = if next_basis.is_some() && !view.view.is_table() {
+                format!(
+                    "{cause}. The view has changed since the sink last read it. For example, it is built again when a \
+                     migration changes the type of a column that it reads"
+                )
+            } else {
+                cause
+            };
             return Err(TargetError::Invalid(format!(
-                "changes that the sink has not sent are no longer available: {cause}; send all current rows with ALTER \
+                "changes that the sink has not sent are no longer available: {cause}. Send all current rows with ALTER \
                  SINK … RELOAD, or drop the sink and create it again to continue without those changes"
             ))
             .into());
