@@ -153,7 +153,9 @@ pub(super) async fn answer(
             chunk = chunks.next() => chunk,
             () = parts.closed() => return Ok(()),
         };
-        let Some(Ok(mut chunk)) = chunk else { return parts.send(&ResponsePart::End).await };
+        let Some(chunk) = chunk else { return parts.send(&ResponsePart::End).await };
+        // An error closes the stream without `End`, so that the node aborts the response.
+        let mut chunk = chunk.map_err(io::Error::other)?;
         while !chunk.is_empty() {
             let part = chunk.split_to(chunk.len().min(CHUNK_BYTES_MAX));
             parts.send(&ResponsePart::Chunk(part)).await?;
