@@ -92,6 +92,12 @@ fn protobuf_keeps_unknown_fields() {
     assert!(set("$.card", r#""\\x00""#).unwrap_err().contains("oneof"));
 }
 
+#[test]
+fn a_replaced_member_of_a_oneof_does_not_return() {
+    let id_card_cash = [8, 1, 0x4a, 0, 0x40, 1];
+    assert_eq!(patched(&order_message(), &id_card_cash, "$.cash", "null").unwrap(), [8, 1]);
+}
+
 proptest! {
     #[test]
     fn any_value_is_patched_or_refused(

@@ -81,7 +81,9 @@ impl Types<'_> {
         // A path alternates between the kind of a definition and its index.
         let path = if message.parent_file() == *self.file { message.path() } else { &[] };
         let indexes = path.iter().skip(1).step_by(2).map(|index| i64::from(*index)).collect();
-        Ok(Message { name: message.full_name().to_owned(), indexes, fields: fields.collect::<Result<_, _>>()? })
+        let oneofs = message.oneofs().map(|oneof| Vec::from_iter(oneof.fields().map(|field| field.number())));
+        let oneofs = oneofs.filter(|members| members.len() > 1).collect();
+        Ok(Message { name: message.full_name().to_owned(), indexes, fields: fields.collect::<Result<_, _>>()?, oneofs })
     }
 
     fn field(&self, field: &FieldDescriptor) -> Option<Field> {

@@ -35,16 +35,22 @@ pub(super) fn message(
         field.oneof.is_some() && fields.iter().any(|other| other.number == number && other.oneof == field.oneof)
     };
 
+    let mut occurrences = Vec::new();
+    let mut wire = Wire::new(bytes);
+    let mut unread = bytes;
+    while let Some((number, _)) = wire.field()? {
+        occurrences.push((number, &unread[..unread.len() - wire.rest().len()]));
+        unread = wire.rest();
+    }
+    // Otherwise, setting a member of a `oneof` to null would bring back the member that it had replaced.
+    schema.messages[id].remove_replaced(&mut occurrences);
+
     // The new field takes the place of the old one, or else its place in the order of the numbers.
     let mut others = Vec::with_capacity(bytes.len());
     let mut old = Vec::new();
     let mut insert_at = None;
     let mut has_rival = false;
-    let mut wire = Wire::new(bytes);
-    let mut unread = bytes;
-    while let Some((number, _)) = wire.field()? {
-        let encoded = &unread[..unread.len() - wire.rest().len()];
-        unread = wire.rest();
+    for (number, encoded) in occurrences {
         if number == field.number {
             insert_at = Some(others.len());
             old.extend_from_slice(encoded);

@@ -48,6 +48,7 @@ impl Reader<'_, '_> {
         while let Some(field) = wire.field()? {
             found.push(field);
         }
+        self.schema.messages[id].remove_replaced(&mut found);
         found.sort_by_key(|(number, _)| *number);
         let mut object = self.out.open(to, Object);
         for field in fields {

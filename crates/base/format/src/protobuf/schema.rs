@@ -25,6 +25,25 @@ pub(super) struct Message {
     pub indexes: Vec<i64>,
     /// In declaration order.
     pub fields: Vec<Field>,
+    /// The field numbers of each `oneof` that has several members.
+    pub oneofs: Vec<Vec<u32>>,
+}
+
+impl Message {
+    /// Removes the fields that a later member of the same `oneof` has replaced. `found` has the fields of an encoded
+    /// message in their order, each with its number. If 1 and 2 are members, only the last two of `1, 2, 1, 1` remain.
+    pub fn remove_replaced<T>(&self, found: &mut Vec<(u32, T)>) {
+        for members in &self.oneofs {
+            let mut from_end = found.iter().map(|(number, _)| *number).enumerate().rev();
+            let Some((_, last)) = from_end.find(|(_, number)| members.contains(number)) else { continue };
+            let rival = from_end.find(|(_, number)| *number != last && members.contains(number));
+            let Some((last_replaced, _)) = rival else { continue };
+
+            let later = found.split_off(last_replaced + 1);
+            found.retain(|(number, _)| !members.contains(number));
+            found.extend(later);
+        }
+    }
 }
 
 #[derive(Clone, Debug)]

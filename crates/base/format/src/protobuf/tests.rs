@@ -70,6 +70,17 @@ fn schema_mismatches_are_refused() {
 }
 
 #[test]
+fn only_the_last_member_of_a_oneof_is_read() {
+    let schema = "syntax = 'proto3'; message A { oneof x { int32 a = 1; B b = 2; } int32 c = 3; }
+        message B { int32 d = 1; int32 e = 2; }";
+    let protobuf = Protobuf::new(schema, "A").unwrap();
+    assert_eq!(protobuf.to_json(&[0x18, 3, 0x12, 0, 8, 1]).as_deref(), Ok(r#"{"a":1,"b":null,"c":3}"#));
+    // The parts of `b` are not merged across another member.
+    let bytes = [0x12, 2, 8, 4, 8, 1, 0x12, 2, 0x10, 5];
+    assert_eq!(protobuf.to_json(&bytes).as_deref(), Ok(r#"{"a":null,"b":{"d":0,"e":5},"c":0}"#));
+}
+
+#[test]
 fn the_older_syntax_has_no_zeros() {
     let protobuf =
         Protobuf::new("message A { required int32 a = 1; optional string b = 2 [default = \"x\"]; }", "A").unwrap();
