@@ -194,6 +194,13 @@ pub struct Batches {
     left: Bytes,
 }
 
+impl Batches {
+    /// Omits a last batch that is incomplete, which a consumer must fetch again. Every other error is still returned.
+    pub fn without_truncated(self) -> impl Iterator<Item = Result<(BatchHeader, Bytes), BatchError>> {
+        self.filter(|batch| !matches!(batch, Err(BatchError::Truncated { .. })))
+    }
+}
+
 impl Iterator for Batches {
     type Item = Result<(BatchHeader, Bytes), BatchError>;
 

@@ -146,9 +146,8 @@ impl Reader {
         let context = || format!("reading partition {} of {}", partition.partition, partition.topic);
         let end = self.ends.as_ref().map_or(Offset(i64::MAX), |ends| ends[partition]);
         let position = self.positions.get_mut(partition).expect("only partitions with a position are fetched");
-        for batch in batches(bytes) {
-            // The last batch of a response may be truncated; it is fetched again.
-            let Ok((header, batch)) = batch else { break };
+        for batch in batches(bytes).without_truncated() {
+            let (header, batch) = batch.with_context(context)?;
             if !header.is_control() {
                 verify(&batch).with_context(context)?;
                 for record in records(&batch).with_context(context)? {

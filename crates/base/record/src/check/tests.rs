@@ -133,6 +133,14 @@ fn batches_are_split_where_they_end() {
     assert_eq!(found[0].as_ref().unwrap().1.as_ptr(), field.as_ptr());
 }
 
+#[test]
+fn a_truncated_batch_is_omitted_but_a_corrupt_one_is_an_error() {
+    let one = builder().build().unwrap();
+    let second = |bytes: &[u8]| batches(Bytes::from([&one[..], bytes].concat())).without_truncated().nth(1);
+    assert_eq!(second(&one[..one.len() - 1]), None);
+    assert_eq!(second(&changed(16, &[9])), Some(Err(BatchError::Magic { magic: 9 })));
+}
+
 /// Reads a batch with every reading function; none may panic.
 fn use_all(bytes: &Bytes) {
     let _ = verify(bytes);

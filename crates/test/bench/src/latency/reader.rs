@@ -58,9 +58,8 @@ impl LatencyReader {
             }
             let position = self.positions.iter_mut().find(|(index, _)| *index == partition.partition);
             let Some((_, position)) = position else { continue };
-            for batch in batches(partition.records) {
-                // The last batch of a response may be truncated; it is fetched again.
-                let Ok((header, batch)) = batch else { break };
+            for batch in batches(partition.records).without_truncated() {
+                let (header, batch) = batch.context("reading a batch")?;
                 for record in records(&batch).context("reading a batch")? {
                     let due = due(record.context("reading a batch")?.value.as_deref())?;
                     count += 1;

@@ -40,8 +40,8 @@ impl Consumer {
         let limits = FetchLimits { wait_ms_max: 0, partition_bytes_max: FETCH_BYTES_MAX, ..FetchLimits::default() };
         let mut unread = Vec::new();
         for (partition, bytes) in cluster.fetch(limits, &offsets).await? {
-            // The last batch can be incomplete.
-            for (_, batch) in batches(bytes).map_while(Result::ok) {
+            for batch in batches(bytes).without_truncated() {
+                let (_, batch) = batch?;
                 let new = records(&batch)?.flatten().filter(|record| Some(&record.offset) >= offsets.get(&partition));
                 unread.extend(new.map(|record| (record.timestamp, record.offset, partition.clone())));
             }
