@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use daybook_auth::Operation;
 use daybook_catalog::{Catalog, ConfigKind, Definition, SPREAD_CONFIG, Topic, topic_config};
-use daybook_command::ResourceKind;
+use daybook_command::{REPLICAS, ResourceKind};
 
 use crate::broker::{Broker, Caller};
+use crate::brokers_and_leaders::Cluster;
 use crate::config_tables::{broker as broker_configs, client_metrics};
 use crate::error_code::ErrorCode;
 use crate::handlers::config_resource::{
@@ -225,8 +226,8 @@ fn of_broker(broker: &Broker, caller: &Caller, catalog: &Catalog, name: &str) ->
         own(
             "default.replication.factor",
             ConfigKind::Int,
-            "1".into(),
-            "The number of replicas of a partition. This is the only node.",
+            default_replicas(broker).to_string(),
+            "The number of replicas of a new partition. The cluster decides it, whatever factor a client requests.",
         ),
         own(
             "connections.max.idle.ms",
@@ -306,6 +307,12 @@ fn of_broker(broker: &Broker, caller: &Caller, catalog: &Catalog, name: &str) ->
     };
     let changeable = broker_configs::definitions().map(entry);
     Ok(own_entries.into_iter().chain(changeable).chain(reported.unknown_configs()).collect())
+}
+
+/// Every voter stores a new topic, unless there are data shards, each of which has at most [`REPLICAS`] replicas.
+fn default_replicas(broker: &Broker) -> usize {
+    let voters = Cluster::of(broker).replicas.len().max(1);
+    if broker.shards.of_whole_request().has_data_shards() { voters.min(REPLICAS) } else { voters }
 }
 
 /// Only the dynamic configs that are set for all brokers.

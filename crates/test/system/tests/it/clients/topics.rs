@@ -98,6 +98,19 @@ fn configs_are_described_with_their_sources() {
 }
 
 #[test]
+fn the_default_replication_factor_is_the_number_of_voters() {
+    let root = tempfile::tempdir().unwrap();
+    let cluster = daybook_test_harness::Cluster::start(daybook_test_harness::Launch::on(root.path()), 3);
+    let admin = admin(cluster.member(1).kafka());
+    daybook_test_harness::eventually("three replicas", TEST_TIMEOUT, || {
+        let asked = [ResourceSpecifier::Broker(1)];
+        let described = block_on(admin.describe_configs(&asked, &admin_options())).unwrap().remove(0).unwrap();
+        let factor = described.get("default.replication.factor").unwrap().value.as_deref();
+        if factor == Some("3") { Ok(()) } else { Err(format!("{factor:?}")) }
+    });
+}
+
+#[test]
 fn a_deleted_topic_is_gone_and_its_name_is_free() {
     let topic = new_topic(shared(), "deleted", 2, &[]);
     write(&producer(shared(), &[]), &topic, 1, &[Content::value("old"), Content::value("older")]);
