@@ -83,7 +83,9 @@ impl Worker {
         })
     }
 
-    /// Eviction, uploads, the restore point and deletions are each tried, even if another of them has failed.
+    /// Eviction, uploads, the restore point, deletions and erasures are each tried, even if another of them has failed.
+    /// The round ends early if the local files cannot be listed or changed, the references cannot be published, or the
+    /// term cannot be claimed, because the later steps rely on those.
     fn run_steps(&mut self) -> Result<(), TierError> {
         let status = self.shard.status().borrow().clone();
         if status.snapshot_needed.is_some() {
@@ -112,8 +114,9 @@ impl Worker {
             if last_point.is_some_and(|point| point.entry.0 >= status.term) {
                 if_exists(fs::remove_file(self.tier.shard_dir.join(POINT_FILE)))?;
             }
-            let ready = self.uploaded_by_leader(&files)?;
-            return evicted.and(self.upload(ready)).and(self.follow_erasures(false));
+            let ready = self.uploaded_by_leader(&files).map_err(TierError::from);
+            let uploaded = ready.and_then(|ready| self.upload(ready));
+            return evicted.and(uploaded).and(self.follow_erasures(false));
         };
         if let Some(used) = self.tier.claim_term(leadership.term)? {
             return self.skip_terms(leadership.term, &used).and(evicted);
@@ -126,11 +129,11 @@ impl Worker {
             });
         }
         let uploaded = self.upload(files.iter().filter(|file| !file.is_uploaded).collect());
-        self.report_progress(status.checkpoint)?;
+        let reported = self.report_progress(status.checkpoint);
         let taken =
             self.take_point_if_due(last_point, leadership.term).map_err(|error| TierError::RestorePoint(error.into()));
         let collected = self.collect_if_due().map_err(|error| TierError::Collect(error.into()));
-        evicted.and(uploaded).and(taken).and(collected).and(self.follow_erasures(true))
+        evicted.and(uploaded).and(reported).and(taken).and(collected).and(self.follow_erasures(true))
     }
 
     /// A follower waits for the leader, so that it finds its chunks in the bucket.
