@@ -151,6 +151,8 @@ impl EventsDecoder {
     fn search(&self, partition: PartitionId, known: &Located, offset: Offset) -> Result<Position, RelationError> {
         let mut low = known.position.0;
         let mut high = u64::MAX;
+        // Positions also count the events of other partitions, so the distance in offsets is only a first guess. The
+        // search doubles its step until it has passed the event, and then bisects.
         let mut step = count(&(known.offset..offset));
         while high - low > SEARCH_EVENTS_MIN {
             let middle = low + step.min((high - low) / 2);

@@ -1,6 +1,10 @@
 //! Infers the columns of `CREATE TABLE name FROM TOPIC topic` from its schemas, or else from the oldest and the newest records.
 //!
 //! The result is a statement with an explicit column list. That statement is stored, so later data cannot change it.
+//!
+//! This file extends `CreateTable` (`parse/create_table.rs`), the parsed statement. Its *envelope* says how a record
+//! changes the table; with Debezium, the row is in the field `after`. A `Slot` is the kind and the byte range of one
+//! value in a JSON text. The kinds `Plain` and `Escaped` are strings without and with escape sequences.
 
 mod from_schemas;
 
@@ -94,6 +98,8 @@ fn for_each_sampled(
     for (partition, to) in cut.partitions() {
         let mut next = Offset(0);
         for start in [Offset(0), Offset(to.end.0 - per_end as i64)] {
+            // A read goes from one *cut* of the partition to another. A cut is an end offset with the transactions that
+            // are open there. `next` keeps the two samples of a short partition from overlapping.
             let from = PartitionCut { end: start.max(next), open: Vec::new() };
             let limit = read + per_end;
             for records in shard.visible(partition, &from, to).take(SAMPLE_CHUNKS_MAX) {

@@ -241,6 +241,9 @@ impl LastRecords {
     /// Applies the next changes of `batch`, and returns how the rows change. `None` when all are applied.
     pub fn apply_part(&mut self, batch: &mut RecordBatchChanges) -> Result<Option<ZBatch>, RelationError> {
         let Some(first) = batch.changes.front() else { return Ok(None) };
+        // A change that `clears` is a truncation, so a part has either the ordinary changes before the next truncation,
+        // or some keys of one truncation. After an erasure, a deletion can be stored under a hash of its key. It is
+        // restored first, so that an older record cannot bring the row back.
         let next_changes = batch.changes.iter().take_while(|change| !change.clears);
         self.rows.load_keys(next_changes.clone())?;
         for change in next_changes {
@@ -265,6 +268,8 @@ impl LastRecords {
             }
         } else {
             while let Some(change) = batch.changes.pop_front_if(|change| !change.clears) {
+                // True means that a version in another partition still determines the row. This change can nevertheless
+                // have a large value that the other version omits.
                 if self.rows.apply(&change, &mut effects)? {
                     effects.inherit_again(&change.key, &self.rows)?;
                     self.outranked.push(change);
@@ -509,6 +514,8 @@ impl LastRecords {
             changes.push_back(KeyedChange { key, row, partition, offset, lsn: lsn.0, time_ms, kept, clears, is_copy });
         }
 
+        // The records that remain in `without_change` have no readable key, so no later record can replace them. They
+        // are counted, unless a truncation in this batch follows them.
         let cleared_to = changes.iter().rfind(|change| change.clears).map_or(-1, |change| change.offset);
         for rejected in decoded.rejected.iter().filter(|rejected| without_change.contains(&rejected.offset)) {
             if rejected.offset.0 > cleared_to {

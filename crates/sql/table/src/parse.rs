@@ -24,6 +24,12 @@
 //!   [ENVELOPE APPEND | NONE | UPSERT | DEBEZIUM | CHANGES] [ON COMMIT PRESERVE ROWS | DELETE ROWS | DROP]
 //!   [WITH (retain = '…', members = '…')]
 //! ```
+//!
+//! The *envelope* says how a record changes the table: it adds a row (`APPEND`), replaces the row of its key
+//! (`UPSERT`), is a change event (`DEBEZIUM`), or adds or removes one of several equal rows (`CHANGES`). A table
+//! without `FROM TOPIC` creates its *own topic*. The *origin* of a column is the part of a record that it reads.
+//! `MISSING` is its value in the records from before it was added. In the code, `cursor.position()` is a position for
+//! error messages, and `cursor.byte()` is an offset for editing the text.
 
 mod alter_table;
 mod check;

@@ -106,6 +106,8 @@ impl<'a> RecordPatcher<'a> {
         offset: Offset,
         assignments: &[Assignment<'_>],
     ) -> Result<Vec<u8>, Mismatch> {
+        // `body` is the value without its schema id, and `payload` reads and edits the format of that body. `writer` is
+        // the registered schema with which the record was written.
         let (payload, body) = self.reader.open(value, partition, offset)?;
         let mut edits = edits(payload, body, assignments, self.has_own_json)?;
         edits.extend(self.forgotten_fields.iter().map(|path| (path, None)));

@@ -12,6 +12,10 @@
 //! `DROP COLUMN`, it has a value that no column reads, until [`RowFormat::without_dropped`] removes that.
 //!
 //! Invariant: two rows without dropped values are equal exactly if their bytes are equal.
+//!
+//! A *stored table* is a table with a key whose rows are kept on disk. Each value begins with a header (`values.rs`).
+//! An even header is twice the length of the bytes that follow, 1 is NULL, and any other odd header `2n + 1` skips `n`
+//! ids.
 
 mod key;
 #[cfg(test)]

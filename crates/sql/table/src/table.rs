@@ -400,6 +400,7 @@ impl TableDecoder {
             _ => None,
         };
         for (index, column) in self.columns.iter_mut().enumerate() {
+            // A record that lacks the field is taken to be older than the column, and gets its `MISSING` value.
             let is_older = |slot: usize| match typed {
                 Some(debezium) if column.is_captured => text.is_some() && debezium.lacks(slot),
                 _ => text.is_some() && self.value_slots[first + slot].kind == json::Kind::Missing,
@@ -413,8 +414,11 @@ impl TableDecoder {
                 }
                 Source::Value(index) => match (text, self.value_slots.get(first + index)) {
                     (Some(text), Some(slot)) => match typed {
+                        // The update omits this value. The caller lists the column as `kept`, so that the row keeps its
+                        // earlier value.
                         Some(_) if self.placeholders.is_unchanged(text, *slot) => Cell::Null,
                         Some(debezium) if debezium.has_semantic_type(*index) => debezium.cell(*index, text, *slot),
+                        // This is the fast path, which appends a common value without making a `Cell`.
                         _ if column.builder.push_directly(text, slot) => continue,
                         _ => Cell::of(text, *slot),
                     },

@@ -13,6 +13,10 @@
 //! No version begins before the watermark of the table. A late record is omitted, as in the table itself. A change
 //! without an event time, such as a deletion, begins at the timestamp of its record or at the watermark, whichever is
 //! later.
+//!
+//! This file extends `Relation`, a table or `events()` as a query reads it, and `VersionRows` (`definition.rs`), which
+//! has the schema above. The decoder of the table calls `convert` for each batch. In a decoded `Change`, `row` is
+//! `None` for a deletion, `kept` lists the omitted columns, and `clears` marks a truncation.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -77,6 +81,7 @@ impl VersionRows {
     /// Fails if a truncation can have removed rows. Its record has no keys, so their versions would never end.
     pub(crate) fn refuse_truncation(decoded: &Decoded, partition: PartitionId) -> Result<(), SqlError> {
         let mut changes = decoded.changes.iter().flatten();
+        // A truncation at offset 0 has no earlier record in its partition, so it has removed nothing.
         let Some(truncation) = changes.rfind(|change| change.clears && change.offset.0 > 0) else { return Ok(()) };
         Err(SqlError::unsupported(format!(
             "FOR SYSTEM_TIME AS OF cannot read a table that its source has truncated (partition {}, offset {}); remove \

@@ -34,6 +34,9 @@ impl Lateness {
         Some(Self { column: table.watermark?.column, id, shard: shard.clone(), limits: Vec::new() })
     }
 
+    /// Looks up the watermarks for the records in `chunk`. Call it before they are decoded. `chunk.batches` has the
+    /// first offset of each batch, and its producer if it belongs to a transaction, whose records become visible only
+    /// at the commit.
     pub fn begin_chunk(&mut self, chunk: &DecodedRecords, partition: PartitionId) {
         let id = WatermarkId { topic: partition.topic, ..self.id };
         let limits_at = |positions: Vec<(Offset, Option<ProducerId>)>| {

@@ -7,6 +7,10 @@
 //!
 //! The column of a table is identified by its id, and that of a view by its name. `spelling` prints the text for the present
 //! columns, and `wording` finds the texts that a change cannot affect.
+//!
+//! This file also extends `Scope`, which is stored with each definition and records what the names in its text mean.
+//! Its field `columns` has the bound columns. `renamed` maps the *original name* of an input, which it had when the
+//! definition was created, to its present schema and name.
 
 mod spelling;
 mod wording;

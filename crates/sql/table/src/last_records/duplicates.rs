@@ -6,6 +6,12 @@
 //!
 //! Only a *stray* row can cause this: one whose primary key is not what the key of its record says. So only those are
 //! counted, by the hash of their primary key. `replacements.rs` reports each row that comes or goes.
+//!
+//! This file extends `LastRecords` (`last_records.rs`), which keeps the last record of each key of a table, and
+//! computes how new records change the rows. Its field `rows` has the records under their decoded keys, `strays` has
+//! the counts of this file, and `packing.counts.stray` is their total. `omitted.rejected` lists invalid records by
+//! partition and offset, and a query fails if it needs the row of such an entry. `as_duplicate` sets a flag in the
+//! offset, so that one record can be listed both for an invalid value and as a duplicate.
 
 use std::collections::BTreeMap;
 
@@ -102,6 +108,8 @@ impl LastRecords {
             self.strays.changed.insert(hash, Strays { count, duplicate });
         }
 
+        // `columns: None` marks the whole row as uncertain, so a reader of that primary key fails whichever columns it
+        // reads.
         new.into_iter().try_for_each(|(position, row)| {
             self.omitted.rejected.insert(
                 as_duplicate(position),

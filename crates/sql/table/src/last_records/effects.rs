@@ -16,6 +16,10 @@
 //!
 //! So an earlier record stays for as long as it has the last value of some field. That also applies to a field that no
 //! column reads, because such a column can be added later.
+//!
+//! `KeyRecords` is the decoded form of those opaque bytes: the last record of a key in one partition, followed by the
+//! earlier ones that stay. Each record lists in `omitted` the ids of the table's columns whose values it lacks. A
+//! `KeyedChange` lists the same columns by index in `kept`, because they keep their earlier values.
 
 use std::collections::HashSet;
 

@@ -12,6 +12,13 @@
 //! primary key, so `7` and `{"id":7}` have the same one. For each stored key, `self.rows` has one *version* for each
 //! partition: its last records there, or a deletion. The *history* is the earlier rows that the table retains for `AS
 //! OF` and for its readers.
+//!
+//! This file extends `LastRecords` (`last_records.rs`), which keeps the last record of each key of a table, and
+//! computes how new records change the rows. `KeyRecords` is the content of one version. Its records are *packed*,
+//! which means that they lack the values that their row has, and `packing.row` finds that row. `omitted` has the counts
+//! and lists of invalid records, which queries report. `changed_rows` turns replaced records into removed and added
+//! rows, with the weights -1 and +1. To *write the table again* means to build a new copy of it from the stored
+//! records.
 
 use std::collections::BTreeSet;
 
@@ -72,6 +79,7 @@ impl LastRecords {
         for mut version in self.rows.versions(key)? {
             match version.row.take() {
                 Some(row) => is_found |= record_keys(&KeyRecords::decode(row)?).any(is_selected),
+                // This puts the deletion on the list that `hash_deletions` works through.
                 None => self.rows.list_deletion(key, &version)?,
             }
         }
@@ -126,6 +134,7 @@ impl LastRecords {
     pub fn forget_former_keys(&mut self, oldest: Lsn) {
         let Some(former) = &mut self.former_keys else { return };
         former.forget_up_to(oldest);
+        // The history begins after everything that was applied, so it has no row of the keys that were just noted.
         if self.position.lsn <= oldest {
             former.take_added();
         }

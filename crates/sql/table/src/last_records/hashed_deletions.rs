@@ -9,8 +9,11 @@
 //!
 //! Invariant: the deletions under a hash apply only while the key itself has no records and no deletions.
 //!
-//! `self.rows` has one *version* of a key for each partition: its last records there, or a deletion if its `row` is
-//! `None`.
+//! This file extends `LastRecords` (`last_records.rs`), which keeps the last record of each key of a table, and
+//! computes how new records change the rows. Its field `rows` has one *version* of a key for each partition: its last
+//! records there, or a deletion if its `row` is `None`. `rows.restore` adds a version, unless its partition has a later
+//! one. `omitted.has_hashed_deletions` is a stored flag that saves the lookup of the hash in a table that has none. An
+//! *erasure* is a request to remove the data of a person, and its *rules* say which records that concerns.
 
 use daybook_dataflow::{DataflowError, RowVersion};
 use daybook_handle::ShardClient;
@@ -46,6 +49,7 @@ impl LastRecords {
             let records = self.remove_key(&key)?;
             assert!(records.is_none(), "a deleted key has no records");
         }
+        // An empty cursor means that this partition is complete.
         cursor.partition += i32::from(cursor.within.is_empty());
         Ok(true)
     }

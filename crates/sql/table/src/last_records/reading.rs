@@ -3,6 +3,12 @@
 //! A query that has replayed a topic gets the rows with [`LastRecords::into_rows`]. An erasure that must search the
 //! stored records gets them with [`LastRecords::next_records`]. Stored records are *packed*, which means that they lack
 //! the values that their row has, so that method restores them first.
+//!
+//! This file extends `LastRecords` (`last_records.rs`), which keeps the last record of each key of a table, and
+//! computes how new records change the rows. Its field `rows` has one *version* of each key for each partition: the
+//! last records there (`KeyRecords`), or a deletion. `Keys` iterates over these keys. The row of a key is usually
+//! stored only among the rows that queries read, and `packing.load_row` copies it from there into `RowPlace::Inline`.
+//! `omitted.rejected` lists the invalid records that are still the last ones of their keys.
 
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;

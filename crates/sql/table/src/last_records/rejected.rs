@@ -9,6 +9,10 @@
 //! has added, even if the columns have changed in between.
 //!
 //! Invariant: the summary is the sum of the stored entries.
+//!
+//! `LastRecords`, the state of a table with a key, owns this list. `MarkedRecords` stores the entries by partition and
+//! offset. `AffectedRows` describes rows by the values of some columns, such as `shop = 7`, and `AffectedCounts` counts
+//! such descriptions.
 
 use std::collections::BTreeMap;
 
@@ -176,6 +180,8 @@ impl RejectedRecords {
         }
 
         for column in &entry.unfit_columns {
+            // The row is counted once for each unfit column. The placeholders of its other unfit columns are not real
+            // values, so they must not narrow the description.
             let is_known = |other: ColumnId| other == *column || !entry.unfit_columns.contains(&other);
             let rows = entry.values.with_columns(|tag| is_known(ColumnTags::id_in(tag)));
             unfit.entry(*column).or_default().add(&[rows], weight)?;

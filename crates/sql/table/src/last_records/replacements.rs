@@ -21,6 +21,13 @@
 //!
 //! A key has *unread values* if its records can have a field that no column reads, or a value that does not fit.
 //! `packing.unread` lists these keys, because a migration must decode their records again.
+//!
+//! This file extends `LastRecords` (`last_records.rs`), which keeps the last record of each key of a table, and
+//! computes how new records change the rows. Its field `rows` has these records (`KeyRecords`) for each key and
+//! partition. `omitted.rejected` and `omitted.misplaced` are the two lists of step 3; SQL refuses to write a table that
+//! has a misplaced record. `packing.present` has the current columns and their row format, and `packing.shared` finds
+//! shared rows. A primary key is *contested* there once a stray row has it. `note_former_keys` remembers the record
+//! keys of the rows that leave the table, so that a later erasure can find these rows in its history.
 
 use std::sync::Arc;
 
@@ -57,6 +64,8 @@ impl LastRecords {
         replacements: Vec<Replacement>,
         batch: Option<&RecordBatchChanges>,
     ) -> Result<ZBatch, RelationError> {
+        // `leaving` has the records of each of `old_rows`, and `come` will have the origin of each new row. Both are
+        // needed to find duplicate primary keys.
         let mut old_rows = Vec::new();
         let mut leaving = Vec::new();
         let mut come = Vec::new();
@@ -168,6 +177,8 @@ impl LastRecords {
             new.records.is_stray = primary_key.data() != &new.key[..];
             if new.records.is_stray {
                 self.note_stray(primary_key.data())?;
+                // With a `KEY FORMAT`, `mark_invalid` accepts every spelling of a key. A record is then misplaced only
+                // if its key stands for another row.
                 if self.has_key_format() && self.keys_of_rows.is_some() {
                     self.omitted
                         .misplaced

@@ -9,6 +9,11 @@
 //!
 //! `KeyRecords` has what is stored for one key in one partition: its last record, and then the earlier ones that have
 //! omitted values. Stored records are *packed*, which means that they lack the values that their row has.
+//!
+//! This file extends `LastRecords` (`last_records.rs`), which keeps the last record of each key of a table, and
+//! computes how new records change the rows. Its field `rows` has the `KeyRecords` of each key and partition, with the
+//! one that determines the row last. `packing.present.columns` are the current columns, and `stored_decoder` decodes
+//! records without rejecting late ones. In its result, `Change::kept` has the columns that an update omits.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -94,6 +99,8 @@ impl LastRecords {
             DecodedParts::new(known.into_iter().chain(decoded.iter().map(|(index, part)| (*index, part))).collect());
 
         let schema = self.relation.schema();
+        // `locations` has the decoded last record of each result row. For each column, `inherited` lists the result
+        // rows that take this column from another decoded record.
         let mut inherited = vec![Vec::new(); schema.fields().len()];
         let primary_key = self.relation.key_columns().unwrap_or_default();
         let mut locations = Vec::new();
@@ -101,6 +108,7 @@ impl LastRecords {
         for (records, elsewhere) in keys.into_iter().zip(&elsewhere) {
             let mut taken = Vec::new();
             let (reason, unfit_columns) = parts.inherit(records, elsewhere, table_columns, &mut taken);
+            // A row cannot be stored without its primary key, so it is left out if a column of that key is unfit.
             let has_key = !unfit_columns.iter().any(|column| primary_key.contains(column));
             let location = parts.row(records.partition, records.last()).filter(|_| has_key);
             if let Some(location) = location {

@@ -6,6 +6,12 @@
 //! rights, dependents and existing rows.
 //!
 //! A stored statement names all its constraints, so that no later change gives them other names.
+//!
+//! This file extends `CreateTable` (`create_table.rs`), which has the text of a statement, the `definition` that it
+//! parses to, and in `parts.layout` the byte ranges of its columns and constraints. An *item* is one entry between two
+//! commas in the list of columns. The *origin* of a column says which part of a record it reads, as set by `PATH` or
+//! `FROM`. Without such a clause, it reads the field with its own name. A format `is_whole` if the value has no fields,
+//! as with `TEXT` and `BYTES`.
 
 use std::ops::Range;
 
@@ -105,6 +111,8 @@ impl CreateTable {
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message).with_hint("drop the table"));
         }
 
+        // The column leaves a marker in the list. This keeps the ids of the later columns, and keeps a new column with
+        // the same name from reading the old values.
         let fields = Vec::from_iter(column.value_paths().iter().filter_map(top_field).map(literal));
         let dropped = if fields.is_empty() { "COLUMN".to_owned() } else { format!("FIELD {}", fields.join(" OR ")) };
         let bytes = self.parts.layout.items[self.parts.layout.columns[at].item].clone();
@@ -163,6 +171,8 @@ impl CreateTable {
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type \"{sql_type}\" does not exist"))
                 .with_hint("use smallint, integer or bigint"));
         }
+        // The type `serial` also gives a column its sequence, so a serial column must get the serial form of its new
+        // type.
         if !is_serial(self) {
             return Ok(new);
         }

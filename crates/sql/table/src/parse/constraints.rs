@@ -4,6 +4,10 @@
 //! The expression of a `CHECK` is kept as text, and is planned when rows are written. A `CHECK` without a name gets the
 //! one that PostgreSQL would choose, such as `orders_total_check`, so that `DROP CONSTRAINT` in existing migrations
 //! finds it.
+//!
+//! This file extends `Body` (`parse.rs`), which collects the parenthesized list of columns and constraints. Its
+//! `layout` has the byte range of each part, so that `ALTER TABLE` can edit the text. An *item* is one entry of that
+//! list. The item that is being read is not in `layout.items` yet, so the length of that vector is its index.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,11 @@
 //! state. For example, if the file has one more column, the action is `ADD COLUMN note text`.
 //!
 //! Columns and checks are matched by their names. So a renamed column is one that was dropped, and another that was added.
+//!
+//! This file extends `CreateTable` (`create_table.rs`), which has the text of a statement, the `definition` that it
+//! parses to, and in `parts.layout` the byte ranges of its columns and constraints. `own_topic` is set if the table has
+//! created its topic, instead of reading an existing one with `FROM TOPIC`. The *origin* of a column is the part of a
+//! record that it reads, and the *envelope* says how a record changes the table.
 
 use daybook_text::{SqlError, canonical, quote_identifier};
 

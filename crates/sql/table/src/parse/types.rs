@@ -4,6 +4,9 @@
 //! A length, as in `varchar(10)`, is kept apart as the *modifier*. `COLLATE` gives text an order, and `UNIT` says what
 //! a number means in a time column. `COMPARED AS` marks text that stands for a type of a captured database, such as an
 //! enum.
+//!
+//! `Column` (`definition.rs`) is one column of a parsed table. A database is *captured* if a source copies its tables
+//! into Daybook. The `comparison` of a column says by which rules its text is compared and sorted.
 
 use std::sync::Arc;
 

@@ -6,6 +6,11 @@
 //!
 //! The parts are in the order of partitions and offsets. A part returns the same rows, and reports the same number of
 //! invalid records, with and without its chunk.
+//!
+//! `RelationTable` (`scan.rs`) is the relation that the query reads, at one LSN. Its `report` collects how many records
+//! were read and how many were *rejected* as invalid, for a notice to the client. `check_history` fails if an erasure
+//! has removed records that this LSN needs. The `Part` trait is what the executor calls: `selection` picks the rows of
+//! a chunk, and `read_source` reads the log instead.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -172,6 +177,8 @@ impl LogPart {
         }
 
         let mut rows = 0..0;
+        // Some offsets have no row. The chunk has the offset of each row in one more column, after those of the
+        // relation.
         for batch in chunk.0.read(&[self.scan.table.relation.schema().fields().len()])? {
             let batch = batch.map_err(CacheError::of_source)?;
             let offsets = batch.column(0).as_primitive::<Int64Type>().values();
@@ -248,6 +255,8 @@ impl Part for LogPart {
         let scan = Arc::clone(&self.scan);
         let offsets = self.offsets.clone();
         let cut = self.cut.clone();
+        // This runs after the last batch. It tells the cache which offsets were decoded, and checks again for an
+        // erasure, because one can have happened during the read.
         let end = std::iter::once_with(move || {
             if let Some(chunks) = scan.table.chunks.get(&id.partition.topic) {
                 chunks.note_scanned(id.partition, offsets, &cut);

@@ -12,6 +12,12 @@
 //! JSON. `first` is the first slot of one of these two rows. `build` appends that row to the column builders, and
 //! `built` is its index there. `accept` decides whether it stays in the output. A row that is built only to compute its
 //! key gets `false` in `output.keep`.
+//!
+//! This file extends `TableDecoder` (`table.rs`), which decodes the records of a table's topic into Arrow rows and into
+//! the changes of keys. `Output` collects both for one batch: `put` gives a key the row that was accepted last, and
+//! `change` with `None` deletes a key. `KeyFrom` says whether that key is the one of the record, or is computed later
+//! from a built row. `keys.indexes` has the columns from which it is computed. The error `LATE` means that the time of
+//! the row is before the watermark of the table. Such a record is ignored, and leaves the old row in place.
 
 use bytes::Bytes;
 use daybook_record::Record;

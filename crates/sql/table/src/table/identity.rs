@@ -8,6 +8,12 @@
 //! 2. Otherwise it is the canonical form of the key: its sorted fields, or its bytes if it has none.
 //!
 //! Invariant: an identity depends only on the table's definition and on the log, so all readers compute the same one.
+//!
+//! A table with an `own_topic` has created that topic, and usually only SQL writes it. The *origin* of a column is the
+//! part of a record that it reads: `Key(None)` is the whole key, `Key(Some(path))` a field of the key, and `Captured` a
+//! field that one of our sources has copied from another database. A `Payload` reads the fields of one format;
+//! `Payload::Whole` stands for bytes without fields. A *prefix* is the schema id at the start of a key. If a record has
+//! that id in a header, `with_prefixes` moves it there.
 
 mod search;
 

@@ -8,6 +8,12 @@
 //!
 //! A column with a placeholder is *unfit*. The decoder has `keeps_unfit_rows` if its table allows such rows. A record
 //! is *late* if its time is before the watermark of the table. It is omitted, and does not replace the row of its key.
+//!
+//! This file extends `TableDecoder` (`table.rs`), which decodes the records of a table's topic into Arrow rows and into
+//! the changes of keys. It first *builds* a row, by appending one value to the builder of each column. A builder cannot
+//! take a value back, so `Output::keep` says for each built row whether it stays. `output.put` gives a key the last row
+//! that stays, with the `kept` columns taken from its previous row. `output.change` with `None` deletes a key. The
+//! `source` of a column is the part of the record that it reads.
 
 use std::sync::Arc;
 
@@ -86,6 +92,7 @@ impl TableDecoder {
         if lacks_key {
             self.key_slots.fill(json::Slot::default());
         }
+        // Without the text of the value, only the columns from the key, the headers and the metadata get values.
         let invalid = self.build(record, partition, None, 0);
         let is_unfit = |at: &usize| {
             let column = &self.columns[*at];

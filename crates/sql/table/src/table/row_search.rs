@@ -7,6 +7,11 @@
 //!
 //! Invariant: a placeholder, which a row has in place of a value that does not fit its column, never matches. An
 //! erasure cannot be undone, and the real value can be that of another person.
+//!
+//! The identity of a row is the decoded key of its record, usually the encoded primary key. The decoder returns the
+//! rows, and one `Change` for each changed identity. `Change::kept` has the columns that an update omits, and `clears`
+//! marks a truncation. `unfit_columns` are those with placeholders. In a table without a key that allows `DELETE`, a
+//! record with the `REMOVAL_HEADER` removes a row that equals its value.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -125,6 +130,8 @@ impl<'a> RowSearch<'a> {
 
     /// The offsets of the rows that match, or whose primary key has matched before.
     fn matching(&self, decoded: &Decoded, is_earlier: bool) -> Result<BTreeSet<Offset>, SqlError> {
+        // `unknown` has the records that lack the real value of a column of the condition, and `without_key` those that
+        // lack a column of the primary key.
         let mut unknown = BTreeSet::new();
         let mut without_key = BTreeSet::new();
         let unfit = decoded.rejected.iter().map(|rejected| (rejected.offset, &rejected.unfit_columns));

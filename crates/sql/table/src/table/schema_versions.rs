@@ -8,6 +8,12 @@
 //! If a version lacks a column, its rows get the [`MissingValue`] of that column, or NULL.
 //!
 //! A table is *captured* if a source copies it from PostgreSQL or MySQL. Its records are Debezium change events.
+//!
+//! This file extends `TableDecoder` (`table.rs`), which decodes the records of a table's topic into Arrow rows and into
+//! the changes of keys. It scans the JSON of a record once for the paths in its field `value`, and notes the position
+//! of each column in a *slot*. `Debezium` knows which slots belong to `before` and `after`. Both depend on the names of
+//! the fields, so they are exchanged together. The origin `Captured(id)` means that a column reads the field with that
+//! id in the topic's list.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -8,6 +8,12 @@
 //! A scan fills one *slot* for each column, with the position of its value. Of a Debezium change event, the table keeps
 //! only the new row, and the least that must surround it: `{"op":"u","after":` is then the *opening*, and `}` the
 //! *closing*.
+//!
+//! This file extends `TableDecoder` (`table.rs`), which decodes the records of a table's topic into Arrow rows and into
+//! the changes of keys. Its field `value` has the paths to scan for, and `value_slots` has the result of the last scan.
+//! The `source` of a column names its slot. `select_version` switches these paths to the column names that a record of
+//! one of our sources was written with. `placeholders` recognizes the text that Debezium writes instead of an unchanged
+//! large value.
 
 use std::ops::Range;
 
@@ -172,6 +178,7 @@ impl TableDecoder {
     fn locate_in_slots(&self, record: &Record, text: &str, parts: &mut ValueParts) -> Option<()> {
         let value = record.value.as_deref()?;
         let prefix = value.len() - text.len();
+        // The slot of a string excludes its quotes, but the range must include them.
         let range_of = |slot: Slot| match slot.kind {
             Kind::Plain | Kind::Escaped => prefix + slot.start - 1..prefix + slot.end + 1,
             _ => prefix + slot.start..prefix + slot.end,

@@ -33,6 +33,21 @@
 //! key 7, the second check fails the transaction. Otherwise the second attempt commits.
 //!
 //! The side of apply is in `crates/state/state/src/apply/sql_commit.rs`. See also `docs/design/tables.md`.
+//!
+//! # What the transaction has written
+//!
+//! `Writes` (`writes.rs`) has one `TopicWrites` for each written topic, with these fields:
+//!
+//! - `keys`, `unique.claimed` and `removed.hashes` are the hashes of the written keys, of the values in unique indexes,
+//!   and of the rows that were removed from a table without a key. `identities` has the decoded keys, because a
+//!   producer can spell a key differently.
+//! - `is_contested` says that a concurrent record can be a conflict. That is false for plain appends.
+//! - `is_validated` says that a new constraint was checked against the stored rows, so every concurrent record is a
+//!   conflict.
+//! - `start` says whether the transaction has created the topic, has truncated it, or adds to its records.
+//!
+//! `writes.reads` has the topics from which the records were computed. If an erasure changes one of them, the commit
+//! must fail, because it could write erased data again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -156,6 +171,7 @@ impl Commit {
                 Err(refusal) => return Err(refused(refusal)),
             };
 
+            // This member must have applied the records that caused the refusal before it can compare them.
             let _ = tokio::time::timeout(self.wait, self.shard.wait_applied(applied.lsn)).await;
             checked = self.check(&writes, checked).await?;
 
@@ -215,6 +231,7 @@ impl Commit {
     /// has made irrelevant, such as the rows of a table that was then truncated or dropped.
     fn without_records(&mut self, writes: &mut Writes) -> CommitWrites {
         let mut names = BTreeSet::new();
+        // A topic can have several entries, of which only the last counts. After the reversal, that one is found first.
         writes.topics.reverse();
         writes.topics.retain(|TopicWrites { topic, start, batches, is_validated, unique, .. }| {
             let has_effect = match start {

@@ -3,6 +3,13 @@
 //!
 //! The statement checks its rows, so that the error can name a line of a `COPY`. The watermark can advance until the commit,
 //! so apply checks the earliest time again.
+//!
+//! The *watermark* is the time up to which the table assumes that all rows have arrived. *Apply* is the code that
+//! executes the entries of the log in order, on every member.
+//!
+//! This file extends `Writes` (`writes.rs`), which buffers the records of one open SQL transaction until its commit.
+//! Its list `event_times` gets an entry whenever a table gets an earlier time than before. So the last entry of a
+//! watermark counts, and a rollback to a savepoint only shortens the list.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

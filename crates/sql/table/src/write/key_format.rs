@@ -7,6 +7,10 @@
 //! A producer can use another spelling for the same row, such as `{"id":7}` for `7`, or a later schema. So before a
 //! commit, [`WrittenIdentities`] decodes the keys of concurrent records, and compares the *identities* that they stand
 //! for (`table/identity.rs`).
+//!
+//! An identity is the decoded form of a key, usually the encoded primary key; `KeyDecoder` computes it. `WritableTable`
+//! (`table.rs`) turns the rows of a statement into records. Its field `key` has the columns in the key of a record,
+//! whose order can differ from that of the primary key.
 
 use std::sync::Arc;
 

@@ -3,6 +3,13 @@
 //! Such a lock makes no other transaction wait, and writes no record. Instead, the later of two conflicting commits
 //! fails with SQLSTATE 40001. The commit compares the locked keys with the records after its snapshot, as it does for
 //! written keys. It also sends their hashes to the log, where apply compares them with the locks of other transactions.
+//!
+//! *Apply* is the code that executes the entries of the log in order, on every member.
+//!
+//! This file extends `Writes` (`writes.rs`), which buffers the records of one open SQL transaction until its commit.
+//! Statements append to its list `locks`, which a rollback to a savepoint shortens. The commit groups that list into
+//! `locked`. Each group is a `TopicWrites`, the type that has the written keys of a topic, so that the same code can
+//! compare both with concurrent records.
 
 use std::sync::Arc;
 

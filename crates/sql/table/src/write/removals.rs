@@ -7,6 +7,11 @@
 //!
 //! Invariant: of two concurrent transactions that remove equal rows, at most one commits. So each committed removal
 //! finds a row.
+//!
+//! This file extends `Writes` (`writes.rs`), which buffers the records of one open SQL transaction until its commit.
+//! `open` returns its entry for the topic of a table. If that entry `is_contested`, the commit compares it with the
+//! records that others have written since the snapshot. `WritableTable` converts between rows and records, and
+//! `Uncommitted` gives a query the buffered records.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -118,6 +123,7 @@ impl OwnChanges {
 /// The rows that `records` remove, or else those that they add.
 fn rows_of(table: &WritableTable, records: &[Record], are_removed: bool) -> Result<RecordBatch, SqlError> {
     let wanted = records.iter().filter(|record| is_removal(record) == are_removed);
+    // A header marks a record as a removal. Without its headers, the record decodes like one that adds the row.
     let added = |(record, at): (&Record, i64)| Record { offset: Offset(at), headers: Vec::new(), ..record.clone() };
     let records = Vec::from_iter(wanted.zip(UNCOMMITTED_OFFSET.0..).map(added));
     if records.is_empty() {

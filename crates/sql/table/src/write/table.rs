@@ -11,6 +11,11 @@
 //!
 //! Invariant: equal keys have equal bytes, and these bytes never change between releases. Compaction and the check for
 //! conflicts compare them.
+//!
+//! The *origin* of a column is the part of a record that it reads, such as a field of the value, the key or a header.
+//! The *envelope* of a table says how a record changes it: `Append` adds a row, `Upsert` replaces the row of its key,
+//! and `Changes` adds or removes one of several equal rows. `Cells` is a column in a form that can be printed as text
+//! or JSON.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};

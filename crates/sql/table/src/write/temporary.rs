@@ -8,6 +8,11 @@
 //! records that still determine rows.
 //!
 //! Invariant: a table that the open transaction has changed is not rewritten, because a rollback refers to its bytes.
+//!
+//! The `Writes` of a table has one entry in `topics`. Its `batches` are byte ranges of the buffer, and `keys` maps the
+//! hash of each key to the numbers of its last batch and record. In a table without a key, `DELETE` appends a
+//! *removal*, a record with the whole old row. `writes.reads` has the topics from which the rows were copied. If an
+//! erasure, which removes the data of a person, changes one of them, the rows may no longer be read.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -128,6 +133,7 @@ impl TemporaryRows {
     pub fn roll_back(&mut self, to: TemporarySavepoint) {
         self.versions.truncate(self.committed + to.new_versions);
 
+        // For each version, the first entry after the savepoint has the state to restore.
         let mut restored = BTreeSet::new();
         for (at, before) in self.undo.split_off(to.changes) {
             if let Some(version) = self.versions.get_mut(at).filter(|_| restored.insert(at)) {
@@ -139,6 +145,8 @@ impl TemporaryRows {
 
     /// Ends the transaction. Only the tables with the given `topics` remain.
     pub fn commit(&mut self, mut topics: BTreeSet<&str>) {
+        // Only the last version of each table remains. After the reversal, it is the one that takes the name out of
+        // `topics`.
         self.versions.reverse();
         self.versions.retain(|version| topics.remove(version.topic.name.as_str()));
         self.committed = self.versions.len();

@@ -9,6 +9,11 @@
 //!
 //! Invariant: if a row of the transaction has claimed a value and still has it, that row is the last one that claimed
 //! it.
+//!
+//! This file extends `Writes` (`writes.rs`), which buffers the records of one open SQL transaction until its commit.
+//! Each entry of its `topics` has the hashes of the written `keys`, and the `UniqueValues` of that topic.
+//! `replaced_claims` lists the claims that another row has overwritten, so that a rollback to a savepoint can restore
+//! them. *Apply* executes the commit in the log, and compares only hashes.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -150,6 +155,7 @@ impl UniqueValues {
             // attempt reports the error, if the row still exists.
             let values = key.hashes(&rows).map_err(|_| conflict())?;
 
+            // A deletion has only a key, so `deletions` serves here to compute the hashes of the keys.
             for (value, key) in values.into_iter().zip(table.deletions(&rows)?.hashes) {
                 let Some(value) = value else { continue };
                 let is_repeated = existing.as_ref().is_some_and(|existing| !existing.lock().insert(value, key));

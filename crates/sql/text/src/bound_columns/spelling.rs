@@ -14,6 +14,10 @@
 //!
 //! The `Scope` of a definition has its bound columns, the schemas of its names, and the renames of its inputs. The
 //! *original name* of an input is the one that it had when the definition was created.
+//!
+//! A `ColumnMatch` pairs each bound column of one input with the present column, if that still exists. `Wording`
+//! summarizes what the text mentions, to decide whether a change can affect it. A `Reference` is one place where the
+//! text names a relation; it `is_argument` in a call such as `row_versions(orders)`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -109,6 +113,7 @@ impl Speller<'_> {
 
             let mut replaced = reference.tokens.clone();
             if let Some(function) = self.function_of(reference) {
+                // The whole call is replaced, including the name of the function and both parentheses.
                 replaced = replaced.start - 2..replaced.end + 1;
                 source = format!("{function}({source})");
                 list.extend(VERSION_COLUMNS.into_iter().filter(|_| function == "row_versions").map(str::to_owned));

@@ -4,6 +4,11 @@
 //! The bytes sort like the numbers: a class, the magnitude, and the scale as a big-endian `u16`. The magnitude is the
 //! number of digits before the point as a big-endian `i32` with its sign bit flipped, the significant digits in ASCII,
 //! and a zero byte. It is inverted for negative numbers, and absent for zero, NaN and the infinities.
+//!
+//! The *scale* is the number of decimal places. `Numeric::Finite(digits, scale)` (`numeric.rs`) is the number `digits /
+//! 10^scale`, and `SmallNumeric` is the same with an `i128`, which needs no allocation. The *class* is one of the six
+//! constants from `MINUS_INFINITY` to `NOT_A_NUMBER`. For example, 12.50 is `03`, `80 00 00 02`, the text `125`, `00`,
+//! and `00 02`.
 
 use std::fmt;
 use std::io::Write as _;

@@ -3,6 +3,12 @@
 //!
 //! A result can need far more digits than a float has, and must have as many decimal places as in PostgreSQL. So series
 //! are summed with big integers in fixed point, with additional digits, and the result is rounded once.
+//!
+//! This file extends `Numeric` (`numeric.rs`). `Finite(digits, scale)` is the number `digits / 10^scale`. `unit(n)` is
+//! `10^n`, and `shifted(digits, n, rounding)` multiplies by it. `exponent()` is the power of ten of the first digit,
+//! and `first_group()` is the same in base 10,000, which PostgreSQL uses. `inexact_scale(e, operands)` chooses the
+//! decimal places for a result of about `10^e`: enough for 16 significant digits, and at least those of each operand,
+//! up to a limit.
 
 use std::f64::consts::{LN_10, LOG10_E};
 
@@ -155,6 +161,7 @@ impl Numeric {
         };
         let precise = guarded(decimal_places.saturating_add((self.to_f64().max(0.0) * LOG10_E) as i32))?;
         let one = unit(precise);
+        // The Taylor series is summed for `x / 2^HALVINGS`, and the sum is then squared that many times.
         let reduced = shifted(digits, precise - scale, Nearest) >> HALVINGS;
         let mut sum = BigInt::ZERO;
         let mut term = one.clone();
