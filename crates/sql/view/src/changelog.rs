@@ -5,6 +5,10 @@
 //! the view, and the position of the changelog is stored in a header of its records.
 //!
 //! This file derives that definition, checks and creates the topic, and recognizes the records of a changelog.
+//!
+//! It also extends `SharedView` (`shared.rs`), which is what a running view shares with its readers. While this member
+//! writes the changelog, `holders.changelog()` has its progress, and the view keeps the changes that are not written
+//! yet. `shard.fenced(term)` gives a client whose proposals count only in that term of the leader.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,9 @@
 //! The thread of the relation measures the time with a `WorkMeter`. This file arranges the readings as the tree of
 //! operators, and adds the work outside them, such as reading input and taking checkpoints. The parts add up to the
 //! total.
+//!
+//! `ViewHandle` (`handle.rs`) is a reader's handle to the relation. The operators in its status are a flat list in
+//! preorder, each with its `depth` in the tree. `node` identifies an operator, and is equal for its repeats.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,11 @@
 //! All relations share the disk with the log. When it fills, the view to stop is the one that has grown recently, which
 //! need not be the largest. So a view asks before each checkpoint, and is refused only if it has grown and little space is
 //! free. Tables never ask: they grow only with the log, which has its own limit.
+//!
+//! A *checkpoint* writes the changed state of a view to its key-value store in one batch. A *step* takes the view from
+//! one LSN to a later one, and its phase `is_exact` between two steps. `RunContext` (`run_context.rs`) has the
+//! directory and the options of a running view. The *column cache* has files that only speed up scans, so they can be
+//! deleted to make room.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

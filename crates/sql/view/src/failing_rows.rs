@@ -7,6 +7,10 @@
 //!
 //! The list has each row that a correction can remove. Rows of an append-only table can never be corrected, so only the
 //! latest of those are listed, and the space stays bounded.
+//!
+//! A *weight* is the number of copies of a row that a change adds, or removes if it is negative. `affected` counts
+//! descriptions of the result rows that are wrong because of the failing ones, such as `shop = 7`. A failure
+//! `is_permanent` if its row can never be corrected.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -12,6 +12,11 @@
 //!
 //! Invariant: the periods cover each row at each LSN at which it was affected. Old periods are merged, and can cover
 //! more.
+//!
+//! `AffectedRows` describes rows by the values of some columns, and its default describes all rows. `forget_columns`
+//! merges such descriptions by dropping columns from them, until few enough remain. This file also extends `SharedView`
+//! (`shared.rs`), which is what a running relation shares with its readers. Its `status.failures()` locks the
+//! `FailureHistory`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
@@ -108,6 +113,7 @@ impl FailureHistory {
         if self.is_before_erasure(table) {
             self.unfit.erased = table.identity.erased;
             let ended = self.unfit.columns.values_mut().flat_map(|periods| &mut periods.ended);
+            // A description can have erased values, so each ended period now covers all rows instead.
             ended.for_each(|period| period.rows = AffectedRows::default());
         }
     }

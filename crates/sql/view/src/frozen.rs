@@ -13,6 +13,11 @@
 //! `Published` is one readable state: the rows, and a `window` of recent changes by which a read reaches earlier LSNs.
 //! `SharedView::kept` has the current one. `held_after` is the LSN up to which all dependent views and sinks have
 //! stored the changes of the relation.
+//!
+//! This file extends `SharedView` (`shared.rs`), which the *runner*, the job that maintains the relation, shares with
+//! all readers, and `ViewHandle`, which wraps it. A *step* takes the relation from one LSN to a later one. A state
+//! `is_exact` if its rows are those of one LSN. `readable` checks that, and that the state has reached the wanted LSN
+//! and has applied all erasures. `refusal` is the error that explains why an LSN cannot be read.
 
 mod earlier_run;
 mod migrated_table;

@@ -11,6 +11,12 @@
 //!   needs, so that a read fails only if they are affected.
 //! - A *rejected* record was omitted, for example because it could not be decoded.
 //! - An *outbox* has the rows that a sink which appends has not delivered yet.
+//!
+//! `SharedView` is in `shared.rs`, and the *runner* is the job that maintains the relation. A *step* takes the relation
+//! from one LSN to a later one, and a large step is applied in parts. A relation is *stalled* if an error has stopped
+//! it. Its *upstreams* are the tables and views that it reads. An idle relation does not follow every LSN, so `request`
+//! asks it to advance. `refusal` is the error that explains why an LSN cannot be read. `frozen.is_in_step()` means that
+//! queries can read a copy of the earlier rows meanwhile.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -7,6 +7,11 @@
 //! A view holds the changes after its last checkpoint. A sink holds those after its last commit. That position is in
 //! the log, so every member keeps them, and the sink can move to another member. For example, with a view at LSN 120
 //! and a sink at LSN 90, the relation keeps the changes after LSN 90.
+//!
+//! This file extends `SharedView` (`shared.rs`), which is what a running relation shares with its readers. Its
+//! `links()` name the sinks that read it, and `current_links()` is `None` until they reflect the latest definitions.
+//! `kept.window` has the recent changes, and `window.held` the older ones that only holds keep. A `Piece` describes one
+//! change or a part of it. A *changelog* is the topic to which a view writes its changes.
 
 mod size;
 pub(crate) mod subscribers;

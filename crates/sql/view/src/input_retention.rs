@@ -27,6 +27,12 @@
 //! A relation is *placed* if its option `members` restricts it to the members with a label. It is *absent* on a member
 //! that does not keep it, or is still building it. If a topic can lose records, the voters must build such a relation
 //! too, and retention keeps the whole topic until a majority of them has done so.
+//!
+//! This file also extends `Views`, which has all relations of this member, and `SharedView`, which is one running
+//! relation. A *checkpoint* is the state that a relation has stored on disk, and `status.details().stored_offsets` is
+//! its position. A relation is *stalled* if an error has stopped it. Its `Presence` says whether this member keeps it,
+//! is still getting it (`Arriving`), is giving it up (`Leaving`, `HandedOver`), or has no state of it (`Elsewhere`). A
+//! *restore point* is a backup in the bucket.
 
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,13 @@
 //! A view can read topics directly, or through tables and other views. These methods follow that chain. Monitoring uses
 //! the result to show the lag of a view, and to warn before retention removes its input. A topic that receives the rows
 //! of a view records their origin from it, so that an erasure can find them.
+//!
+//! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view. It wraps the `SharedView` (`shared.rs`), which
+//! the thread that maintains the relation shares with all readers. Its *upstreams* are the tables and views whose rows
+//! it reads. In `status.details()`, `topics` has the topics that it reads itself, and `ends` has the next offset of
+//! each partition. `names` also has the topics of its tables. A *table* here is a table with a key, which stores its
+//! rows. A relation is *stalled* if an error has stopped it, and a row is *failing* if the query raises an error for
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

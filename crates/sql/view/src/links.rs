@@ -6,6 +6,10 @@
 //! afterwards. A relation therefore does not advance while its links are older than the definitions, and so learns of
 //! each switch before it reaches that LSN. If a change does not affect a relation, its links are renewed before any
 //! planning, so that it hardly waits.
+//!
+//! This file extends `SharedView` (`shared.rs`), which is what a running relation shares with its readers. Its
+//! `registration` stores the links. `hold` is the LSN up to which it has stored the changes of its inputs, and
+//! `holders` has the holds of its own readers. A relation keeps its changes after the earliest of those.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -72,6 +76,7 @@ impl SharedView {
         self.hold_inputs(&links);
         self.registration.set_links(links);
         self.requests.wake();
+        // This wakes the readers that wait for an LSN, so that they notice if the view was replaced.
         self.lsn.send_modify(|_| {});
     }
 

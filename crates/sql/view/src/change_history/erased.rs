@@ -9,6 +9,12 @@
 //! A *storage key* is the bytes under which the table stores a row, usually its encoded primary key. A *step* is the
 //! work that takes the table from one LSN to a later one, and gives one change. *Held* changes are older ones that a
 //! view or a sink has not processed yet.
+//!
+//! This file extends `Window` (`change_history.rs`). Its field `changes` lists the recent changes as `Piece` values,
+//! oldest first, whose rows can be in memory or only on disk. `store` reads those on disk, and `evict` frees the rows
+//! of all that are stored. Readers of changes cannot continue from an LSN before `erased_at`. If a change `skips_lsns`,
+//! its step has combined several writes, and the LSNs between `after` and `lsn` cannot be read. The LSN `UNFINISHED`
+//! marks a step that has not ended.
 
 use std::collections::BTreeMap;
 

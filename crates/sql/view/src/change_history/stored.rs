@@ -3,6 +3,13 @@
 //! Each change is one entry under its LSN: a fixed head, and then each row with its weight. Opening a window decodes
 //! only the heads. The rows are loaded when a reader needs them, so a long history needs little memory.
 //! `docs/formats/views.md` describes the format.
+//!
+//! This file extends `Window` (`change_history.rs`). Its field `changes` lists the recent changes as `Piece` values,
+//! oldest first, whose rows can be in memory or only on disk. A change is the result of one *step*, which takes the
+//! relation from the LSN `after` to `lsn`. If it `skips_lsns`, it has combined several writes. A weight is positive for
+//! an added row, and negative for a removed one. The window covers all LSNs from `oldest` on, and `shortened` says why
+//! it last lost changes early. `erased` has the keys whose rows an erasure has removed, and which are filtered out
+//! whenever a change is loaded.
 
 use std::sync::Arc;
 
@@ -92,6 +99,7 @@ impl Window {
         }
 
         if !is_exact {
+            // The rows are those of no LSN, so the window must be empty. The held pieces of that step remain.
             window.continue_step(lsn, None);
         }
         Ok((window, store))

@@ -9,10 +9,22 @@
 //! snapshot of the store. The relation can therefore advance during the scan. Only a part whose chunks turn out to be
 //! unreadable falls back to the store, and then needs the relation's recent changes again.
 //!
-//! The *base* chunk of a range has all its rows at one moment, and the *patch* has later changes. In the code, `kept`
-//! is the state that the relation has published, and `later` has the changes after the wanted LSN, as rows with
-//! weights. The *storage key* of a row is its encoded key. `needed.check` fails if the reader needs a row that the view
-//! could not compute, or a value that does not fit its column.
+//! The *base* chunk of a range has all its rows at one moment, and the *patch* has later changes. The *storage key* of
+//! a row is its encoded key. In the code, `later` has the changes after the wanted LSN, as rows with weights.
+//!
+//! This file extends two types. `ViewHandle` (`handle.rs`) is a reader's handle to a table or view. It wraps the
+//! `SharedView` (`shared.rs`), which the thread that maintains the relation shares with all readers. The scan uses
+//! these of their methods:
+//!
+//! - `version_at` returns the relation that had the name at an LSN, which differs if a view was replaced since.
+//! - `read_at` takes the read lock of the relation, and returns the state from which an LSN can be read. The code calls
+//!   that state `kept`. It has the rows (`result`), the ranges (`chunks`) and the encoding of rows (`codec`). While a
+//!   large change is being applied, it is a read-only copy of the earlier state, which has no chunks.
+//! - `recent` does the same without an LSN, for estimates.
+//! - `kept.read()` takes the lock of the current state, and waits for it. `readable` takes no lock, and only checks
+//!   that this state is complete and has reached an LSN.
+//! - `needed.check` fails if the reader needs a row that the view could not compute, or a value that does not fit its
+//!   column.
 
 use std::sync::Arc;
 
@@ -42,7 +54,8 @@ use crate::snapshot::Snapshot;
 const PARTS_PER_CHUNK: usize = 8;
 /// Keys are not spread evenly, so each thread gets several parts.
 const PARTS_PER_THREAD: usize = 4;
-/// After an interruption, the rows of a patch can be read again. That is too much for a reader with smaller batches.
+/// The cursor does not advance among the rows of a patch, so an interrupted scan returns them again. A reader with
+/// smaller batches than this would have to repeat too many batches, and reads the store instead.
 const CHUNK_READER_ROWS_MIN: usize = 1024;
 
 /// Makes the error for a client from the name of the relation and the cause.
@@ -112,7 +125,8 @@ struct Resolved {
     added: Vec<(Bytes, i64)>,
 }
 
-/// A range, as the lock of the ranges has shown it.
+/// One part of a scan, copied from the list of ranges while that was locked. `cached` has its chunks and their log, and
+/// is `None` if it must be read from the store.
 struct Planned {
     bounds: KeyBounds,
     rows: usize,
@@ -129,11 +143,14 @@ impl ViewHandle {
     /// The rows as of exactly `at` for a query with this many threads. It also requests the chunks that are missing.
     pub fn scan_parts(&self, at: Lsn, threads: usize) -> Result<ScanParts, SnapshotError> {
         let view = self.shared.version_at(at)?;
+        // After a migration, a table has only a copy of its earlier state until it is open again. That copy has no
+        // chunks, so waiting is faster than scanning it. `refusal` is the error that says so.
         if view.is_reopening() {
             return Err(view.refusal(at));
         }
 
         let chunks = Arc::clone(&view.read_at(at)?.chunks);
+        // `set` has the files of the relation in the column cache, and is `None` if it cannot use the cache now.
         let set = chunks.set(&view);
         set.iter().for_each(|set| chunks.note_scan(&view, set));
 
@@ -146,10 +163,12 @@ impl ViewHandle {
     pub(crate) fn scan_from(&self, at: Lsn, from: &[u8], rows_max: usize) -> Result<ResumableRows, SnapshotError> {
         let view = self.shared.version_at(at)?;
         let chunks = view.readable(view.kept.read().as_ref(), at).map(|kept| Arc::clone(&kept.chunks))?;
-        // Only the store can begin within a range.
+        // Chunks can only be read from their beginning, so a scan that continues at a cursor reads the store.
         let set = chunks.set(&view).filter(|_| from.is_empty() && rows_max >= CHUNK_READER_ROWS_MIN);
 
-        // Only an undivided relation is read from memory, where its rows have no order.
+        // Cursors need the rows in the order of their keys. But if there is only one range without chunks,
+        // `scan_ranges` takes a shortcut that returns them in no order. So the keys are always divided: at the cursor,
+        // or else at `[0]`, the smallest key that is not empty.
         let division = Bytes::copy_from_slice(if from.is_empty() { &[0] } else { from });
         let mut ranges = view.scan_ranges(at, set.as_ref(), &[division], Order::ByKey)?;
         ranges.retain(|range| range.bounds.end[..] > *from);
@@ -203,7 +222,8 @@ impl SharedView {
         };
 
         let planned = plan_ranges(&kept.chunks, set, keys, order);
-        // A small result is read from memory.
+        // A single range without chunks is the whole relation. A plain snapshot serves it, which takes the rows that
+        // are in memory from there, in no order.
         if let [Planned { bounds, rows, cached: None }] = &planned[..] {
             let whole = Box::new(Mutex::new(Some(self.snapshot_of(kept, at)?)));
             return Ok(vec![part(bounds.clone(), *rows, Source::Store(whole))]);
@@ -215,6 +235,7 @@ impl SharedView {
 
         let mut parts = Vec::new();
         for (Planned { bounds, rows, cached }, later) in planned.into_iter().zip(later) {
+            // The range counts its latest rows, so the later changes are subtracted to get the number at `at`.
             let rows = usize::try_from(rows as i64 - later.values().sum::<i64>()).unwrap_or(0);
             let source = match cached {
                 Some((chunks, log)) => {
@@ -258,7 +279,8 @@ impl SharedView {
         keys.flatten().collect()
     }
 
-    /// The values of a column in the rows with the lowest and the highest storage key. `None` unless these are its limits.
+    /// The values of `column` in the rows with the lowest and the highest storage key. For the first column of the key,
+    /// they estimate its minimum and its maximum. `None` unless the column has integers or times.
     fn values_at_ends(&self, column: usize) -> Option<[ScalarValue; 2]> {
         let data_type = self.schema.field(column).data_type();
         let guard = self.recent();
@@ -335,6 +357,7 @@ impl RangeRows {
 
         let last = self.codec.encode(&rows.slice(rows.num_rows() - 1, 1));
         let mut cursor = last.map_err(|error| self.view.unreadable(error))?.storage_key(0).into_owned();
+        // Appending a zero gives the smallest key after the last returned one.
         cursor.push(0);
         Ok(ScannedRows { rows, cursor })
     }
@@ -350,6 +373,7 @@ impl RangeRows {
             return [stored, Box::new(std::iter::empty())];
         };
 
+        // `check_opening` ends the scan with an error if the table was erased or written again since it began.
         parts.map(|batches| {
             let view = Arc::clone(&self.view);
             let codec = Arc::clone(&self.codec);

@@ -8,6 +8,13 @@
 //! A `ChunkSet` is the group of files that the cache has for one relation. `ranges` divides the keys of the relation
 //! into ranges, each with its own chunks and log. A range that gives up (*forgets*) its chunks needs no log, and is
 //! read from the store of the relation again.
+//!
+//! This file extends `RelationChunks` (`chunks.rs`), which has these ranges for one open relation. Its flag
+//! `has_unused_chunks` says that the cache can have files which no range uses, and which the next work must delete.
+//! `erased` is the last erasure that the rows of a table reflect, and is `None` for a view. `SharedView` (`shared.rs`)
+//! is what a running table or view shares with its readers. Its `links()` have the id of its definition, and in
+//! `origin` the LSN at which its state was created. The latter is the version of the set, so a new state never uses the
+//! files of an earlier one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,6 +53,7 @@ impl RelationChunks {
 
         match self.set(shared) {
             Some(set) => self.request(shared, &set),
+            // Without a set, the logs cannot be written to files. The limit 0 frees them by giving up all chunks.
             None if has_large_logs => _ = self.ranges.lock().limit_memory(0),
             None => {}
         }

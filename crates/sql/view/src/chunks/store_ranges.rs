@@ -3,6 +3,10 @@
 //!
 //! The store has only the rows of the last checkpoint, so the rows that have changed since are merged in from memory.
 //! This file also divides a large range, so that several threads can read it.
+//!
+//! `Published` is the state of the relation that readers see, and `SharedView` (`shared.rs`) owns it. Its `result` has
+//! the rows under their *storage keys*, which are their encoded keys. Its `window` lists the recent changes, and
+//! `retained` loads the rows of one of them. `gone` is the error for an LSN that the window does not cover.
 
 use std::cmp::Ordering;
 
@@ -47,7 +51,8 @@ pub(super) fn keys_between(first: &[u8], last: &[u8], count: usize) -> Vec<Bytes
 }
 
 impl SharedView {
-    /// Like [`Self::later`], for each range.
+    /// For each of `ranges`, by how much the count of each row has changed after `at`. A scan subtracts this from the
+    /// latest rows to get those at `at`.
     pub(super) fn later_in(
         &self,
         kept: &Published,

@@ -4,6 +4,10 @@
 //!
 //! The ranges are written in the same batch as the rows, so they describe these rows after any crash, restore or copy.
 //! A chunk that they do not name is deleted, and a range whose chunk is missing is read from the store.
+//!
+//! A *checkpoint* is the atomic write by which a relation stores its rows and its position in its key-value store. This
+//! file extends `RelationChunks` (`chunks.rs`), whose field `ranges` has the ranges of one open relation. Its flag
+//! `has_new_chunks` asks for a checkpoint, because the last one does not name all chunks.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -74,6 +78,7 @@ impl RelationChunks {
         let mut ranges = Vec::<StoredRange>::new();
         for range in &mut self.ranges.lock().all {
             let chunks = range.chunks.filter(|_| range.log_bytes() <= room);
+            // Neighboring ranges without chunks are stored as one.
             if let Some(previous) = ranges.last_mut().filter(|previous| previous.chunks.or(chunks).is_none()) {
                 previous.rows += range.rows;
                 continue;

@@ -9,6 +9,12 @@
 //! A log is a list of *segments*, so their number marks which changes a new chunk contains. A *load* is a period in
 //! which a table gains many rows. `kept` is the state that the relation has published. It `is_exact` if its rows are
 //! those of one LSN, which is not so while a large step is applied in parts.
+//!
+//! This file extends `RelationChunks` (`chunks.rs`), which has the `ranges` of one open relation. Only the thread that
+//! holds its lock `working` divides or combines ranges, so the index of a range stays valid during a task. A relation
+//! gets a new `RelationChunks` whenever it opens or applies an erasure, and the pointer comparisons detect that. A
+//! `ChunkSet` is the files of the relation in the cache. A range that *forgets* its chunks is read from the store
+//! again. The returned `WorkStatus` tells the cache whether and when to call again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -58,6 +64,7 @@ impl RelationChunks {
         let mut ranges = self.ranges.lock();
         let rows = ranges.rows();
         let load = ranges.load.state(rows, Instant::now());
+        // The end of a load counts as a scan, so that the new rows get chunks before the first query.
         if load == LoadState::Ended {
             ranges.note_scan();
         }
@@ -115,6 +122,7 @@ impl RelationChunks {
             return Ok(WorkStatus::More);
         }
 
+        // If `row_order.rs` finds a suitable time column, the chunk is sorted by it instead of by the key.
         let time = shared.key.as_deref().and_then(|key| time_column(self.codec.schema(), key, &writer));
         if let Some(column) = time {
             writer.sort_by(column)?;

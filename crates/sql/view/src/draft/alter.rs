@@ -10,6 +10,11 @@
 //! - `store` gives a definition a new text, and `store_again` only makes this draft its last change.
 //! - `annotate` adds a change that affects no dependent, such as a property.
 //! - `update_dependents` plans the users of redefined names again. `update_valid_dependents` tolerates an invalid one.
+//!
+//! This file extends `Draft` (`draft.rs`). Its field `base` has the definitions of the log, and `definitions` has them
+//! with the changes so far. A table `is_stored_table` if it has a key, so that its rows are kept on disk. It is
+//! `captured` if a source copies it from another database. The `uses` of a definition are the names that it depends on,
+//! and `text_with` builds its stored text from a new statement.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,6 +74,8 @@ impl Draft {
         let before = old.table()?;
         let mut after = create.definition;
         let added = after.columns.pop();
+        // Without the new column and its checks, the table must equal the old one. Otherwise the text of the column has
+        // changed something else, such as the primary key.
         after.checks.truncate(before.checks.len());
         if added.as_ref().is_none_or(|added| added.identity.is_some()) || after != *before {
             let error = SqlError::unsupported("a new column can be neither an identity column nor a part of the key");

@@ -8,6 +8,12 @@
 //! `Draft::vacated` lists the names that renames have freed. `Draft::redefined` has the names whose meaning has
 //! changed, so that their users are planned again. A definition with a `future_name` is the temporary replacement of a
 //! materialized view, and does not count as a user.
+//!
+//! This file extends `Draft` (`draft.rs`). Its field `base` has the definitions of the log, and `definitions` has them
+//! with the changes so far. `prepare` and `complete_binding` store the *binding* of a materialized view, which records
+//! what its names mean, before a change makes that impossible to derive. `store` gives a definition a new text, and
+//! `store_again` only makes this draft its last change. `update_valid_dependents` plans the users of the redefined
+//! names again. A *plain view* is one that is not materialized.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,6 +58,7 @@ impl Draft {
 
         let current = |name: &String| Some(self.definitions.by_id(before.get(name)?.id)?.name.clone());
         self.redefined = self.redefined.iter().filter_map(current).collect();
+        // `false` says that the draft is not finished, so a later statement can still take a former name.
         self.pass_dependents(false)?;
         self.update_valid_dependents()
     }
@@ -116,6 +123,7 @@ impl Draft {
             former.users.iter().for_each(|user| passed.entry(*user).or_default().extend([names.clone()]));
         }
 
+        // Postpone each user that would be passed to a relation which it still reads under a name that is free.
         for former in self.vacated.iter().filter(|former| !is_final && before.get(&former.name).is_none()) {
             let Some(relation) = before.by_id(former.relation) else { continue };
             passed

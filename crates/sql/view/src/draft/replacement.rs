@@ -14,6 +14,12 @@
 //! In a binding, `origin` identifies the state, so `None` means that a new one is needed. `replaces` names the earlier
 //! state, and `future_name` marks a replacement and names its view. `Draft::base` has the definitions of the log, and a
 //! definition whose `altered` is `UNCOMMITTED` was changed by the draft.
+//!
+//! This file extends `Draft` (`draft.rs`), whose field `definitions` has the catalog with the changes so far. The
+//! *state* of a view is its stored rows and operators. `store` gives a definition a new text, and `binding.text(…)`
+//! builds that text from a statement and its binding. `binding.results()` names the materialized views that a view
+//! reads. If a binding `reads_stored_tables`, the view takes the rows of tables with a key from their stores, and
+//! otherwise it reads the records of their topics. *Apply* executes the entries of the log, and does not interpret SQL.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -224,6 +230,7 @@ impl Draft {
             };
             let users = current.users(name).filter(|user| has_users && user.future_name().is_none());
             let new_name = if let DefinitionChange::Move { to, .. } = change { Some(to) } else { None };
+            // A schema is stored as a definition whose name ends with a dot.
             let schema_of = |name: &String| self.base.get(&format!("{}.", self.base.split_name(name).0));
             let schemas = new_name.into_iter().chain([name]).filter_map(schema_of).map(|schema| &schema.name);
 

@@ -8,6 +8,11 @@
 //! A sink that appends has a materialized view of its own (`outbox_of`). The *state* of a view is its stored rows and
 //! operators. `state_of` returns its name, or `None` if the draft has decided to build a new one. `Draft::base` has the
 //! definitions before the draft, and `Draft::definitions` those after it.
+//!
+//! This file extends `Draft` (`draft.rs`). A materialized view has a *binding*, which records its state and its inputs;
+//! `Binding::results` names the materialized views among them. `rebind` plans a view again, and `update_dependents`
+//! does that for the users of all changed names. `store` gives a definition a new text and a new list of the names that
+//! it `uses`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -69,6 +74,7 @@ impl Draft {
                 former.is_some_and(|former| input_states(former, &self.base) != input_states(&view, &self.definitions));
             if has_other_input && state_of(&view).is_some() {
                 let view = self.prepare(name)?;
+                // `false` forces a new state, although the statement is the same.
                 self.rebind(&view, &view, false)?;
                 self.update_dependents()?;
             }

@@ -5,6 +5,12 @@
 //! `bigint`. A view with its sum gets a new plan, in which the sum is a `numeric`, and can be built only after the
 //! source has read the whole table again. The new run therefore takes a frozen state from the earlier one, and gives
 //! its rows the new types.
+//!
+//! `SharedView` (`shared.rs`) is what a running table or view shares with its readers. Each run has its own. Its
+//! `registration` carries the frozen state to the next run, and `frozen` has the states from which queries read while
+//! the current one is incomplete. A state is a `Published`, with the rows in `result`, their encoding in `codec`, and
+//! the recent changes in `window`. `RunContext` (`run_context.rs`) has what stays the same while a relation runs, such
+//! as its plan (`compiled`) and its options. Its `origin.lsn` is the LSN at which the state was created.
 
 use std::sync::Arc;
 
@@ -50,6 +56,8 @@ impl RunContext {
         }
 
         if let Some(mut frozen) = self.with_present_types(earlier) {
+            // Frozen states otherwise serve reads while a large change is applied, so the build is registered as such a
+            // change. The recent changes are dropped, so only this one LSN can be read.
             let goal = frozen.lsn.next();
             frozen.window = Window::stored(Vec::new(), frozen.lsn, self.definition.retain);
             self.shared.frozen.begin_step(frozen, topics, goal);
@@ -70,6 +78,7 @@ impl RunContext {
         }
 
         let new = self.compiled.codec(&shared.schema, shared.key.clone()).ok()?;
+        // Each row is removed in its old encoding, and added in the new one.
         for rows in shared.snapshot_of(&frozen, frozen.lsn).ok()? {
             let rows = rows.ok()?;
             frozen.result.apply(&old.encode(&rows).ok()?, &vec![-1; rows.num_rows()]).ok()?;

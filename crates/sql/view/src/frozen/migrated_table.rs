@@ -9,6 +9,12 @@
 //! A scan of all rows still waits. Only the open table can use the column cache, which saves more time than the wait costs.
 //!
 //! Invariant: at each of its LSNs, the frozen state has the rows that the table has at that LSN once it is open.
+//!
+//! This file extends `SharedView` (`shared.rs`), which one run shares with its readers. Its field `frozen` has the
+//! frozen states, and `current()` returns the live one. Both are a `Published`: the rows, their encoding (`codec`),
+//! their `indexes`, and a `window` of recent changes. A state `is_exact` if its rows are those of one LSN. A *step*
+//! takes the table to a later LSN. `ColumnChanges::between` returns `None` if a migration changes the bytes of the
+//! rows.
 
 use std::sync::Arc;
 

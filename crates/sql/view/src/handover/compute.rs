@@ -14,6 +14,11 @@
 //! The changes of one step are stored as one or more *pieces*. To *load* a target means to send all rows to it.
 //! `subject.at` is the LSN of the switch, and `stop_at` asks a relation not to skip an LSN, which it may otherwise do
 //! when it is behind.
+//!
+//! `Handover` (`handover.rs`) has the directory and the `State` of the result. Another thread cancels the computation
+//! by changing that state. `old` and `new` are the `SharedView` of each relation, which is what it shares with its
+//! readers. Its `kept` has the rows and a `window` of recent changes, `request` asks it to advance to an LSN, and
+//! `named_since` is the LSN from which it had its name. A *step* takes a relation from one LSN to a later one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -90,6 +95,7 @@ impl Computation {
         let subject = self.handover.subject.clone();
         let last = before(subject.at);
         self.old.stop_at(last);
+        // A replaced view normally remains only this long, which also limits the wait for it.
         let deadline = Instant::now() + REPLACED_KEPT;
         let old_rows = self.when_readable(&self.old, last, Some(deadline), || self.old.snapshot(Some(last)))?;
 
@@ -106,6 +112,8 @@ impl Computation {
         let earlier = earlier.as_ref().map(|earlier| &earlier.summary);
         let has_same_columns = nullable(&self.old.schema) == nullable(&self.new.schema)
             && earlier.is_none_or(|earlier| earlier.common_columns.is_none());
+        // These identify the earlier results: each by a hash of its plan, and a checksum of the records that it has
+        // missed.
         let mut earlier_results = Vec::new();
         if has_same_columns && !self.old.is_table {
             earlier_results.extend(earlier.iter().flat_map(|earlier| &earlier.earlier_results));

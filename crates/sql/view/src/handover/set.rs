@@ -7,6 +7,11 @@
 //!
 //! The *state* of a relation is its stored rows and operators. It has a name of its own, which a replacement changes
 //! and a rename does not. So a sink has a new input exactly when that name changes.
+//!
+//! `Handover` and `Subject` are in `handover.rs`. The subject names the sink, its new state (`input`), and the LSN of
+//! the switch (`at`). `SharedView` is a running table or view, and it `is_elsewhere` if only other members keep it. The
+//! *binding* of a view is stored with its statement; it names the state that the view `replaces`, and the LSN at which
+//! it has `switched`. A `Hold` makes a relation keep its changes.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -186,7 +191,7 @@ impl Handovers {
         are_gone
     }
 
-    /// The LSN of the last commit of a sink.
+    /// The LSN of the last commit of a sink. While one of its tables is still being loaded, that commit is `partial`.
     fn position_of(&self, sink: String) -> Option<Lsn> {
         let progress: SinkProgress = serde_json::from_slice(&self.shard.sink(sink).progress).ok()?;
         progress.committed.or(progress.partial).map(|commit| commit.lsn)

@@ -2,6 +2,13 @@
 //!
 //! A view or a sink that is behind *holds* the changes that it has not stored yet. If they exceed a limit, the reader
 //! loses them and must load its input again. Monitoring shows these numbers, so that users can act before that.
+//!
+//! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view. It wraps the `SharedView` (`shared.rs`), which
+//! the thread that maintains the relation shares with all readers. Its `hold` is the LSN up to which this view has
+//! stored the changes of its inputs (its *upstreams*), and `holders` has the holds of its own readers.
+//! `kept.window.held` has the held changes, and `lost_up_to` there is the last one that the limit has removed. A
+//! *changelog* is the topic to which a view writes its changes. An *outbox* has the rows that a sink which appends has
+//! not delivered yet.
 
 use std::sync::Arc;
 

@@ -6,6 +6,10 @@
 //!
 //! A migration closes the table, and starts a new *run* of it with the new columns. This file also tells the
 //! subscriptions which run to continue with. `subscription/continuation.rs` is their side of both cases.
+//!
+//! A *step* takes the table from one LSN to a later one. This file extends `SharedView` (`shared.rs`), which one run
+//! shares with its readers. Its `holders` list all readers for which it keeps changes. A subscription is *continuing*
+//! if it has asked to survive these two cases.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

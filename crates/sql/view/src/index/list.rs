@@ -6,6 +6,11 @@
 //! An index consists of *parts*, which are columns or expressions. Its *signature* has the position of each column, and
 //! a hash of the plan of each expression. An index that `is_complete` has entries for all rows. One without a `key` can
 //! no longer be used, and its entries are removed.
+//!
+//! This file extends `Indexes` and `Index` (`index.rs`), the open indexes of one relation. The *prefix* of an index is
+//! its number, with which the keys of its entries begin. An `IndexKey` has the planned parts, and `is_computed` if one
+//! is more than a column. A *frozen copy* is a read-only copy of the relation's state, which queries use during a
+//! migration.
 
 use std::sync::Arc;
 
@@ -83,6 +88,7 @@ impl ListedIndex {
     /// `None` if its expressions now have another plan.
     fn key(&self, schema: &SchemaRef) -> Option<Arc<IndexKey>> {
         let key = if self.parts.is_empty() {
+            // The first two bytes of a signature are the number of parts.
             let numbers = self.signature.as_chunks().0.iter().skip(1);
             let numbers = numbers.map(|number| usize::from(u16::from_be_bytes(*number)));
             let columns = numbers.map(|column| Some(column).filter(|column| *column < schema.fields().len()));

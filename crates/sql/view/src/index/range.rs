@@ -9,6 +9,13 @@
 //! The *parts* of a key are its columns or expressions. `kept` is the state that the relation has published.
 //! `needed.check` fails if the reader needs a row that the view could not compute, or a value that does not fit its
 //! column.
+//!
+//! This file extends two types. `ViewHandle` (`handle.rs`) is a reader's handle to a table or view. It wraps the
+//! `SharedView` (`shared.rs`), which the thread that maintains the relation shares with all readers. `version_at`
+//! returns the relation that had the name at an LSN, and `read_at` locks a state from which that LSN can be read. In
+//! that state, `result` has the rows under their *storage keys*, which are their encoded keys, and `indexes` has the
+//! entries of all secondary indexes, each under its own prefix. Both keep what has `changed` since they were last
+//! stored in memory. `later` returns by how much the count of each row has grown after an LSN.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -119,6 +126,7 @@ impl SharedView {
 
         let parts = parts.into_iter().flatten();
         let is_descending = range.first.as_ref().is_some_and(|first| first.is_descending);
+        // There are three ways to read: a secondary index, lookups of whole keys, or ranges of the relation's own key.
         let entries: Entries<'_> = if let Some(index) = kept.indexes.prefix_of(range.key).filter(|_| !is_key) {
             let entries = parts.flat_map(|part| of_index(kept, index, part, is_descending));
             let Some(entries) = with_rows(kept, entries, range) else { return Ok(None) };
@@ -174,6 +182,8 @@ impl KeyRange<'_> {
         let with = |rest: &[u8]| Some([prefix, rest].concat()).filter(|key| key.len() <= STORAGE_KEY_BYTES_MAX);
         let with_value =
             |value: &ArrayRef| with(&encoder.encode(std::slice::from_ref(value), self.equal.len())?.pop()?);
+        // A value that is not NULL begins with a byte from 1 on, and below 255. Without any limits, the NULLs are read
+        // too, as a range of their own, because the query can sort them first or last.
         let from = self.from.as_ref().map_or_else(|| with(&[1]), with_value)?;
         let to = self.to.as_ref().map_or_else(|| with(&[u8::MAX]), |to| successor(with_value(to)?))?;
 

@@ -36,6 +36,17 @@
 //! The phase is `Building` during the first step, `Between` within any later step that has applied a part, and `Exact`
 //! otherwise. `was_exact` means that the first step is complete. `state.note` records what the next checkpoint must
 //! store, and `Unstored::OnlyCopy` makes that checkpoint urgent.
+//!
+//! # The types
+//!
+//! This file extends `Live` (`live.rs`), an open table or view. Its `input` reads the topics and the upstream relations
+//! and has the position, `state` has the operators, `output` has what readers see, and `context` has the plan and the
+//! options. `StepBuffer` has the input for the next run of the dataflow, and the changes that are not applied yet. A
+//! *checkpoint* stores the state and the position on disk. A goal `skips_lsns` if its step combines several writes.
+//!
+//! After a step has run out of memory, it is retried with a later goal, in case the data was corrected.
+//! `context.readable_from` is the earliest such goal, so a position before it means that this step is a retry.
+//! `RunError::Reload` makes the view start again from the stored rows of its inputs.
 
 use std::time::Instant;
 
@@ -353,6 +364,7 @@ impl Live<'_> {
             };
             step.inputs.push((SourceId(0), Input::Changes(change)));
 
+            // A truncation is one record, but can remove millions of rows. So each of its parts runs the dataflow.
             if batch.is_in_truncation() {
                 self.step_dataflow(goal, step)?;
                 self.finish_chunk(goal, step)?;
@@ -470,6 +482,7 @@ impl Live<'_> {
         // After a crash, such a step could end elsewhere or have other pieces, so it is stored before readers learn of it.
         let is_repeatable = phase.is_exact() && !goal.skips_lsns;
         let is_stored_first = phase.was_exact() && !is_repeatable && shared.held_after().is_some();
+        // After a step in parts that must be stored first, the rows stay unreadable until `reveal`.
         let is_readable = phase.is_exact() || !is_stored_first;
         self.output.publish_step(goal, step, (after, self.input.position()), (phase, is_readable))?;
         if is_stored_first {

@@ -8,6 +8,12 @@
 //!
 //! Invariant: `TableIdentity::cleaned`, the last erasure whose data has left the files, advances only after the last
 //! stage. After a restart, the stages begin again.
+//!
+//! This file extends `Live` (`live.rs`), an open table or view. Its `input` reads the topics and the upstream relations
+//! and has the position, `state` has the operators, `output` has what readers see, and `context` has the plan and the
+//! options. A *step* takes the table to a later LSN, and a *checkpoint* stores its state on disk. An erasure is
+//! identified by its LSN. `state.records()` has the last record of each key, and the *history* is the recent changes
+//! that queries of earlier LSNs need. `RunError::Rewrite` makes the table build a new copy of its store.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -64,6 +70,8 @@ impl Live<'_> {
     pub(super) fn apply_erasures(&mut self) -> Result<(), RunError> {
         let Some((records, erased)) = self.output.awaited_erasures() else { return Ok(()) };
         self.checkpoint()?;
+        // The checkpoint above is needed because erased rows are filtered out of a change only when it is read from
+        // disk. So no change may exist only in memory.
         let rows = self.context.erase_records(&records, erased)?;
         self.output.erase(rows)?;
 

@@ -15,6 +15,14 @@
 //!
 //! A scavenge, which removes hidden events from the disk, keeps their records until the checkpoint of the view has
 //! retracted them. The *goal* is the position in the log at which the step ends.
+//!
+//! This file extends `Live` (`live.rs`), an open table or view. Its `input` reads the topics and the upstream relations
+//! and has the position, `state` has the operators, `output` has what readers see, and `context` has the plan and the
+//! options. `input.contained` has the *entry* of each stream: the range of versions that the operators contain, and
+//! when the stream is *due* for its next check. The end `OPEN` includes all later events. `VisibleEvents::next` is the
+//! version after the last event of the stream. `step_dataflow` runs the operators over the input that is buffered in
+//! `step`, and `finish_chunk` can then apply the changes and store a checkpoint. `state.note` records that the next
+//! checkpoint has something to store.
 
 use std::ops::Range;
 
@@ -80,6 +88,8 @@ impl Live<'_> {
             if stream.entry.is_clearing && !wanted.is_empty() {
                 let size = (step.records, step.input_bytes);
                 self.step_dataflow(goal, step)?;
+                // That run has reset the size of the input. It is restored, so that many small streams still add up to
+                // a full chunk.
                 (step.records, step.input_bytes) = size;
                 self.step_if_enough_events(goal, step)?;
             }
@@ -99,6 +109,7 @@ impl Live<'_> {
             Contained { versions: wanted.start..end, is_clearing: false, due },
         )?;
         self.state.note(Unstored::Changes);
+        // A changed entry needs memory even without events, so it counts as input.
         step.records += 1;
         self.step_if_enough_events(goal, step)
     }

@@ -4,6 +4,12 @@
 //! do not fit their column. In both cases, the input describes which of its rows are wrong, such as "those with
 //! `shop = 7`". After each step, this file translates these descriptions through the operators of the view. If the view
 //! groups by `shop`, only reads of that group fail. If it adds up all shops, every read fails.
+//!
+//! This file extends `Live` (`live.rs`), an open table or view. Its `input` reads the topics and the upstream relations
+//! and has the position, `state` has the operators, `output` has what readers see, and `context` has the plan and the
+//! options. A *step* takes it to a later LSN. A description is an `AffectedRows`, whose default means all rows. A
+//! `Period` is a description with the LSNs at which it applies. `ViewInput` is an input as the view was planned, and
+//! `SharedView` is that input as it runs now. The result goes to `status.failures().inherited`, where reads check it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,6 +45,7 @@ impl Live<'_> {
             }
         }
 
+        // The set of affected rows changes only where a period begins or ends, so it is recorded at these LSNs.
         let changes = periods.iter().flat_map(|(period, ..)| [period.lsns.start, period.lsns.end]);
         for at in BTreeSet::from_iter(changes.filter(|at| from < *at && *at < lsn).chain([lsn])) {
             let mut reason = None;
@@ -48,6 +55,7 @@ impl Live<'_> {
                 all.extend(affected.iter().map(|rows| (rows.clone(), ())));
             }
 
+            // If there are too many descriptions, they lose columns and merge. They then cover more rows.
             forget_columns(&mut all, AFFECTED_MAX, |_, _| {});
             let reason = reason.unwrap_or_default();
             self.context.shared.status.failures().inherited.set(at, all.into_keys().collect(), &reason);

@@ -17,6 +17,11 @@
 //!   complete.
 //! - `context.readable_from` is the first LSN at which a step may end.
 //! - A *hold* is the LSN up to which a dependent view or a sink has stored the changes of this relation.
+//!
+//! A *step* takes the relation from one LSN to a later one, and a *checkpoint* stores its state and its position on
+//! disk. `RunContext` (`run_context.rs`) has what stays the same while a relation runs, such as its plan (`compiled`)
+//! and its options. Its `shared` is what readers see. An *upstream* is a table or view whose rows this one reads. A
+//! *source* is an input of the operators.
 
 mod chunks;
 mod clock;

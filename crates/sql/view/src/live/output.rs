@@ -16,6 +16,11 @@
 //! - *Chunks* are the files of the relation in the column cache.
 //! - *Held* changes are older than the window, and are kept for views and sinks that are behind.
 //! - A row is *unfit* if a value does not fit its column.
+//!
+//! A *step* takes the relation from one LSN to a later one, its *goal*. A *checkpoint* stores its state on disk.
+//! `RunContext` (`run_context.rs`) has what stays the same while a relation runs, such as its plan (`compiled`) and its
+//! options. `view_history` is the id of the sequence of changes; a new id tells readers that they cannot continue from
+//! their position.
 
 mod erasure;
 
@@ -114,6 +119,7 @@ impl<'a> LiveOutput<'a> {
         let mut failures = FailureHistory::open(meta.get(FAILURES).map_err(lost)?, context.definition.skips_errors)?;
         // If the table was written again, a new column can be unfit in rows of any age.
         if let Some(table) = kept.table.as_ref().filter(|_| is_exact) {
+            // `Lsn(0)` makes such rows count as unfit at all earlier LSNs.
             failures.note_unfit_rows(table, Lsn(0), lsn);
         }
         *context.shared.status.failures() = failures;

@@ -5,6 +5,10 @@
 //! which is a command that only advances the clock.
 //!
 //! The local clock only decides when to propose a tick. It never affects a result.
+//!
+//! This file extends `LiveInput` (`live/input.rs`), the input side of an open table or view. A *watermark* is the time
+//! up to which a table assumes that all its rows have arrived. `compiled.watermarks` lists those that the plan uses.
+//! The log forgets old watermarks, but a sink stores those at the ends of its batches. `marks.watermark_at` uses both.
 
 use std::time::{Duration, Instant};
 

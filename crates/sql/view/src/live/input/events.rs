@@ -10,6 +10,13 @@
 //! `VisibleEvents` is what the stream index says about a stream: its visible `versions`, and with `$maxAge` the
 //! `oldest` timestamp that is still visible. A *scavenge* removes the records of hidden events. `context.origin.lsn` is
 //! the LSN at which the state of the view was created, and `phase.was_exact()` means that its first build is complete.
+//!
+//! This file extends `LiveInput` (`live/input.rs`), the input side of an open table or view, which knows its topics and
+//! how far it has read them (its `position`). Its field `contained` stores the entries, and is `None` if the view never
+//! retracts events. An entry that is `due` `NOW` is checked in this step, and `Contained::ALL` stands for a stream
+//! without one. `initially_hidden` finds the events that were hidden when the view was created. A *step* takes the view
+//! to a later LSN, and `StepBuffer` collects its input. `topic_history` has the LSNs at which a topic was last trimmed,
+//! compacted and scavenged. `report_unread` lists a loss among the errors of the view, which continues.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -117,6 +124,8 @@ impl LiveInput<'_> {
         let mut is_taken = vec![true; streams.len()];
         for row in (0..streams.len()).filter(|row| streams.is_valid(*row) && versions.is_valid(*row)) {
             let name = streams.value(row);
+            // An event in a metadata stream can change the limits of the stream that it describes. Such an event, or a
+            // tombstone, creates an entry. Any other event only makes an existing entry due.
             let described = name.strip_prefix(METADATA_PREFIX);
             let is_limiting = described.is_some() || types.value(row) == header::TOMBSTONE_TYPE;
 

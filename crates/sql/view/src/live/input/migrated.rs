@@ -8,6 +8,13 @@
 //!
 //! The replacement itself writes no record. If the last record of a row has different values in the two columns, the view
 //! would therefore keep the old price as the current one. It checks that once for each successor, and stalls if so.
+//!
+//! This file extends `LiveInput` (`live/input.rs`), the input side of an open table or view, which knows its topics and
+//! how far it has read them (its `position`). Each of its `InputRelation` values has the `relation` as it was planned,
+//! and a `decoder`. After a migration, `migrated` has the `table` to decode instead, and its `successors`, each with
+//! the index of the column that it replaces. `checked_successors` has the ids that have passed the check, and is stored
+//! with the view. `RunError::Stalled` stops a view permanently, whereas `Blocked` is retried. A temporary view belongs
+//! to a subscription.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -33,6 +33,14 @@
 //!   found to still produce that state.
 //! - `topic_history` has the LSNs at which a topic was last `trimmed` and `compacted`. A loss concerns the view only if
 //!   it is later than those two.
+//!
+//! This file extends `LiveInput` (`live/input.rs`), the input side of an open table or view, which knows its topics and
+//! how far it has read them (its `position`). `NewRecords` is one read of a partition, from one cut to another.
+//! `context.others()` has the reports of the other members, and `best` picks the state that has missed the least.
+//! `opened_at` is the last LSN that an earlier process can have read. A new `view_history` tells the readers of the
+//! view that its changes do not continue the ones that they have received. A view `has_outbox` if it belongs to a sink
+//! that appends. `RunError::Incomplete` makes the runner copy the state of the named member, and `RestartBackfill`
+//! makes it build the view again.
 
 use daybook_handle::{MissedOffsets, PartitionCut, QueryError, ViewReport, VisibleError};
 use daybook_table::Rejected;
@@ -288,6 +296,8 @@ impl LiveInput<'_> {
         offsets: std::ops::Range<Offset>,
         is_loss: bool,
     ) -> Result<(), RunError> {
+        // The checksum of a range is the difference of the hashes of its ends. Adjacent ranges then add up to the same
+        // sum, however a member has divided them.
         let count = offsets.end.0.abs_diff(offsets.start.0);
         let at =
             |offset: Offset| xxhash_rust::xxh3::xxh3_64_with_seed(&offset.0.to_be_bytes(), partition.index.0 as u64);

@@ -8,6 +8,11 @@
 //! `identity.erased` is the last erasure that the rows reflect, and `identity.cleaned` the last one whose bytes have
 //! left the files. `window` has the recent changes. `identity.history` is the id of their sequence; a new id tells
 //! views, sinks and subscriptions that they cannot continue.
+//!
+//! This file extends `LiveOutput` (`live/output.rs`), which applies changes to what readers see. `read()` and `write()`
+//! lock that state, which the code calls `kept`. `apply` changes its rows and indexes, clears `is_exact` so that nobody
+//! reads it, and returns the write lock. `frozen` has read-only copies of earlier states. The *codec* encodes rows, and
+//! a *storage key* is the encoded key of a row. `RunError::Rewrite` makes the table build a new copy of its store.
 
 use std::sync::Arc;
 
@@ -74,6 +79,7 @@ impl LiveOutput<'_> {
         kept.is_exact = was_exact;
         drop(guard);
 
+        // This wakes the readers that wait for the table, although its LSN is the same.
         shared.lsn.send_modify(|_| {});
         Ok(())
     }
