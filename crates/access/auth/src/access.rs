@@ -6,6 +6,10 @@
 //! the rights of its owner.
 //!
 //! A node is *open* while it has no users and no other way to sign in. Every client may then do everything.
+//!
+//! An identity keeps its `Proof`, which says how it signed in. `Identity::check` tests whether that proof is still
+//! valid, and `admit` also audits a failure. A *qualified* name, `ISSUER::SUBJECT`, is reserved for the holders of
+//! JWTs.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -36,11 +40,15 @@ pub(crate) const USER_NAME_BYTES_MAX: usize = 255;
 #[derive(Clone, SendSync)]
 pub struct Access(pub(crate) Arc<AccessInner>);
 
+/// What the clones of an [`Access`] share.
 pub(crate) struct AccessInner {
+    /// The replicated log and its state, which has the users, tokens and access rules (Kafka's ACLs).
     pub shard: ShardClient,
     pub options: AccessOptions,
     pub audit: AuditQueue,
+    /// Counts wrong passwords by address and user name, to limit guessing.
     pub failures: FailureLimit,
+    /// Lets a member that is behind the leader apply the latest changes before it refuses credentials.
     pub catch_up: CatchUp,
     pub passwords: PasswordChecks,
     pub issuers: Vec<Arc<JwtVerifier>>,
@@ -238,6 +246,7 @@ impl Access {
         let verified = crate::jwt::verify(&self.0.issuers, token).await;
         let (user, proof) = verified.map_err(|fault| self.refuse(from, "", fault.for_client(), &fault))?;
         let identity = Identity::new(self, from, &user, proof);
+        // The user may just have been created through another member, so this one catches up before it refuses.
         if matches!(identity.check(), Err(SignInError::NotStored { .. })) {
             self.catch_up().await?;
         }

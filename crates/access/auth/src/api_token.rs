@@ -2,6 +2,11 @@
 //!
 //! A token is `dbk_`, a public id, `_` and 256 random bits. It is shown once. The log contains only its hash, so a
 //! backup does not reveal it.
+//!
+//! The methods extend two types. `Identity` (`identity.rs`) is a client that has signed in, and its `propose` writes a
+//! command to the log and audits it. `Access` (`access.rs`) signs clients in. Its `state` has the users and tokens that
+//! this member has applied, and `confirmed_state` first catches up with the leader. `accept` and `refuse` audit the
+//! result of a sign-in, and `admit` fails if the token has expired or was revoked.
 
 use std::time::Duration;
 
@@ -47,6 +52,7 @@ impl Identity {
 
     /// Revokes a token of this user, or of one that it may change.
     pub async fn revoke_token(&self, id: &str) -> Result<(), ChangeError> {
+        // The caller can give the whole token instead of its id.
         let id = id_of(id).unwrap_or(id);
         let Some(owner) = self.access().confirmed_state().await?.token(id).map(|token| token.user.clone()) else {
             return Err(AccessRefusal::UnknownToken { id: id.to_owned() }.into());
@@ -62,6 +68,7 @@ impl Identity {
 impl Access {
     pub(crate) async fn sign_in_api_token(&self, from: Origin, token: &str) -> Result<Identity, SignInError> {
         let id = id_of(token).unwrap_or_default();
+        // The token may just have been created through another member, so this one catches up before it refuses.
         if !id.is_empty() && self.state().token(id).is_none() {
             self.catch_up().await?;
         }

@@ -6,6 +6,10 @@
 //! A request only adds to a bounded queue in memory. Each [`Class`] of events has its own limits, so that it cannot displace the
 //! others. Equal events that wait together become one record with a count, unless they are changes. Dropped records are counted
 //! in a record.
+//!
+//! The methods extend `Access` (`access.rs`), which signs clients in and owns the queue. Its `shard` is the replicated
+//! log. The node is *open* while it has no users, and lets every client do everything. A node that *follows a bucket*
+//! is a read-only copy of another cluster, so it prints its records instead.
 
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -47,6 +51,7 @@ pub(crate) enum AuditResult {
     Started,
 }
 
+/// The kinds of events that have separate limits: administrative changes, failed or denied requests, and the rest.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
     Change,

@@ -6,6 +6,10 @@
 //! a wrong password, so the answer does not reveal which users exist.
 //!
 //! Anyone can cause this work. All waiting clients therefore share one read barrier, and barriers have a least interval.
+//!
+//! The methods extend `Access` (`access.rs`), which signs clients in. Its `shard` is the replicated log with the users.
+//! `shard.catch_up()` is the *read barrier*: it asks the leader for its commit index, and waits until this member has
+//! applied that entry.
 
 use std::time::Duration;
 
@@ -44,7 +48,8 @@ impl Access {
 
         let arrived = Instant::now();
         let mut last = self.0.catch_up.last.lock().await;
-        // An earlier barrier can be from before the change that the client relies on.
+        // While this call waited for the lock, another client may have run a barrier. Its result counts only if it
+        // began after this call. An earlier barrier could miss the change that this client relies on.
         let shared = last.filter(|barrier| barrier.began > arrived).and_then(|barrier| barrier.has_passed);
         let has_passed = match shared {
             Some(has_passed) => has_passed,

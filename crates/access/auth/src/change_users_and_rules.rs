@@ -3,6 +3,12 @@
 //! Kafka's admin requests, SQL statements and HTTP routes can all make these changes. They all call this file, which
 //! checks the client's rights, proposes the command to the log, and writes the audit record. So the protocols cannot
 //! differ in any of these steps.
+//!
+//! The methods extend `Identity` (`identity.rs`), which is the client that asks for the change. Its `authorize…`
+//! methods fail, and audit the denial, if it lacks a right. `access()` leads to the stored users and *rules* (Kafka's
+//! ACLs). There, `state` is what this member has applied, `confirmed_state` first catches up with the leader, and
+//! `has_identities` is false until there is a user or another way to sign in. A *verifier* is the salted SCRAM hash
+//! that is stored instead of a password.
 
 use bytes::Bytes;
 use daybook_command::{
@@ -107,6 +113,8 @@ impl Identity {
     /// Removes and adds members of a role in one step. A member need not be a stored user or role, but if it is one now,
     /// it must still be one when the change is applied. Requires ALTER on the cluster.
     pub async fn alter_members(&self, role: &str, remove: Vec<String>, add: Vec<String>) -> Result<(), ChangeError> {
+        // Apply checks that each new member which is a stored user or role in this state still exists. Otherwise the
+        // membership of a deleted user could pass to a later one with the same name.
         let before = self.access().state();
         self.authorize_role_change().await?;
         if remove.len() + add.len() > ACL_CHANGES_MAX {
@@ -169,7 +177,8 @@ impl Identity {
         if events.is_empty() { Ok(()) } else { self.propose(AlterAcls { remove, create }, events).await }
     }
 
-    /// A follower must not decide by an old state, in which the user is not yet an administrator.
+    /// Fails unless this client may change the user `name`. It first catches up with the leader, because a follower
+    /// could otherwise miss that `name` has become an administrator, whom only administrators may change.
     pub(crate) async fn authorize_user_change(&self, name: &str) -> Result<(), ChangeError> {
         let state = self.access().confirmed_state().await?;
         self.authorize(Operation::Alter, Resource::CLUSTER)?;

@@ -10,6 +10,10 @@
 //! An *open* node has no users, and lets every client do everything. Event streams are authorized by their *category*,
 //! the part of the name before the first hyphen. Most categories have a topic with their name. The others share one,
 //! and so do the *standalone* streams, such as `Account17`, in whose names no hyphen separates a category from an id.
+//!
+//! `Access` (`access.rs`) has the node's options, and its `state` has the current users, roles and rules. `Roles` is
+//! what the memberships mean for this client in one such state. After `SET ROLE`, its `is_allowed` says whether the
+//! user may still act as that role, and `restricted_as` lists the user's own names, whose denials still apply.
 
 mod definitions;
 
@@ -49,7 +53,9 @@ struct SignIn {
     /// `User:NAME` of the current user, which is the role after `SET ROLE`. Rules are matched against this.
     principal: String,
     proof: Proof,
+    /// A cache, which is computed again when the users, roles or rules change.
     roles: Mutex<Option<Arc<Roles>>>,
+    /// A cache of what the rules have decided about topics.
     decisions: Mutex<TopicDecisions>,
 }
 
@@ -450,7 +456,8 @@ impl Identity {
         self.access().is_open_in(state) || matches!(self.0.proof, Proof::Internal)
     }
 
-    /// Neither locks nor allocates for a user without roles.
+    /// The roles of the current user in `state`. For a user without roles, it returns `None` without a lock or an
+    /// allocation.
     fn roles_in(&self, state: &Arc<AccessState>) -> Option<Arc<Roles>> {
         let groups: &[String] = if let Proof::Jwt { groups, .. } = &self.0.proof { groups } else { &[] };
         // The JWT user `jwt::ada` also has the short name `ada` in SQL, and the denials for that name apply too.
@@ -534,7 +541,8 @@ impl Rights<'_> {
             }
         };
         let is_denied = match operation {
-            // Turning `daybook.streams` off would end these denials.
+            // Denials for categories apply only while the topic is an event topic. A client could end them by turning
+            // the config `daybook.streams` off, so each of them also forbids changing the configs.
             Operation::AlterConfigs => [Operation::Read, Operation::Write, Operation::Delete].into_iter().any(denies),
             _ => denies(operation),
         };

@@ -3,6 +3,9 @@
 //!
 //! For each limit, the first of these decides: the value of the user, the largest value among its roles, the default of
 //! end users, the setting of the server. Only the user who has signed in counts, so `SET ROLE` changes no limit.
+//!
+//! `Identity` (`identity.rs`) is a client that has signed in. Its `name` is the user who did so, and `current_user`
+//! differs from that after `SET ROLE`. `state.limits()` has the stored limits of each user and role, by name.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,6 +45,7 @@ impl Identity {
         }
         values.extend(state.limits().get(self.name()).into_iter().flatten());
 
+        // `Limit::EndUser` is a switch and not an amount. It overrides whether the defaults of end users apply.
         let is_end_user = match values.get(&Limit::EndUser) {
             Some(value) => *value != Limit::NONE,
             None => self.is_end_user(),

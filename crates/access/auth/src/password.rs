@@ -5,6 +5,11 @@
 //!
 //! An unknown user is checked against a decoy verifier, so that it costs the same work and gets the same answer as a wrong
 //! password.
+//!
+//! The methods extend `Access` (`access.rs`), whose `state` has the stored users. `failures` limits the wrong passwords
+//! for each address and user name. `accept` and `refuse` audit the result of a sign-in. `catch_up` waits until this
+//! member has the leader's latest changes, and `was_behind` says that this has failed recently. A node is *open* while
+//! it has no users.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -102,6 +107,8 @@ impl Access {
     ) -> Result<Identity, SignInError> {
         let checks = &self.0.passwords;
         let tag = sign(mechanism, &checks.key, &[&verifier.stored_key[..], password.as_bytes()].concat());
+        // The attempts of one client run one after the other. Otherwise a correct password, which is remembered and
+        // therefore fast, could overtake wrong ones that are not counted yet.
         let turn = self.0.failures.turn(from.address, user).await;
         self.limit_failures(from, user, false)?;
         if checks.accepted.read().contains(&tag) {
@@ -160,12 +167,14 @@ impl Access {
         identity.ok_or_else(|| self.refuse_password(from, user, SignInError::Invalid))
     }
 
+    /// Fails if this client has sent too many wrong passwords. With `has_failed`, it also counts one more.
     pub(crate) fn limit_failures(&self, from: Origin, user: &str, has_failed: bool) -> Result<(), SignInError> {
         if self.0.failures.admits(from.address, user, has_failed, Instant::now()) {
             return Ok(());
         }
 
-        // A client that was asked to try again must not get a final refusal because it did.
+        // While this member could not catch up, it has counted passwords as wrong that may be correct, and has asked
+        // their clients to try again. Those repeated attempts must not lead to a final refusal.
         let error = self.refuse_password(from, user, SignInError::TooManyFailures);
         Err(if self.was_behind() { SignInError::Unavailable } else { error })
     }

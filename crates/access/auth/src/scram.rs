@@ -1,6 +1,11 @@
 //! The server side of SCRAM (RFC 5802, RFC 7677) with the channel binding `tls-server-end-point` (RFC 5929).
 //!
 //! The client does the expensive hashing, so an exchange runs on the caller's thread.
+//!
+//! The exchange uses these methods of `Access` (`access.rs`), which signs clients in. `verifier_or_decoy` returns the
+//! stored salt and keys of a user, or made-up ones. `limit_failures` refuses a client that has sent too many wrong
+//! passwords, and with `false` it counts no further one. `conclude` counts and audits the attempt, and returns the
+//! signed-in client. `catch_up` waits until this member has the leader's latest changes.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

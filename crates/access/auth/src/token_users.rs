@@ -7,6 +7,9 @@
 //!
 //! The issuer of `security.jwks` is named `jwt`. For its users, SQL's `current_user` is the subject alone, because that is
 //! what an application stores in its rows. Policies compare this text, so it must not be the name of another user either.
+//!
+//! The last methods extend `Access` (`access.rs`), which signs clients in, and whose `accept` and `refuse` audit the
+//! result. A `Proof` is what a signed-in client keeps of its credentials, and `admit` fails if that is not valid now.
 
 use daybook_state::access::AccessState;
 use daybook_types::TimestampMs;
@@ -146,6 +149,8 @@ impl Access {
 
     /// Whether the holder of a token can have `name`. Users can be created and deleted while it is signed in.
     pub(crate) fn check_holder(&self, state: &AccessState, holder: Holder, name: &str) -> Result<(), SignInError> {
+        // In SQL, `jwt::ada` is called `ada`. That name must not be in use as a user, a role, a member of a role or an
+        // administrator.
         let is_taken = |name: &str| state.knows(name) || state.is_member(name) || self.names_administrator(state, name);
         if short_name(name).is_some_and(is_taken) {
             return Err(SignInError::NameTaken);

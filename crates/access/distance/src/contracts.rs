@@ -5,6 +5,12 @@
 //! of the measured rates. For a missed clause, it suggests the configs that would meet it.
 //!
 //! Every result assumes that the rates of the sample continue. What has not been measured is `unknown`, never `met`.
+//!
+//! `Sample` is the latest measurement of the node. Its `topics` have the size and the write rate of each topic. Its
+//! `readers` are the consumer groups, views and sinks, each with a `Distance` for every topic that it reads: its lag,
+//! its rates, and the records that it has lost to retention. A `Window` (`contracts/window.rs`) is the time for which a
+//! topic keeps a record at these rates. `Window::check(required, margin)` tests whether that is at least `required`
+//! seconds, and otherwise suggests configs that give `margin` times as much.
 
 mod standby;
 mod window;
@@ -164,6 +170,8 @@ fn check_reader(window: &Window, outage: f64, distance: &Distance) -> ContractCh
     let writes = distance.write_rate.unwrap_or(load.write_rate);
     let capacity = distance.capacity.or(settings.contract.reader_rate.map(|rate| rate as f64));
     let alone = window.check(outage, 1.0);
+    // `alone` is the result if catching up takes no time. `spare` is the share of the window that remains after the
+    // outage, and `needed` is the rate of reading at which the reader is current again within it.
     let spare = 1.0 - outage / window.seconds();
     let needed = if spare > 0.0 { writes / spare } else { writes };
 

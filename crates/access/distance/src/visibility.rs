@@ -2,6 +2,13 @@
 //!
 //! A *sample* has the names and the rates of all topics, groups, views and sinks of a node. A user gets only those that
 //! it may describe. The system tables of SQL and the HTTP routes both use this file, so they cannot differ.
+//!
+//! In a `Sample`, a *reader* is a consumer group, a subscription, a table, a view or a sink. Its `subject` says which,
+//! and its `distance` is its lag, in total and for each topic. `stuck` lists what makes no progress. A `TopicLoad` has
+//! the figures of one topic, and `has_streams` marks an event topic. Such a topic stores the event streams of the
+//! *category* with its name, unless that name begins with `_`.
+//!
+//! `user.allows` reads only the ACLs, whereas `user.describes` also accepts ownership and SQL grants.
 
 use std::borrow::Cow;
 

@@ -5,6 +5,10 @@
 //! members repeat the same check of it, and report the result.
 //!
 //! Invariant: work leaves a member only after its checks have failed while those of another member had succeeded.
+//!
+//! The last methods extend `ShardHandle` (`handle.rs`), this member's access to the replicated log. The results do not
+//! go through that log. They are kept in memory, in `log.own_abilities`, and reach the other members in the status
+//! reports that all members exchange. A *serving* member runs queries and sinks, but never leads.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -158,6 +162,8 @@ impl AbilityChecks {
                 continue;
             };
 
+            // This member's check has failed. If it also fails on all others, the cause is probably outside the
+            // cluster, and the count begins again.
             let could_take_over = |node| node != own && work.kind.is_possible_for(roles.role(node));
             let is_alone = of(work).any(|(node, ability)| ability == Ability::Able && could_take_over(node));
             let failures =

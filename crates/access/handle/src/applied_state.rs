@@ -4,6 +4,11 @@
 //! Protocols and services do not access the state directly. Most of these methods only pass a call on to the state that
 //! apply shares with readers. They return what this member has applied, so a caller that needs the latest writes of the
 //! cluster first calls `catch_up`.
+//!
+//! A `ShardHandle` (`handle.rs`) is a member's access to one *shard*, which is a replicated log with the state that is
+//! derived from it. `derived` is that state, and *apply* is the step that changes it by executing committed entries.
+//! `files` has the segment files, and the `tail` of a partition has its ends and its newest batches. The *main shard*
+//! is the one that every member has. A node that *follows a bucket* is a read-only copy of another cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

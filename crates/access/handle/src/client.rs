@@ -5,6 +5,10 @@
 //!
 //! It has metadata, the applied LSN, the reads in `client/query.rs`, and proposals. Every call sees all writes that this
 //! member acknowledged before it, wherever the caller runs.
+//!
+//! A *shard* is a replicated log with the state that is derived from it, and *apply* executes its committed entries.
+//! `leads`, `serves_stale_reads` and other methods that this file calls without defining them are generated in
+//! `client/query.rs`.
 
 mod local;
 mod query;
@@ -135,7 +139,8 @@ impl ShardClient {
 
     /// See [`ShardHandle::catch_up_for_read`].
     pub async fn catch_up_for_read(&self) -> Result<(), ProposeError> {
-        // The roles are cached, so a cluster in one region needs no query.
+        // Only a member outside the primary region reads without asking the leader. `serves_stale_reads` is a request
+        // to the node, whereas the roles are cached. So a cluster in one region avoids that request.
         let roles = self.member_roles();
         let has_regions = roles.nodes().any(|node| roles.region(node) != roles.primary_region());
         if has_regions && self.serves_stale_reads() { Ok(()) } else { self.catch_up().await }

@@ -7,6 +7,10 @@
 //!
 //! The state keeps the changes of the partition ends for the recent entries in memory, and calls them *steps*. All cuts
 //! here are computed from those.
+//!
+//! The reads extend `ShardHandle` (`handle.rs`), a member's access to the replicated log, whose `derived` is the
+//! applied state. There, `steps.range()` is the oldest and the latest remembered LSN, and `steps.at(lsn, topics)` gives
+//! the partitions of these topics at one of them, or all partitions for `None`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

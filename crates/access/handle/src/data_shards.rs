@@ -11,6 +11,15 @@
 //! offsets and queues a *decision*. The data shard finally *places* that decision, which appends the batch to its
 //! partition. The *relay* on its leader drives these steps. A data shard is *formed* once its first set of replicas is
 //! complete, and *abandoned* if an operator has given up its records.
+//!
+//! The *main shard* is shard 0, the Raft group of all members. In its `ShardHandle` (`handle.rs`), `derived` is the
+//! applied state, and `log.data_shards` has the open replicas of this member. The *shard map* in that state has, for
+//! each data shard, the members that should hold it (`wanted`) and the last `report` of its leader, with its term, its
+//! voters and those in sync. A partition's `Placement` names its data shard, and the offset `from` which its records
+//! are there.
+//!
+//! The *recovery* of a data shard continues it from one replica after its majority is lost. A node that *follows a
+//! bucket* is a read-only copy of another cluster, and has all shards itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

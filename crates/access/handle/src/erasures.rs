@@ -9,6 +9,11 @@
 //! Topics record which other topics they are derived from. If a *changelog* or a sink has written erased rows to a
 //! topic, the server adds a further erasure for that topic, a *follow-up*, whose `parent` is the original one. A
 //! derived topic that nothing cleans is *unreached*, and is reported as out of reach together with its readers.
+//!
+//! An `Erasure` has one *rule* for each topic in which it removes records, and is identified by the LSN of its entry.
+//! The methods extend `ShardHandle` (`handle.rs`), a member's access to the replicated log. Its `derived` state has the
+//! erasures. The progress is not in that log: `log.erasures` has this member's own, and `member_reports` has what the
+//! others last sent. The *SQL process* is the child process that runs tables, views and sinks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -249,6 +254,8 @@ impl ShardHandle {
 
         let mut locations = Vec::new();
         for ((node, report), state) in reports.iter().zip(states) {
+            // A table, view or sink that reads an unreached topic is shown as out of reach, even if it has reported
+            // that it is done. While it is not done, its own state is shown.
             let is_open = state.as_ref().is_some_and(|found| found.state != LocationState::Done);
             let reader = ErasureLocation::of_reader(&report.place, &report.topics, &unreached).filter(|_| !is_open);
             locations.extend(reader.map(|reader| ErasureLocation { node: Some(*node), ..reader }).or(state));
@@ -269,6 +276,7 @@ impl ShardHandle {
         locations
     }
 
+    /// The reports of all members. A required location that has not reported is added as one that has done nothing.
     fn all_locations(&self) -> Vec<(NodeId, LocationReport)> {
         let mut nodes: BTreeSet<_> = self.members().iter().map(|member| member.id.node).collect();
         nodes.extend(self.member_infos().iter().map(|member| member.node).chain([self.node()]));
@@ -325,8 +333,11 @@ fn related<'a>(all: &'a Erasures, catalog: &Catalog, lsn: Lsn, is_wanted: fn(&Er
     related
 }
 
-/// A changelog can handle an erasure together with a later one, and a new view can rewrite the topic of a dropped one. This
-/// returns whether `erasure` is the first to remove the rows that a topic has received before one of `related`.
+/// Whether the follow-up `erasure` also serves as a follow-up of `related`, although its parent is another erasure.
+///
+/// That happens if a changelog handles two erasures at once, or if a new view rewrites the topic of a dropped one. It
+/// is true if the rewritten topic has received rows from an erased topic before the erasure there (`read_at`), if the
+/// parent is not older than that erasure, and if none of `related` has rewritten the topic already.
 fn replaces_follow_up(all: &Erasures, catalog: &Catalog, related: &[&Erasure], erasure: &Erasure) -> bool {
     let Some(topic) = erasure.rewritten_topic().and_then(|id| catalog.topic_by_id(id)) else { return false };
     let Some(handled) = erasure.parent.and_then(|id| Some(all.get(id)?.lsn)) else { return false };

@@ -2,6 +2,10 @@
 //!
 //! An ordinary topic accepts any record. After the conversion, a record with the key `$$file-1` is the metadata of the
 //! stream `file-1`. If it has an `$acl`, the stream would look protected, although nothing enforces that list.
+//!
+//! The methods extend `ShardClient` (`client.rs`), which reads the replicated log. `cut_of` gives the present ends of a
+//! topic's partitions, and `visible_in` the committed records below them. `settings.streams` marks an event topic. A
+//! *spread* topic is stored in further Raft groups, and cannot be converted.
 
 use std::collections::BTreeMap;
 
@@ -50,6 +54,9 @@ impl ShardClient {
         tokio::task::spawn_blocking(move || shard.refuse_access_lists(topic)).await.map_err(unreadable)?
     }
 
+    /// Fails if the last record of some key is metadata with an `$acl`. `read` has the offset that each partition is
+    /// read to, and `refusals` the keys whose last record so far has one. Producers continue meanwhile, so further
+    /// passes read what has arrived. Their number is limited, because a busy topic would never be read to its end.
     fn refuse_access_lists(&self, topic: TopicId) -> Result<(), ConversionRefusal> {
         let mut read = BTreeMap::new();
         let mut refusals = BTreeMap::new();

@@ -7,6 +7,10 @@
 //! The *stage* of a proposal says how far it must have come before it is answered: accepted in memory, written, durable
 //! on disk, replicated, committed or applied. A client chooses it, and the *contract* in the configs of a topic can
 //! require a minimum.
+//!
+//! *Apply* executes the committed entries, and so changes the state. `Terms` are the conditions of a proposal, such as
+//! its Raft term, its least stage and its number of replicas. A *data shard* is a further Raft group that stores the
+//! records of some partitions. `wait_for_backlog` delays writes to one that is far behind.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -38,7 +42,9 @@ pub type Proposed<T> = Pin<Box<dyn Future<Output = Result<T, ProposeError>> + Se
 #[derive(Clone, Debug, SendSync)]
 pub struct ShardHandle {
     id: ShardId,
+    /// The applied state: topics, the ends of partitions, users, groups and definitions.
     pub(crate) derived: Arc<DerivedState>,
+    /// The segment files of the partitions.
     pub(crate) files: Arc<PartitionStore>,
     pub(crate) log: Arc<LogChannels>,
     pub(crate) terms: Terms,
@@ -47,6 +53,8 @@ pub struct ShardHandle {
     clock: Arc<dyn Clock>,
 }
 
+/// The connection to the running log, and what this member knows outside it, such as the reports of the other members.
+/// All clones of a handle share it.
 #[derive(Debug)]
 pub(crate) struct LogChannels {
     sender: ProposalSender,
@@ -269,11 +277,12 @@ impl ShardHandle {
         for command in commands {
             command.for_each_batch(|partition, _| include(partition, true));
             if let Some(end) = command.transaction_end() {
-                // A copy, because apply locks the catalog before the transactions.
+                // The partitions are copied, so that the lock of the transactions is released before `include` reads
+                // the catalog. Apply takes these locks in the other order.
                 let partitions = self.inspect_transactions(|all| {
                     Some(all.get(&end.producer.transactional_id)?.open()?.partitions.clone())
                 });
-                // An abort must be possible while replicas are missing.
+                // Only a commit needs `min.insync.replicas`. An abort must be possible while replicas are missing.
                 partitions.iter().flatten().for_each(|partition| include(*partition, end.commits));
             }
         }

@@ -4,6 +4,14 @@
 //! LSN. Suppose that a query reads at offset 10, and that the stream is deleted at offset 12. The query must still
 //! return its events. If a stream has changed since the cut, its earlier state is therefore computed from the records
 //! of its metadata stream.
+//!
+//! The *metadata stream* of `order-1` is `$$order-1`. Each of its events sets limits such as `$tb` (truncate before),
+//! or deletes the stream so that it can be written again (a *soft* deletion). A *tombstone* deletes it permanently. A
+//! *scavenge* later removes hidden events from the disk. In the index, a `Stream` has its `next` version, the location
+//! of its `last` event, and the `settings` of its latest metadata.
+//!
+//! `ShardHandle` (`handle.rs`) is a member's access to the log and to that index, and `ShardClient` is the same for
+//! SQL. `with_limited_streams` keeps only the topics in which some stream has metadata or a tombstone.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -138,7 +146,10 @@ impl<'a> StreamEvents<'a> {
             return Ok(state);
         }
 
-        // Earlier settings matter only if they have deleted the stream, and the index no longer shows that.
+        // The metadata before the cut is read from the newest event to the oldest. The newest one gives the settings.
+        // Older ones are needed only to find the last soft deletion before the cut, and only if the stream was
+        // recreated after the cut, because the index then has that later `created_version`. `appended` is the number of
+        // versions that the stream had when a metadata event was written.
         let mut is_latest = true;
         let metadata_end = metadata.first_version(|event| cut.has_event(event))?.0;
         for version in (metadata_end.saturating_sub(METADATA_EVENTS_MAX)..metadata_end).rev() {

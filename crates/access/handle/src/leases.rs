@@ -9,6 +9,11 @@
 //! candidate that asks holds it for as long as it renews it. Times decide only when a lease moves. Fencing needs no clock.
 //!
 //! Invariant: the proposals under one lease are applied in their order, or not at all.
+//!
+//! `ShardClient` (`client.rs`) reads the replicated log and proposes commands to it, and *apply* executes them. Its
+//! `leases` are the last ones that the log has granted, by definition (a stored SQL object). A `LeaseId` includes the
+//! LSN at which the definition was last `altered`. A *standby* is a member in a second region, which runs none of this
+//! work.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -156,6 +161,7 @@ async fn renew(shard: &ShardClient, leases: &[HeldLease]) {
         return;
     }
 
+    // `CheckLease` renews a lease, and guards the next `commands` commands of its entry. Here it guards none.
     let checks = Vec::from_iter(leases.iter().map(|lease| CheckLease { lease: lease.id, commands: 0 }));
     let answers = shard.propose_all(checks).await.unwrap_or_default();
     for (index, lease) in leases.iter().enumerate() {

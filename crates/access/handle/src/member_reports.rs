@@ -4,6 +4,11 @@
 //! Members apply the same log, but do this work at their own pace, so the log cannot show it. Each sends a report to
 //! the leader several times a second, and gets those of all others. Retention, the placement of replicas and the status
 //! of the cluster read them here. A report can be old, and apply never uses one.
+//!
+//! The methods extend `ShardHandle` (`handle.rs`), a member's access to one replicated log, whose `log` field keeps the
+//! reports in memory. A *data shard* is a further Raft group that stores the records of some partitions. Each new
+//! *replica* of it gets another number, its *incarnation*. A table, a view or a sink is *placed* on the members that
+//! are chosen to run it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -196,6 +201,7 @@ impl ShardHandle {
         let mut members = self.members();
         let reports = self.member_reports();
         let leader = self.leader();
+        // Only a leader measures `silent_for` itself, so the other members take it from the reports.
         for member in members.iter_mut().filter(|member| member.silent_for.is_none()) {
             let report = reports.get(&member.id.node).filter(|_| leader != Some(member.id));
             member.in_sync = report.is_none_or(|report| report.in_sync);

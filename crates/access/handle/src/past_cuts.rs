@@ -3,6 +3,10 @@
 //! That state is a *cut*: the end and the open transactions of each partition. Recent cuts are all in memory. For older
 //! ones, the stored history has only a sample, so the result can be an earlier cut. This file also says when a topic
 //! last lost records, because a query from before that entry would be incomplete.
+//!
+//! The methods extend `ShardHandle` (`handle.rs`), a member's access to the replicated log, whose `derived` is the
+//! applied state. `cut_at` and `cut_at_time` return the recent cuts, and `derived.history()` is the stored sample. A
+//! *scavenge* removes the records of deleted events from the disk.
 
 use std::ops::RangeInclusive;
 
@@ -52,7 +56,8 @@ impl ShardHandle {
             PastPosition::Lsn(lsn) => (self.cut_at(lsn), lsn, TimestampMs(i64::MAX)),
             PastPosition::Time(time) => (self.cut_at_time(time), Lsn(u64::MAX), time),
         };
-        // The clock of a directory from before the history is not known.
+        // A cut has no positive time if it is from before the data directory recorded its history. Such a cut can be
+        // found by its LSN, but must not answer a request for a time.
         let fits = |clock: TimestampMs| matches!(position, PastPosition::Lsn(_)) || (1..=time.0).contains(&clock.0);
         if let Some(cut) = recent.filter(|cut| fits(cut.time)) {
             return NearestCut::Exact(cut);

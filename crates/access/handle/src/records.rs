@@ -4,6 +4,11 @@
 //! transactions. The batches below `memory_start` are in segment files. This file joins the two, and can return a range
 //! of a file for `sendfile` instead of a copy. It reads only what one shard stores. If a partition has a `placement`,
 //! its records from that offset on are in a *data shard*, a further Raft group, and `spread_read.rs` reads those.
+//!
+//! The methods extend `ShardHandle` (`handle.rs`), a member's access to one replicated log. `derived.log(id)` is the
+//! state of a partition, whose `look` locks the tail for one call, and `files.get(id)` has its segments. A checkpoint
+//! can move batches from the tail to the files between any two such calls. Methods that end in `_here` read only this
+//! shard. With `at_least_one`, the first batch is returned even if it exceeds `bytes_max`.
 
 use std::ops::Range;
 use std::time::Instant;
@@ -179,6 +184,8 @@ impl ShardHandle {
         }
     }
 
+    /// Reads from `from` up to the offset that `until` chooses under the lock of the tail. The read is *hot* if it
+    /// needs no file.
     fn read_until(
         &self,
         id: PartitionId,
@@ -208,9 +215,10 @@ impl ShardHandle {
             return Ok(Fetched { pieces: read.pieces, bytes: read.bytes, next_offset: read.next_offset, ..fetched });
         }
 
-        // `from` is after the files and not in memory, so it is in a gap before the tail. Read from the tail.
+        // The files have no batch from `from` on, although it is below `memory_start`. So records were removed there,
+        // and the read continues with the first batch in memory.
         let batches = log.look(|tail| {
-            // Or the files were removed since the first look.
+            // A trim can also have removed the files since the tail was first locked, so the range is checked again.
             check_range(tail, from)?;
             check_stored_here(tail, tail.memory_start..until)?;
             Ok::<_, ReadError>(pick(tail, tail.memory_start, until, bytes_max, at_least_one))
@@ -243,7 +251,8 @@ impl ShardHandle {
         at: TimestampMs,
     ) -> Result<Option<(Offset, TimestampMs)>, ReadError> {
         let log = self.derived.log(id).ok_or(ReadError::UnknownPartition { partition: id })?;
-        // In one look, because batches can move to the files at any time.
+        // The boundary and the batches in memory are taken under one lock, because batches can move to the files at any
+        // time.
         let (start, memory_start, candidates) = log.look(|tail| {
             let candidates: Vec<_> = tail.batches.iter().filter(|batch| batch.max_timestamp >= at).cloned().collect();
             (tail.start, tail.memory_start, candidates)

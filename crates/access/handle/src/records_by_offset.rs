@@ -3,6 +3,11 @@
 //!
 //! Only the requested records of a batch are parsed; earlier ones are skipped by length. The most recent data is
 //! cached, because readers of a stream or `$all` usually want adjacent records next.
+//!
+//! A `ShardHandle` (`handle.rs`) gives access to the partitions. Its `tail_batch` finds a batch among the newest ones,
+//! which are in memory, and `file_batch` reads a single one from a segment. A *run* is a series of requests for
+//! consecutive offsets, for which many batches are read at once. *Erasures* remove records or fields at once for all
+//! readers, before the files are rewritten, so they are applied to each record here.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -129,6 +134,8 @@ impl<'a> RecordPicker<'a> {
         self.is_exhausted
     }
 
+    /// Handles a batch that could not be decoded. With a small budget, it may only have been too large, so this returns
+    /// `None` and the caller can try a larger one. With the largest budget, the batch is invalid.
     fn undecodable(
         &mut self,
         batch: &[u8],
@@ -196,7 +203,8 @@ impl OpenBatch {
         let mut found = self.left.next().transpose()?;
         self.next = found.as_ref().map_or(self.batch.span.end, |record| record.offset.next());
 
-        // Callers count the bytes of the records that they keep, not those of their batches.
+        // A record is a slice of the decompressed batch, and would keep all of it in memory. Callers count only the
+        // size of the record, so one that is much smaller than its batch is copied.
         if let Some(record) = &mut found
             && record.expanded_bytes() < self.decompressed_bytes() / 2
         {

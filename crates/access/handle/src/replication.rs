@@ -3,6 +3,11 @@
 //!
 //! Protocols use them to tell clients where to connect, and to decide whether a read must first wait for the leader. On
 //! a single node, they describe a cluster with one member.
+//!
+//! A `ShardHandle` (`handle.rs`) is a member's access to one Raft group, or *shard*. `status` is what Raft reports, and
+//! `log` has flags that background tasks set. A *data shard* is a further group that stores the records of the *spread*
+//! partitions. A *standby* is a member outside the primary region that does not vote. A member is *draining* while it
+//! is being removed. A *token* names a write, so that a later read can wait for it.
 
 use std::time::Duration;
 

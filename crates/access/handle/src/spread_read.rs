@@ -9,6 +9,13 @@
 //! - every other result is `Unavailable`, and never an empty read.
 //!
 //! These reads can block for seconds, so do not call them on a runtime thread unless [`ShardHandle::is_hot`].
+//!
+//! The *main shard* is the Raft group of all members, which assigns all offsets. A *data shard* is a further group on
+//! three of them. The methods extend the `ShardHandle` (`handle.rs`) of the main shard. Its `_here` methods read only
+//! that shard, and fail with `Unavailable` for records in a data shard. `look_at` locks the `Tail` of a partition,
+//! which has its ends and its `placement`: the data shard, and the offset `from` which the records are there.
+//! `block_until` waits up to two seconds for a condition. A *statistic* is a read of sizes for monitoring, which never
+//! waits.
 
 mod answer;
 mod message;
@@ -102,7 +109,9 @@ impl ShardHandle {
         bytes_max: usize,
     ) -> Result<BatchRange, ReadError> {
         let (placement, end) = self.look_at(id, |tail| (tail.placement, tail.end))?;
-        // If the shard was abandoned since, the offsets are out of range and must not be skipped.
+        // The read starts no earlier than the first offset in the data shard. But an operator may have given that shard
+        // up since the caller looked, and the partition then has another placement. The lost offsets must fail as out
+        // of range, and must not be skipped.
         let from =
             placement.filter(|placement| placement.shard == shard).map_or(offsets.start, |placement| placement.from);
         let offsets = offsets.start.max(from)..offsets.end.min(end);
@@ -126,11 +135,14 @@ impl ShardHandle {
     /// Asks one replica after the other, until one has the answer.
     pub(crate) fn ask_replicas(&self, shard: ShardId, id: PartitionId, kind: ReadKind) -> Result<ReadValue, ReadError> {
         let decided = self.order_progress(shard).map(|progress| progress.borrow().decided).unwrap_or_default();
+        // `decided` counts the changes that the main shard has ordered for the data shard. With it and the range of the
+        // partition, the replica can tell whether it is behind this reader.
         let read = ReplicaRead { partition: id, decided, held: self.look_at(id, |tail| tail.start..tail.end)?, kind };
 
         for node in self.nodes_to_ask(shard, &read) {
             match self.ask(node, shard, &read) {
-                // The replica only lacks the newest batches, or has them in the bucket.
+                // For a statistic, this answer only means that the replica lacks the newest batches, or has them in the
+                // bucket. It has not failed, so it is not avoided.
                 Ok(ReadValue::Unavailable | ReadValue::Removed) if read.kind.is_statistic() => break,
                 // The replica is ahead. Wait until this member has applied the trim or the deletion too.
                 Ok(ReadValue::Removed) => _ = self.block_until(|| self.check_exists(&read).is_err()),

@@ -6,6 +6,11 @@
 //!
 //! A partition can have a `placement`: from that offset on, its records are in a *data shard*, a further Raft group,
 //! and a replica of that shard supplies the figures. Methods that end in `_here` look only at this shard.
+//!
+//! The methods extend `ShardHandle` (`handle.rs`), a member's access to one replicated log. `files` has the segments.
+//! `look_at` and `log.look` lock the *tail* of a partition, which has its ends and the batches from `memory_start` on.
+//! A *checkpoint* moves those batches to the segments. `ask_replicas` sends a read to a replica of the data shard, on
+//! this member or another.
 
 use std::ops::Range;
 
@@ -62,7 +67,8 @@ impl ShardHandle {
             return None;
         };
 
-        // The list has no gap, so it ends where older batches still wait for a checkpoint of this shard.
+        // The segments must be listed without a gap. If this shard still has batches in memory from before the
+        // placement, the segments of the replica would not follow its own, so they are omitted.
         let bytes = here.bytes.saturating_add(spread.bytes);
         if here.in_memory.start.max(self.partition(id)?.start_offset) < placement.from {
             return Some(PartitionLayout { bytes, ..here });
@@ -97,7 +103,8 @@ impl ShardHandle {
         Some(PartitionLayout { segments, in_memory, bytes: self.bytes_here(id)?, rewrites })
     }
 
-    /// The files report their own damage.
+    /// Summarizes the batches from `from` on. A read error gives `None`, because the files report their own damage.
+    /// `in_memory` fails with the first offset in memory if `from` is below that.
     pub(crate) fn summaries_here(&self, id: PartitionId, from: Offset) -> Option<Vec<BatchSummary>> {
         let log = self.log(id)?;
         let in_memory = |from: Offset| {

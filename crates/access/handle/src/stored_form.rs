@@ -3,6 +3,12 @@
 //! Compaction, scavenges and erasures remove records by rewriting segment files. Each member does that at its own time,
 //! so the log does not say when it has happened. This file lists the rewritten ranges of offsets on this member, each
 //! with a number that changes with every further rewrite.
+//!
+//! The *column cache* has copies of rows in Parquet files. A *scavenge* removes deleted events, and an *erasure* the
+//! data of a person. The methods extend `ShardHandle` (`handle.rs`), a member's access to the replicated log. `files`
+//! has the segments, and `look_at` locks the *tail* of a partition, which has its ends and the batches from
+//! `memory_start` on. A partition with a `placement` has its later records in a *data shard*, a further Raft group of
+//! which this member may have no replica.
 
 use std::ops::Range;
 
@@ -80,7 +86,8 @@ impl ShardHandle {
             return Some(of(self).max(of(&replica)));
         }
 
-        // A replica does not summarize the batches that it has only in the bucket.
+        // This member has no replica, so it asks others. A replica returns no summaries for the segments that it has
+        // only in the bucket, and these are the oldest ones. So a binary search finds the first local segment.
         let segments = self.layout(id)?.segments;
         let evicted = segments.partition_point(|segment| self.batch_summaries(id, segment.base_offset).is_none());
         Some(segments[..evicted].last().map_or(Offset(0), |segment| segment.next_offset).max(of(self)))
@@ -95,6 +102,7 @@ impl ShardHandle {
             return Ok(None);
         }
 
+        // A limit of 0 bytes with `at_least_one` reads exactly one batch.
         match self.read_here(id, offset..Offset(i64::MAX), 0, true) {
             Ok(fetched) if fetched.bytes == 0 => Ok(Some(self.leader_epoch())),
             Ok(fetched) => Ok(Some(BatchHeader::read(&fetched.to_bytes()?)?.leader_epoch)),

@@ -3,6 +3,10 @@
 //! Each write returns a token such as `0:1042`, which names a shard and an LSN. A read that is given the token waits
 //! until its member has applied that entry. After a restore, new writes get the LSNs of the lost ones. So a token also
 //! names its *timeline*, which is the branch of the history that wrote it, and the token of a lost write is refused.
+//!
+//! A *shard* is one replicated log, and shard 0 is the one that every member has. `ShardHandle` (`handle.rs`) is a
+//! member's access to it, with the applied state in `derived`, and `ShardClient` is the same for SQL. A *promotion*, in
+//! which the members of a second region take over, can lose writes as a restore does, and also begins a timeline.
 
 use std::fmt;
 use std::str::FromStr;
@@ -46,6 +50,7 @@ impl ShardHandle {
 
     /// The history of the cluster. Only shard 0 has it.
     pub fn timelines(&self) -> Arc<Timelines> {
+        // Until the log has stored a history, the only timeline is the one that `set_cluster_id` has named.
         self.derived.timelines().or_else(|| self.derived.first_timeline.get().cloned()).unwrap_or_default()
     }
 

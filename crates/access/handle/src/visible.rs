@@ -8,6 +8,11 @@
 //!
 //! The reader also counts the *missed* offsets, whose records were removed before it reached them. Members compare
 //! these counts to see whether their views have had the same input.
+//!
+//! `ShardClient` (`client.rs`) supplies the stored batches, with the list of those that were aborted. In a
+//! `PartitionCut`, `open` has the producer and the first offset of each open transaction. An *erasure* removes the data
+//! of a person: readers omit it at once, and each member rewrites its files later. `erasures.end_of` is the offset
+//! below which erasures apply. A *scavenge* removes the records of deleted events.
 
 use std::ops::Range;
 
@@ -141,6 +146,7 @@ impl VisibleRecords {
         std::mem::take(&mut self.missed)
     }
 
+    /// Notes that the offsets `start..end` are accounted for. Those between the last such range and `start` are missed.
     fn note_found(&mut self, start: Offset, end: Offset) {
         let start = start.min(self.to.end);
         if start > self.counted {
@@ -149,11 +155,13 @@ impl VisibleRecords {
         self.counted = self.counted.max(end);
     }
 
+    /// Decodes the next batches, up to about `CHUNK_BYTES`, and counts the offsets that are missing among them.
     fn chunk(&mut self) -> Result<DecodedRecords, VisibleError> {
         let mut found = DecodedRecords::default();
         let Some(mut fetched) = self.fetch()? else { return Ok(found) };
         let erasures = self.shard.erasures();
         let erased_end = erasures.end_of(self.partition);
+        // In this topic, only an erasure can have left a gap, and such gaps never count as missed.
         if self.next < erased_end && !self.has_other_gaps() {
             let read_to = if fetched.next_offset > self.next { fetched.next_offset } else { self.to.end };
             self.note_found(self.next, read_to.min(erased_end));

@@ -4,6 +4,14 @@
 //! happens here and not in apply, because parsers are slow and change between releases. The command that is then
 //! proposed names the revision of the subject that was read. If another change came first, apply refuses it, and the
 //! registration starts again.
+//!
+//! A *subject* is a named list of versions of a schema, as in Confluent's registry. The methods extend two types of
+//! `lib.rs`. `Registry::change` reads a subject, calls a closure that returns a result and perhaps a change, and
+//! proposes that change, with the retries described above. A `SubjectReader` is the subject as it was read. Its
+//! `state.visible(false)` lists the versions that are not deleted, and `visible(true)` all of them.
+//!
+//! The `canonical` text of a parsed schema is the form in which it is stored by default. The `normalized` text is equal
+//! for equivalent schemas. *Annotations* are Confluent's metadata and rules.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -151,7 +159,8 @@ impl SubjectReader {
             self.follow_earlier_versions(&mut schema, parsed, is_checked)?;
         }
 
-        // An import keeps its text, and with it its GUID.
+        // An import keeps its text, and with it its GUID. The exception is a Protobuf schema that was sent as an
+        // encoded descriptor, which is recognized by its lack of `;` and `{`, and is stored as text.
         let is_descriptor = schema.schema_type == SchemaType::Protobuf && !schema.text.contains([';', '{']);
         if request.normalizes || (!is_import && self.state.settings.normalizes == Some(true)) {
             schema.text.clone_from(&parsed.normalized);
@@ -160,7 +169,7 @@ impl SubjectReader {
             schema.text.clone_from(&parsed.canonical);
         }
 
-        // A descriptor can contain what no text can express.
+        // The text that will be stored is parsed again, because a descriptor can contain what no text can express.
         let schema = Arc::new(schema);
         self.parse(&schema)?;
         Ok(NewVersion { version, id: request.id, guid: guid_of(&schema), schema })

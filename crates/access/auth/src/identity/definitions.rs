@@ -8,6 +8,10 @@
 //!
 //! `decide` answers true for an administrator, and false for a client that is no longer signed in. Otherwise it calls
 //! its argument with the client's current `Rights`.
+//!
+//! `Identity` and `Rights` are defined in `identity.rs`. The first is a client that has signed in with some `proof`,
+//! and has a `role` after `SET ROLE`. The second is that client together with its roles at one moment, and `include`
+//! says whether a name is the current user or one of those roles. A node is *open* while it has no users.
 
 use daybook_command::{DefinitionChange, Grantee, Operation, Privilege};
 use daybook_handle::Definition;
@@ -61,7 +65,9 @@ impl Identity {
             return None;
         }
 
-        // The user can have been deleted since its statement was authorized.
+        // The user can be deleted between the authorization of its statement and the moment at which this change is
+        // applied. With `must_exist`, apply then refuses the change. It cannot always be set, because the name in a
+        // certificate or a JWT need not be a stored user.
         let was_stored = is_acting || matches!(self.0.proof, Proof::Password { .. } | Proof::ApiToken { .. });
         let must_exist = was_stored || state.knows(self.current_user());
         Some(DefinitionChange::SetOwner {

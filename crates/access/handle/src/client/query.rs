@@ -9,6 +9,12 @@
 //! which a table assumes that all records have arrived. A *limited* event stream has metadata or a tombstone, which can
 //! hide some of its events. A *captured* table is one that a source copies from a database. A *parked* row is one that
 //! a sink could not deliver.
+//!
+//! The *shard* is the replicated log with its state, which `shard.derived` holds. `inspect_steps` reads how the recent
+//! entries have moved the ends of partitions and the clock. The *stream index* (`shard.streams()`) says where each
+//! event is stored, by its stream and version or by its position among all events.
+//!
+//! A row of the table has the form `Variant fn method(arguments) -> Answer = expression in the shard;`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -227,6 +233,8 @@ fn failed(error: impl ToString) -> QueryError {
     QueryError::Failed { cause: error.to_string() }
 }
 
+/// Reads the records at the first of `locations`. It first tries with a small budget for decompression. An empty result
+/// means that the first batch exceeds it, and the read is then repeated with the largest budget.
 fn pick_records(shard: &ShardHandle, locations: &[(PartitionId, Offset)]) -> Result<Vec<PickedRecord>, ReadError> {
     /// Any number of queries can run, but only one at a time expands a large batch in this process.
     static LARGE: Mutex<()> = Mutex::new(());
@@ -270,6 +278,8 @@ fn topics_with_limited_streams(shard: &ShardHandle, topics: Vec<TopicId>) -> Res
     Ok(found)
 }
 
+/// The index lists the events of all topics in one order. This skips to the next event of the topic, and then examines
+/// a limited number of entries. It can therefore return no events together with a position to continue at.
 fn find_events(
     shard: &ShardHandle,
     id: PartitionId,

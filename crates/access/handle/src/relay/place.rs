@@ -3,6 +3,10 @@
 //! A *decision* says, for example, at which offset a stored batch is appended. The data shard *places* it by applying
 //! it, and only then can consumers read the batch. This loop runs on the leader of the data shard. Decisions are
 //! numbered, so after a failure it continues with the first one that is not placed.
+//!
+//! `Link` (`relay.rs`) has the handles of both Raft groups for one term of the data shard. `main` is shard 0, which
+//! orders all writes, and `replica` is the data shard, which stores the records of some partitions. `decided` is the
+//! number of the next decision that `main` will make, and `placed` that of the next one that `replica` must apply.
 
 use std::collections::VecDeque;
 
@@ -35,7 +39,8 @@ impl Link {
         loop {
             let decided = progress.borrow_and_update().decided;
             while next < decided && in_flight.len() < IN_FLIGHT_MAX {
-                // They are missing only if a later leader has placed them.
+                // The main shard forgets decisions once they are placed. If these are missing, a later leader has
+                // placed them.
                 let command = self.main.derived.decisions(self.replica.id(), next, COMMAND_BYTES_MAX);
                 let command = command.ok_or(ProposeError::NotLeader)?;
                 assert_eq!(command.from, next, "decisions are placed without gaps");
@@ -45,6 +50,8 @@ impl Link {
                 in_flight.push_back((next, self.replica.submit(command).await?));
             }
 
+            // The answer to a command is the new value of `placed`. If it is below the end of the command, the caller
+            // starts again from what is really placed.
             let oldest = async {
                 let (end, pending) = in_flight.front_mut()?;
                 Some(pending.await.map(|applied| applied.answer >= *end))

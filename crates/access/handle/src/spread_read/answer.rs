@@ -8,6 +8,10 @@
 //! A *data shard* stores the records of some partitions, and repeats the numbered *decisions* of the main shard, such
 //! as appends and trims. The request has the reader's range of the partition (`held`) and its count of decisions
 //! (`decided`). The `Tail` has this replica's start, end and last stable offset.
+//!
+//! The methods extend the `ShardHandle` (`handle.rs`) of the replica. Those that end in `_here` read its own files and
+//! memory, and `look_at` locks the `Tail` of a partition. A decision is *placed* when this replica has applied it. A
+//! *statistic* is a read of sizes for monitoring, which never waits.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -58,14 +62,17 @@ impl ShardHandle {
     pub(super) fn can_answer(&self, read: &ReplicaRead) -> bool {
         let placed = self.stage_progress().borrow().placed;
         let is_current = |tail: &Tail| match &read.kind {
-            // The marker that aborts a batch can come long after the requested offsets.
+            // Having the requested offsets is not enough, because the marker that aborts their transaction can come
+            // much later. So either all their transactions have ended here, or this replica has all that the reader
+            // knows.
             ReadKind::Batches { offsets, .. } => tail.stable >= offsets.end || tail.end >= read.held.end,
             ReadKind::AtTime(_) | ReadKind::MaxTime => tail.start >= read.held.start && tail.end >= read.held.end,
             ReadKind::Summaries(from) => tail.stable > *from,
             ReadKind::Layout => true,
         };
 
-        // The reader has the partition, so only a later decision can have deleted it.
+        // This replica may lack the partition. The reader has it, so it was deleted only if the replica has placed a
+        // decision that the reader does not know yet. Otherwise the replica has not created it yet.
         self.look_at(read.partition, is_current).unwrap_or(placed > read.decided)
     }
 
