@@ -4,6 +4,10 @@
 //! may name only some ports of a server. The command then asks that server for the port that it needs.
 //!
 //! The default ports apply only if the user has set no address. So a command never acts on another server by accident.
+//!
+//! `Session` is what one command knows about its server: the `addresses` that the user gave, those that were `found` by
+//! asking, and the credentials. A *profile* is a saved set of such options. The *instance id* is a random value that a
+//! server chooses at each start.
 
 use std::net::IpAddr;
 use std::sync::OnceLock;

@@ -3,6 +3,10 @@
 //! It takes a lock, because two processes would destroy each other's files. It also checks the file that identifies the
 //! directory: it belongs permanently to one node, and its format version must be supported. A directory with other
 //! files is not initialized.
+//!
+//! A *shard* is one replicated log with its state, and has its own subdirectory. Shard 0 orders all writes, and *data
+//! shards* store the records of some partitions. A node *founds* a log if it starts a new cluster instead of joining
+//! one.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
@@ -186,6 +190,8 @@ impl DataDirLock {
         let data = DataDir { path, node_id, cluster_id, incarnation, pending, lock: self };
 
         for shard in std::iter::once(SHARD).chain(data.shards().map_err(io_error("list", &data.path))?) {
+            // A crash can have interrupted the installation of a snapshot, or a move of the WAL to another device. Both
+            // are completed before anything is read.
             data.complete_installation(shard)?;
             data.check_wal(shard)?;
         }

@@ -2,6 +2,12 @@
 //!
 //! Opening it locks the directory, recovers the main shard, and starts the event store and the background services.
 //! Closing it stops them in order. The methods for appending and reading only delegate to the event store.
+//!
+//! A *shard* is a replicated log with the state that is derived from it. Its *checkpoint* is a copy of that state on
+//! disk, from which a start replays the later entries. The *index store* is the key-value store of that checkpoint, and
+//! a *pin* keeps one readable while it is copied. A *fold* is a function of the embedding program that computes a state
+//! from the events of each stream. A *scavenge* removes deleted events from the disk. The *tier* is the object storage,
+//! if there is one.
 
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -123,6 +129,8 @@ impl Daybook {
         cluster: ClusterOptions,
         tier: Option<TierConnection>,
     ) -> Result<Self, OpenError> {
+        // This file exists if the directory is a read-only copy that follows the bucket of another cluster. Otherwise,
+        // incarnation 0 means that this node has started its cluster, and any other that it has joined one.
         let followed = FollowFile::active(&data.path)?;
         let mode = match followed {
             Some(_) => StartMode::Follow,
@@ -139,7 +147,9 @@ impl Daybook {
         drop(stores);
         handle.set_cluster_id(followed.as_ref().map_or(&data.cluster_id, |file| &file.cluster_id));
 
-        // In a cluster the operator decides, after all members have been upgraded.
+        // The *rules* are the version of the logic that applies entries, which must be the same on all members. A
+        // single node takes the newest at once. In a cluster the operator decides, after all members have been
+        // upgraded.
         if is_alone(&handle)
             && let Err(error) = upgrade_rules(&handle, options.rules_max).await
         {
@@ -161,6 +171,7 @@ impl Daybook {
         store.scavenge_with(storage.clone());
 
         let mut services = Services::new(store.shard().clone());
+        // `add_local` runs a service on every member, and `add` only while this one leads.
         services.add_local(|shard, stop| Eraser::new(shard.clone(), shard, storage).run(stop));
         services.add(IndexBuilder);
         services.add(ScavengeService(store.clone()));

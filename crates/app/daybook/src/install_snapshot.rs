@@ -2,6 +2,11 @@
 //!
 //! Renaming the incoming directory commits the installation. Every open then completes it before it reads anything, so a
 //! crash at any point leaves either the old checkpoint or the new one. The WAL, which holds the vote, is not touched.
+//!
+//! A *shard* is one replicated log with its state. Its *checkpoint* is that state as of one entry: a key-value store in
+//! `index`, and the segments in `partitions`. A *snapshot* is a copy of both directories. The methods extend `DataDir`
+//! (`data_dir.rs`), the locked data directory at `path`. A snapshot moves from `shard-N.incoming` to
+//! `shard-N.accepted`, and from there part by part into `shard-N`.
 
 use std::fs::{self, File};
 use std::io;
@@ -32,7 +37,8 @@ impl DataDir {
     pub fn accept_snapshot(&self, shard: ShardId) -> Result<(), DataDirError> {
         let incoming = incoming_snapshot_dir(&self.path, shard);
         let accept = || {
-            // Later, a missing part means that it has been moved.
+            // Both parts must exist, even if they are empty, because `complete` takes a missing part as one that it has
+            // already moved.
             PARTS.iter().try_for_each(|part| fs::create_dir_all(incoming.join(part)))?;
             sync(&incoming)?;
             fs::rename(&incoming, accepted_dir(&self.path, shard))?;

@@ -5,6 +5,11 @@
 //!
 //! `shard-N.toml` is written before any other file of a replica and removed after all of them, so a log and a vote are
 //! never used under another incarnation.
+//!
+//! A *data shard* is a Raft group that stores the records of some partitions, beside shard 0 (`SHARD`), which every
+//! member has. One replica *founds* the group, and the others join it. The *witness* is a small file outside the WAL,
+//! with the replica's vote and its last acknowledged entry. The methods extend `DataDir` (`data_dir.rs`), the locked
+//! data directory at `path`. `write_durably` keeps two copies of a small file, the second with the suffix `.copy`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -91,6 +96,7 @@ impl DataDir {
         remove(&incoming_snapshot_dir(&self.path, shard))?;
         remove(&accepted_dir(&self.path, shard))?;
         remove_deleted()?;
+        // The directory is renamed first, so that a crash cannot leave a replica with only some of its files.
         if dir.try_exists()? {
             fs::rename(&dir, &deleted)?;
             sync(&self.path)?;

@@ -3,6 +3,9 @@
 //!
 //! A move copies the log to `wal.new`. Renaming `wal` to `wal.old` commits it, and every open completes or discards it.
 //! A file beside the link's target names the data directory, so that a copy of the link is never used.
+//!
+//! The methods extend `DataDir` (`data_dir.rs`), the locked data directory at `path`. Each *shard*, or replicated log,
+//! has its own WAL. `wal.new` is itself a link to the copy on the new device.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -25,6 +28,8 @@ impl DataDir {
         let dir = self.path.join(Storage::shard_dir(shard));
         let [wal, new, old] = names(&dir);
 
+        // The move was committed, but the new link does not have its name yet. In every other case, `wal` is the log,
+        // and `wal.new` and `wal.old` are left over.
         if !is_present(&wal) && is_present(&old) {
             fs::rename(&new, &wal).and_then(|()| sync(&dir)).map_err(io_error("rename", &new))?;
         }
@@ -65,7 +70,7 @@ impl DataDir {
         self.check_wal(shard)
     }
 
-    /// Claims a log that has no owner.
+    /// Fails unless the log at `wal` exists and belongs to this data directory. One without an owner is claimed.
     fn check_owner(&self, wal: PathBuf) -> Result<(), DataDirError> {
         if !wal.try_exists().map_err(io_error("inspect", &wal))? {
             return Err(DataDirError::WalMissing { wal });
@@ -100,6 +105,7 @@ fn copy_log(from: &Path, to: &Path) -> io::Result<()> {
     create_private(to)?;
     for entry in fs::read_dir(from)? {
         let name = entry?.file_name();
+        // Spare files are kept for reuse, and are not part of the log.
         if !name.as_bytes().ends_with(SPARE_SUFFIX.as_bytes()) {
             fs::copy(from.join(&name), to.join(&name))?;
             File::open(to.join(&name))?.sync_all()?;

@@ -7,6 +7,10 @@
 //!
 //! A *selector* is a key, a header, a tag or an offset that chooses the records. It identifies a person, so it appears
 //! only in the body of a request: never in a path, an answer, an error or the audit topic.
+//!
+//! A `Plan` has the erasure with one *rule* for each affected topic, of which the first is the requested one, and what
+//! the search has `found` in each. The *SQL process* is the child process that runs tables, views and sinks. A *stored
+//! table* keeps its current rows apart from its topic. A row is *captured* if a *source* copies it from a database.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -209,6 +213,8 @@ impl ErasureApi {
         self.translate_columns(&mut request);
         let respelled = self.add_key_spellings(&mut request).await?;
         let mut plan = daybook_upkeep::erasure::plan(&self.shard, request).await.map_err(problem)?;
+        // The plan tracks which selectors have matched something. A key may exist in only one of its spellings, so all
+        // of them are marked as used. The other arguments add no records and no fields.
         let used = respelled.iter().filter_map(|key| plan.erasure.rules.first()?.position_of(key)).collect();
         plan.add_stored(0, used, BTreeSet::new(), None).map_err(problem)?;
 
@@ -286,10 +292,12 @@ impl ErasureApi {
         Ok(answer)
     }
 
-    /// Refuses to erase a row that a source has copied from a database which still has it. A source writes a row again
-    /// whenever it compares or copies its table, so it would undo the erasure of data that its database still has.
-    /// `stored` is a record of a present row that only a table has. If the source skips changes, the records do not
-    /// show what the database has, so only the user can say that.
+    /// Refuses to erase a row that a source has copied from a database which still has it. The source would write the
+    /// row again when it next copies or compares its table, and so undo the erasure.
+    ///
+    /// A row counts as present if the search of the topic has found it (`captured_row`), or if a stored table still has
+    /// it after retention has removed its record (`stored`). If the source's option `skip` omits deletions or updates,
+    /// the records do not show what the database has. The user must then state it with `assume_deleted`.
     fn check_captured_rows(
         &self,
         plan: &Plan,

@@ -3,6 +3,12 @@
 //!
 //! One thread reads the bucket and answers requests for a promotion. To restore again or to be promoted, it records that
 //! in the data directory, and the process restarts.
+//!
+//! The `Feed` (`follow_bucket/feed.rs`) lists, downloads and applies the entries. With `Limit::Readable` it applies
+//! only those whose records can be read at once, and with `Limit::Stored` all whose records are in the bucket. It is
+//! *overtaken* if the bucket has a whole checkpoint after its last entry. If it then makes no progress, the log has a
+//! *gap*, and the server must restore again. The `FollowFile` in the data directory names the followed cluster, and
+//! tells the next start to restore or to promote.
 
 mod directory;
 mod feed;
@@ -195,6 +201,7 @@ impl Worker {
     }
 
     fn promote(&self, request: &PromoteRequest) -> anyhow::Result<PromotionReport> {
+        // Until the operator confirms that the original has stopped, this only reports what a promotion would keep.
         if !request.primary_is_stopped {
             return Ok(self.report(PromotionState::Planned));
         }

@@ -6,6 +6,9 @@
 //! The *index store* is the key-value store with the state of the last checkpoint. Shard 0 orders all writes, and a
 //! *data shard* stores the records of the *spread* partitions. The *position* of a data shard is the last of its
 //! entries that shard 0 refers to.
+//!
+//! A *checkpoint* is the state on disk as of one entry. A start loads it and applies the later entries of the WAL. The
+//! *stream index* is the part of that state which says where each event is stored.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -86,6 +89,7 @@ pub fn verify(path: &Path, tier: &TierSettings, mut progress: impl FnMut(u64)) -
         let (found, mut replica) = verify(id).with_context(|| format!("data shard {id}"))?;
         verified.data_shards.push((id, found));
 
+        // `align_replica` compares the two states in memory, and returns the offsets that only one of them has.
         if needed.remove(&id).is_some()
             && let Some(mismatch) = main.align_replica(id, &mut replica, None)?.first()
         {
@@ -109,6 +113,7 @@ fn verify_shard(
     let mut state = read_index(&kv)?;
     let checkpoint = Storage::checkpoint_id(&kv)?;
     let entries = match read_log(&*disk, id, checkpoint, &mut verified, &mut progress) {
+        // `Storage::salvage` fails unless the damage is in a part of the log that is no longer needed.
         Err(OpenStorageError::Damaged { damage }) => {
             verified.wal_harmless_damage = Some(damage.to_string());
             let entries: Vec<_> =
@@ -179,6 +184,8 @@ pub(crate) fn read_log(
 
     let mut scan = scan(disk, &dir);
     let mut entries = Vec::<Record>::new();
+    // `purged` is the last entry that the WAL no longer has. Before the scan, that is the one before its first file.
+    // The checkpoint must include it, or entries are missing between the two.
     let mut purged = lsn(scan.last_entry());
     for scanned in scan.by_ref() {
         match scanned?.content {

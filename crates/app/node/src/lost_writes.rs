@@ -6,6 +6,10 @@
 //!
 //! They are found by comparing states, because the log no longer has them after a checkpoint or an erasure. The member
 //! keeps them in one file for each promotion until the operator deletes it. Later erasures also apply to that file.
+//!
+//! This file has only the format: a `Summary`, then one frame for each record, and a frame with `None` as the end. Each
+//! frame is a length and a value with a checksum (`seal`). `lost_writes/save.rs` finds the lost writes. An *erasure*
+//! permanently removes the data of a person.
 
 mod baseline;
 mod erase;

@@ -9,6 +9,11 @@
 //!
 //! A *service* is a background task of the shard. One that is added with `add` runs only while this node leads, and one
 //! with `add_local` on every member. The *SQL process* is the child that runs queries, views and sinks.
+//!
+//! The *shard* is the replicated log with its state, and `shards.of_metadata()` is shard 0, which every member has. The
+//! *engine* runs it, and `store` is its event store. *Sources* copy data from other systems, and *sinks* send data to
+//! them. A `Follower` exists only on a read-only server that follows the bucket of another cluster. *End users* are the
+//! customers of an application, who sign in with a JWT.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -7,6 +7,11 @@
 //! A recovery applies the whole log, and any later entries in the bucket. It then begins a *timeline*, a new branch of
 //! the history, and takes a new cluster id, so that old members that return cannot delete its objects in the bucket. A
 //! *mismatch* is a range of offsets that only shard 0 or only the data shard with the records still has.
+//!
+//! The *member file* has what a member remembers outside its log. Shard 0 orders all writes, and a *data shard* is a
+//! further log with the records of some partitions. A `StoppedShard` is the files of one of them, in which `kv` has its
+//! last checkpoint: the state to which the entries of its log are applied. `align_replica` compares the states of shard
+//! 0 and of a data shard, and returns their mismatches.
 
 mod later_writes;
 
@@ -78,6 +83,8 @@ pub fn recover(
     let mut data = DataDir::open_existing(path)?;
     let file = MemberFile::read(path, MEMBER_FILE)?;
     let mut remembered = file.get();
+    // Sets `may_have_lost_writes` if the machine has restarted while writes were not synced. `true` says that this run
+    // leaves no such writes itself.
     remembered.note_start(boot_id(), true);
 
     let options = tier_options(tier);
@@ -96,7 +103,8 @@ pub fn recover(
         );
     }
 
-    // Also if the log is damaged, so that a repair may remove entries.
+    // The directory is marked even if its log could not be read. `daybook log repair` may remove entries of a member of
+    // a cluster only after this mark.
     file.update(|file| file.recovering = true)?;
     let found = found?;
     let shards = [vec![SHARD], stored_data_shards(&data)?].concat();

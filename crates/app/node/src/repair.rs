@@ -6,6 +6,11 @@
 //! The *index store* has the state of the last checkpoint, and can be rebuilt only if the log is complete since LSN 0.
 //! A `Salvage` is the part of a damaged log that can be kept. A *mismatch* is a range of offsets that only shard 0 or
 //! only the data shard with the records still has. If entries are lost, the node begins a new branch of its history.
+//!
+//! A *checkpoint* is the state on disk as of one entry, and a start applies the later entries to it. The index store is
+//! its key-value part, which also lists the segments (`FileEnds`). Shard 0 orders all writes, and a *data shard* is a
+//! further log with the records of some partitions. The *position* of a data shard is the last of its entries that
+//! shard 0 refers to. `align_replica` compares the states of the two, and returns their mismatches.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -167,6 +172,7 @@ fn examine_all(
     let mut positions = main.data_shard_positions();
     report.shards.push(found);
     report.is_in_cluster = main.derived().members().iter().count() > 1 && !is_recovering(&data.path);
+    // The logs of a member of a cluster can end at different times, so they are compared only on a single node.
     positions.retain(|_, _| !report.is_in_cluster);
 
     for id in stored_data_shards(data)? {
@@ -184,6 +190,7 @@ fn examine_all(
         }
     }
 
+    // The remaining data shards have no directory. One that shard 0 has never referred to has lost nothing.
     positions.retain(|_, at| *at > Lsn(0) && report.unrepairable().is_none());
     for shard in positions.into_keys() {
         let mut empty = ShardState::restore(&Arc::new(Store::in_memory()))?;
@@ -227,6 +234,7 @@ fn examine(
     for (id, ends) in Storage::file_ends(&plan.kv)? {
         for (number, segment) in ends.segments.iter().enumerate() {
             progress(segment.data_bytes);
+            // With `false`, the segment is only examined. `Plan::execute` writes its replacement.
             let Some(found) = files.repair(id, *segment, false)? else { continue };
             let topic =
                 catalog.topic_by_id(id.topic).map_or_else(|| id.topic.to_string(), |topic| topic.name.to_string());
@@ -329,8 +337,10 @@ fn examine_log(
     };
     let salvage = Salvage::plan(disk, &Storage::wal_dir(&Storage::shard_dir(report.shard)), checkpoint)?;
     if let Some(Loss { first, .. }) = salvage.loss {
-        // The engine of the index store drops checkpoints without an error if its journal is damaged. Continuing from an
-        // earlier one would truncate the only copy of records.
+        // Entries are lost, so the repair is safe only if the checkpoint is the latest one. The engine of the index
+        // store silently returns to an earlier checkpoint if its own journal is damaged. That shows as segments without
+        // any checkpoint, or as a WAL that has already purged the first missing entry. Continuing from there would
+        // truncate the only copy of records.
         let had_checkpoint = checkpoint.is_none() && has_partitions(disk, report.shard)?;
         if report.index.is_some() || had_checkpoint || salvage.purged >= Some(first) {
             let index = report

@@ -6,6 +6,11 @@
 //! The restored node begins a *timeline*, a new branch of the history, because clients may know the lost writes. A
 //! *mismatch* is a range of offsets that only shard 0 or only the data shard with the records has. The *attached pages*
 //! of a backup are the stored tables and views for shard 0, and the log for a data shard.
+//!
+//! Shard 0 (`SHARD`) is the log that orders all writes, and a *data shard* is a further log with the records of some
+//! partitions. `new_history::begin` starts the timeline from the restored shard 0. For each data shard, it calls a
+//! closure with `at`, the last entry of that shard that shard 0 refers to. An *erasure* removes the data of a person.
+//! Those that are later than the backup are saved as pending, so that the first start repeats them.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

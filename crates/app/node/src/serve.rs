@@ -3,6 +3,11 @@
 //!
 //! That is a signal, or a reason of the member itself, such as its removal. After a member has pulled a snapshot, the
 //! caller must execute the program again, because only that ends every reader of the old files.
+//!
+//! An `Ending` is the member's own reason to stop. All except a removal and a duplicate identity need a restart, which
+//! is omitted if a signal has arrived meanwhile. A *snapshot* is a copy of another member's state. A *timeline* is a
+//! branch of the history, which begins when a second region takes over. `node.follower` exists only on a read-only
+//! server that follows the bucket of another cluster. The `Notifier` reports to systemd.
 
 use std::io::Write;
 

@@ -6,6 +6,12 @@
 //!
 //! Each step first checks that the states are still valid, and otherwise discards them. A new version is built beside
 //! the earlier ones. If it fails, for example because old events are gone, the program can still return to one of them.
+//!
+//! A *category* is the group of streams whose names have the same prefix, such as `order`, and is stored in one topic.
+//! `input` reads its events by their *positions* in the order of all events. `store` keeps the states on disk, together
+//! with a *checkpoint* that names the last folded event. The program gives each fold a *version*, which has its own
+//! directory. `claim` reserves the fold's name while it runs. An *erasure* removes a person's events, and must also
+//! remove the states that were computed from them.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -39,6 +45,7 @@ pub(super) struct Runner<S> {
     erased_to: Lsn,
     /// `None` if the last goal is reached.
     goal: Option<LogEnd>,
+    /// The snapshot of the states that readers get, with the goal at which it was taken. `None` until the first goal.
     readable: Option<(LogEnd, States)>,
     // Must be last: the name and the directory are released after the files are closed.
     claim: Claim,
@@ -169,7 +176,8 @@ impl<S: FoldState> Runner<S> {
         if self.topic.is_some() && self.topic != self.input.topic() {
             return Some(FoldStart::OtherEvents);
         }
-        // A disk that also damages the new files must not cause builds without end.
+        // Damaged states are built again only once. Otherwise a disk that also damages the new files would cause builds
+        // without end.
         (self.store.is_damaged() && self.status.start != FoldStart::Damaged).then_some(FoldStart::Damaged)
     }
 

@@ -10,6 +10,11 @@
 //! - shard 0 orders a batch only after the replica has stored it, so a promotion never lacks ordered records;
 //! - records are removed only after the local tables and views have stored them. The followed cluster does not know
 //!   this server, so its retention does not wait.
+//!
+//! A `ShardLog` reads one log from the bucket. Its `waiting` entries are downloaded but not applied, and `local` is the
+//! running shard to which it applies them. An `OrderBatches` command gives offsets to the batches numbered from `from`
+//! on, which the data shard has stored by its entry `at`. A *restore point* is a whole checkpoint in the bucket. A
+//! *promotion* turns this read-only server into an ordinary node.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -110,6 +115,9 @@ impl<'a> Feed<'a> {
         self.last_entry_at = time;
 
         for (id, replica) in &mut self.replicas {
+            // One entry can place both decisions that shard 0 has made here and later ones. For readers it is applied,
+            // because they need the earlier ones. Before a promotion it is not, so that no data shard is ahead of shard
+            // 0.
             let decided = decided(&self.main.local.shard, *id);
             replica.apply(replica.count_decided(decided, limit == Limit::Readable), runtime)?;
         }
@@ -194,6 +202,8 @@ impl<'a> Feed<'a> {
     }
 
     /// How many of the first `ready` waiting entries remove no records that a table or a view still needs.
+    ///
+    /// An entry that removes records is therefore applied only as the first of a step, after the earlier ones.
     fn count_before_removal(&mut self, ready: usize) -> usize {
         let is_harmless = |next: &&Downloaded| !next.entry.commands.iter().any(removes_records);
         let count = self.main.waiting.range(..ready).take_while(is_harmless).count();

@@ -9,6 +9,10 @@
 //! Shard 0 is the Raft group of all members, and a *data shard* is a further one on three of them. The *tier* keeps
 //! copies in the bucket. The *member file* has what this member remembers outside its log. A *promotion* lets a
 //! *standby*, a member in a second region, take over on a new *timeline*, which is a branch of the history.
+//!
+//! `Local` has what the tasks of this member share, and its `main` is the running shard 0. An `Ending` is the reason
+//! why the member must stop or restart, such as its removal, or a snapshot of another member's state that the next
+//! start installs. A *scavenge* removes deleted events from the disk. The *scrub* checks all files for damage.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -89,6 +93,8 @@ impl LocalMember {
         let secret_keys = checked_secret_keys(settings)?;
         let (data, file, port) = open_directory(settings, &members, expects_members).await?;
         repair_text_files(&data.path);
+        // A copied directory can lack entries that the original has acknowledged since, so its log is marked as
+        // incomplete.
         distrust_copy(&data.path, &file)?;
         let stored = data.shards().with_context(|| format!("can't list {}", data.path.display()))?;
         require_fsync(settings, !stored.is_empty())?;
@@ -101,7 +107,9 @@ impl LocalMember {
 
         let tier = Tier::open(&tier_options(&settings.tier), &tier_directory(&data, SHARD))?;
         let snapshots = snapshot_target(&data, SHARD, tier.clone());
-        // Before the shard starts, so that it cannot lead with a wrong state, or send it to others.
+        // The last run may have found that its state differs from that of the majority, or that a snapshot fits on the
+        // disk only in place of the old files. The snapshot is pulled before the shard starts, so that the shard cannot
+        // lead with a wrong state, or send it to others.
         let replacement =
             StateReplacement { data: &data, file: &file, snapshots: &snapshots, credentials: credentials.clone() };
         replacement.replace_if_different().await?;
@@ -313,7 +321,8 @@ impl LocalMember {
 
         let is_replaced = status.members.len() > 1 && self.cluster.local.main.repairs.index_damage().is_some();
         match status.failure {
-            // A snapshot is being pulled, after which the member has to stop.
+            // The stored state is damaged, and a snapshot is being pulled to replace it. The member then has to stop,
+            // which the caller learns from `must_stop`.
             Some(_) if is_replaced => std::future::pending().await,
             Some(failure) if !status.caught_up => bail!("can't catch up with the leader: {failure}"),
             _ => Ok(self.cluster.local.file.update(|file| {
@@ -375,6 +384,8 @@ impl LocalMember {
         let ending = self.ending.borrow().clone();
         let is_synced = local.main.shard.status().borrow().failure.is_none();
         local.file.update(|file| {
+            // `unsynced_boot` says that writes were acknowledged before their fsync. After an orderly stop, they are
+            // all on disk.
             file.unsynced_boot.take_if(|_| is_synced);
             file.removed |= ending == Some(Ending::Removed);
             let last = local.main.shard.applied();
@@ -451,6 +462,7 @@ fn require_fsync(settings: &Settings, has_data_shards: bool) -> anyhow::Result<(
     Ok(())
 }
 
+/// Runs the tasks of a member until one of them gives a reason to stop. The others normally never return.
 async fn run_background(cluster: Arc<Cluster>, ending: watch::Sender<Option<Ending>>) {
     if cluster.local.main.shard.follows_bucket() {
         tokio::join!(scavenge_when_requested(&cluster.local), cluster.local.maintain_secret_keys());

@@ -9,6 +9,12 @@
 //! A *data shard* is a Raft group that stores the records of some partitions. Shard 0 has a *plan* of the members that
 //! should hold it, and gives each new replica an *incarnation*, a number that distinguishes it from earlier ones on the
 //! same member. The *relay* is the service that has shard 0 assign offsets to the stored batches.
+//!
+//! `all.local.main` is this member's running shard 0, and a `LocalShard` is one running shard. A *checkpoint* is the
+//! state of a shard on disk, with its key-value *index store*, and a *snapshot* is a copy of another member's
+//! checkpoint. `maintain_files` compares and repairs the files, and returns an `Ending` if the replica must close, for
+//! example to install a snapshot. The *tier* keeps copies in the bucket. `all.prefix` matters only on a member in a
+//! second region, where it delays each shard until the others have the entries that it refers to.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +69,7 @@ impl Replica<'_> {
         self.stop.wait().now_or_never().is_none()
     }
 
+    /// Opens the replica, serves until it must close, and then makes the change to its files that was the reason.
     async fn run_once(&mut self) -> anyhow::Result<()> {
         if !self.may_open().await {
             return Ok(());
@@ -90,6 +97,8 @@ impl Replica<'_> {
         });
 
         let ending = async {
+            // `founds` told this replica to create the Raft group. It is cleared before the replica receives any
+            // message, so that a restart cannot create the group a second time.
             self.store(ReplicaFile { founds: false, ..self.file.clone() })?;
             all.refresh(&local);
             all.prefix.follow(&local.shard);
@@ -105,6 +114,7 @@ impl Replica<'_> {
         let must_recover = self.must_recover(&local);
         drop(local);
         tokio::select! {
+            // Waits for the last reader. If the member stops first, the files stay as they are.
             () = stores.close() => {}
             () = self.stop.wait().then(|()| sleep(READERS_WAIT_MAX)) => return Ok(()),
         }
@@ -261,6 +271,8 @@ impl Replica<'_> {
 
     /// Whether an operator has chosen this replica to continue the shard alone, and it has not done so yet.
     fn must_recover(&self, local: &LocalShard) -> bool {
+        // Shard 0 numbers the changes that this shard must repeat, and the recovery is one of them. `placed` is the
+        // number of the first one that this replica has not applied.
         let placed = local.shard.stage_progress().borrow().placed;
         let pending = self.all.local.main.shard.pending_recovery(self.shard);
         pending.is_some_and(|(number, replica)| replica == self.id && placed <= number)

@@ -7,6 +7,12 @@
 //! waiting for shard 0. One is created or deleted only after a read barrier, because an old plan could bring back an
 //! incarnation that has voted, or delete the only copy. The exception is a *standby*, a member in a second region that
 //! never votes ([`needs_current_plan`]).
+//!
+//! `local.main` is this member's running shard 0, the Raft group of all members, and its *shard map* has the plans.
+//! `replica_action` compares a plan with the stored replica, and says whether to keep, start or delete one. A voter
+//! that the plan still names, but whose files are gone, must *ask for a copy* under a new incarnation. A *read barrier*
+//! waits until shard 0 has applied all that its leader has committed. A server that *follows a bucket* is a read-only
+//! copy of another cluster.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -39,7 +45,9 @@ pub(crate) struct Replicas {
     pub local: Arc<Local>,
     pub data: Arc<DataDir>,
     pub settings: Settings,
+    /// The limits of memory that all replicas share.
     pub budget: ShardBudget,
+    /// On a standby, delays each shard until the others have the entries that it refers to.
     pub prefix: ConsistentPrefix,
     /// The options of consensus for all replicas. Each adds its own identity and transport.
     pub cluster: ClusterOptions,
@@ -180,6 +188,8 @@ impl Replicas {
     async fn run_and_delete(&self, shard: ShardId, file: ReplicaFile, stop: &StopSignal) -> anyhow::Result<bool> {
         let id = MemberId { node: self.local.main.member.id.node, incarnation: file.incarnation };
         let (is_needed, needed) = watch::channel(());
+        // The judge ends when the replica must be deleted, or the member stops. That drops `is_needed`, which makes the
+        // replica close.
         let judge = async {
             let _is_needed = is_needed;
             tokio::select! {
@@ -235,6 +245,8 @@ impl Replicas {
         let confirmed = async {
             let mut map = main.shard_map();
             loop {
+                // Unless no barrier is needed, the plan is read twice: first to see whether there is anything to do,
+                // and again after the barrier, because only that result is current.
                 if let Some(action) = without_barrier().filter(|_| !main.follows_bucket()) {
                     return Some(action);
                 } else if planned().is_none() {

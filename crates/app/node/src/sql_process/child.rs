@@ -8,6 +8,9 @@
 //! makes it end, so that the node can suspend them. The node counts its running fsyncs, to which scans yield. The
 //! *column cache* has copies of rows in Parquet files, its *chunks*. A *stored relation* is a materialized view or a
 //! table with a key.
+//!
+//! The *shard* is the replicated log with its state, which stays in the node. `link` is the socket for all other
+//! requests between the two processes. The *scrub* is the periodic check of files for damage.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -82,7 +85,8 @@ pub fn run_sql_process(start_log: impl FnOnce(&str) -> anyhow::Result<()>) -> an
     prepare_process()?;
     daybook_account::enforce(process_limits(&settings, &start), failed_view, failed_user)?;
 
-    // This process scans only the column cache, which exists to be read again. Its pages are therefore not evicted.
+    // Scans in this process yield to the node's fsyncs. They read only the column cache, which exists to be read again,
+    // so no limit makes them evict its pages from the page cache.
     daybook_world::share_running_syncs(running_syncs);
     daybook_world::set_scan_cache_bytes(u64::MAX);
 
@@ -202,7 +206,8 @@ async fn serve(
 }
 
 fn open_column_cache(settings: &Settings, shard: &ShardClient) -> anyhow::Result<ColumnCache> {
-    // Without fsync, a power failure can remove records that a chunk has, and other records then get their offsets.
+    // Without fsync, a power failure can remove records that a chunk has, and other records then get their offsets. So
+    // the id of the machine's boot becomes part of the cache's `origin`, and chunks of an earlier boot are not used.
     let boot = if settings.wal.sync == WalSync::Always { String::new() } else { daybook_membership::boot_id() };
     let options = CacheOptions {
         disk_bytes_max: settings.sql.column_cache_bytes_max.0,

@@ -3,6 +3,11 @@
 //! The node owns the HTTP port, but must not run queries. It signs the client in, passes the request to its child, and
 //! copies the response back in chunks. It also limits the waiting requests and open responses of each user, so that
 //! slow clients cannot use up its descriptors and memory.
+//!
+//! `SqlProcess` (`sql_process.rs`) is the node's handle to that child. `running` waits for it during a restart, and
+//! `open_async` opens a socket for one request. A `UserLimit` has a semaphore for each user, and `of` returns none if
+//! there is no maximum, as for an administrator. An *end user* is a customer of an application, who signs in with a
+//! JWT.
 
 use std::io;
 use std::sync::Arc;
@@ -107,7 +112,9 @@ impl SqlProcess {
         };
         let mut parts = self.running().await?.open_async(ToChild::http(request.into())).await?;
 
-        // The slow statements of a user who has a limit must not keep other users waiting.
+        // `unanswered` is shared by all users. A user with a limit of its own releases it here, so that its slow
+        // statements do not keep the others waiting. A user without one keeps it until the head of the response
+        // arrives.
         let _unanswered = of_user.is_none().then_some(unanswered);
         let ResponsePart::Head(head) = parts.receive().await? else { return Err(io::ErrorKind::InvalidData.into()) };
 
@@ -123,7 +130,8 @@ impl SqlProcess {
     }
 }
 
-/// The channel of a request has a descriptor in each process until the response ends. For a page, that can take days.
+/// Counts the socket of a request, which takes a descriptor in each process until the response ends. For the
+/// subscription of a web page, that can take days.
 fn count_channel(client: &Identity) -> Result<DescriptorPermit, Problem> {
     let callers = if client.is_end_user() { Callers::EndUsers } else { Callers::Clients };
     DescriptorPermit::acquire(callers).map_err(|cause| Problem::unavailable(cause.to_string()))

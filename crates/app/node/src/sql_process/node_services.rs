@@ -3,6 +3,12 @@
 //! Only the node runs sources and erasures, writes the audit topic, and has connections to the other members. One row
 //! of the table declares a request, its answer and its handler in the node. `NodeClient` sends them from the child.
 //! `child_requests.rs` has the other direction.
+//!
+//! The *SQL process* is the child that runs queries, views and sinks, and the *shard* is the replicated log. A *source*
+//! copies data from another system, its *upstream*, and an *erasure* removes the data of a person. The `sampler`
+//! measures the rates of topics and the lag of their readers. `holds` has the offsets that retention must keep for
+//! tables and views. A row of the table has the form `Variant fn name(arguments) -> Answer = handler;`, and one with
+//! `as stream` keeps its socket for further messages.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
