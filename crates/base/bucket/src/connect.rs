@@ -2,6 +2,10 @@
 //!
 //! Invariant: a client with [`Identity::User`] uses no variable, file or identity of the server. The library falls back to
 //! those if it gets no credentials, so such options are refused here.
+//!
+//! `ObjectClient` wraps a `store` of the library `object_store`. The server uses one for its own bucket, and users get
+//! one for the buckets that they name in SQL. `sas_deletes` sends the deletions for Azure when the credential is a
+//! shared access signature (SAS).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -15,6 +15,10 @@
 //! - `buffer.rs`, `journal.rs`: recent changes, in memory and on disk.
 //! - `run.rs`, `merge.rs`: the sorted files, and when they are written again.
 //! - `copy.rs`: exporting and importing all entries.
+//!
+//! A `Version` is the immutable content after one commit: the buffers, and the *runs*, which are sets of sorted files.
+//! `Claim` keeps this process from opening the directory twice. `Integrity` remembers damage that a read or the
+//! *scrub*, a periodic check of all files, has found.
 
 mod buffer;
 mod claim;

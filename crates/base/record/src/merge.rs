@@ -5,7 +5,10 @@
 //! about 40 bytes.
 //!
 //! Each record keeps its offset, timestamp, key, value and headers. Only batches whose header says nothing else about
-//! their records are joined: they have no producer, no transaction, no time of the log, and the same leader epoch.
+//! their records are joined: they have no producer, no transaction, no `LogAppendTime`, and the same leader epoch.
+//!
+//! Batches are merged in the background, when their segment is rewritten. The *source* above is a job that copies data
+//! from another system into a topic. The one for Kafka uses `batch_from`.
 
 use bytes::{Bytes, BytesMut};
 use daybook_types::Offset;

@@ -4,6 +4,14 @@
 //! When the last segment is too large or too old, the next one is started, which is called *rolling*. The sparse index
 //! gets an entry every few KiB. Writing, syncing and *publishing*, which shows the data to readers, are separate calls,
 //! so that the caller can choose their order.
+//!
+//! The methods extend `PartitionFiles`, the files of one partition. Its `visible` segments are those that readers see.
+//! `pending` has what was appended since the last publication, `unsynced` the files that need an fsync, and `shared`
+//! the disk and the reports of damage. The `SegmentEnds` of a segment are its offsets, the valid lengths of its data
+//! and index files, and its *generation*, which counts its rewrites.
+//!
+//! A *checkpoint* makes the state of the log durable up to one entry, and a *flush* only moves batches from memory to
+//! the files in between.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -155,6 +163,7 @@ impl PartitionFiles {
     /// Rolls back unpublished appends after a failed checkpoint. Appending the data again rewrites it, because a failed
     /// fsync may leave unwritten pages marked as clean. All published appends must have been synced.
     pub fn discard_unpublished(&self) -> Result<(), DiskError> {
+        // The failed checkpoint was also going to publish rewritten segments. They are left for the next one.
         self.release_rewritten();
         (*self.unsynced.lock(), *self.has_failed_sync.lock()) = Default::default();
         let Some(pending) = self.pending.lock().take() else { return Ok(()) };

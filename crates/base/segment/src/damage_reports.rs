@@ -3,6 +3,11 @@
 //! The reader only gets its error. A background task of the member takes the reports from here, and repairs each
 //! segment from another member or from the bucket. Until then, the segment takes no appends, but its intact parts are
 //! still served.
+//!
+//! The list is the map `damaged` in `StoreContext`, which all partitions of a log share (`shared`). `PartitionStore`
+//! has these partitions, and `PartitionFiles` is one of them, whose `visible` segments are those that readers see.
+//! `SegmentEnds` describes a segment. Its `name` changes with each rewrite, so the report about a rewritten or deleted
+//! segment no longer matches one, and is dropped.
 
 use std::fmt::Display;
 use std::path::Path;

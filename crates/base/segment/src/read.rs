@@ -5,6 +5,12 @@
 //! offsets, so their order is checked during the scan. Where batches have no gaps, this detects any wrong base offset.
 //!
 //! A [`View`] is one open segment. Its `ends` have its offsets and the lengths up to which its files are valid.
+//!
+//! The methods extend `PartitionFiles`, the files of one partition. Its `visible` segments are those that readers see,
+//! and `shared` has the caches and the reports of damage, from which a background task repairs segments. The index is
+//! sparse: an `Entry` has the offset and the byte position (`at`) of a batch, and the largest timestamp before it. A
+//! `FileSlice` is a range of whole batches that is not read yet. Compaction leaves *gaps* between the offsets of
+//! batches.
 
 use bytes::Bytes;
 use daybook_record::{BatchError, BatchHeader, HEADER_BYTES, verify};
@@ -95,7 +101,8 @@ impl PartitionFiles {
         Ok(in_whole.filter(is_later).or(in_cut))
     }
 
-    /// The segment that `choose` picks, opened.
+    /// Opens the segment whose index `choose` returns, or returns `None` if that is out of range. It chooses again if
+    /// the segment was trimmed or rewritten before it could be opened.
     pub(crate) fn view(&self, choose: impl Fn(&[Segment]) -> usize) -> Result<Option<View<'_>>, ReadError> {
         loop {
             if self.is_removed() {
@@ -186,7 +193,9 @@ impl View<'_> {
                 continue;
             }
 
-            // A gap means that records were removed, but damage to either header looks the same.
+            // A gap normally means that records were removed, but damage to either header looks the same. The checksum
+            // of the earlier batch confirms where it ends. No checksum covers the base offset of the later one, so that
+            // is compared with the batch after it.
             if let Some(previous) =
                 previous.filter(|previous| previous.header.next_offset() < placed.header.base_offset)
             {
@@ -251,6 +260,7 @@ impl View<'_> {
         let mut scan = self.scan_from(|entry| entry.max_timestamp_before < at || entry.offset <= from)?;
         while let Some(placed) = scan.next()? {
             if placed.header.max_timestamp < at || placed.header.next_offset() <= from {
+                // The batch is skipped because of its header, so its checksum must show that the header is right.
                 self.data.verify(placed.at..placed.end(), placed.header.base_offset)?;
                 continue;
             }

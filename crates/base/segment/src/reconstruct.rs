@@ -4,6 +4,13 @@
 //! from the bucket or from other members. They must fit exactly, because another member can have compacted further, and
 //! a mixture of both states could keep a record without its tombstone. The new file replaces the old one under the same
 //! name and length, so no checkpoint is involved, and a crash leaves one of the two.
+//!
+//! `PartitionFiles` has the files of one partition. Its `visible` segments are those that readers see, each with a
+//! cache of earlier reads (`seen`). `pending` has the appends that are not visible yet, and its lock excludes further
+//! ones. `shared` has the disk, the cached descriptors (`handles`) and index blocks, and the list of `damaged`
+//! segments. `SegmentEnds` are the offsets of a segment and the lengths of its two files, as the last *checkpoint*, the
+//! durable record of the log's state, lists them. A `BatchCheck` verifies the checksums and the order of batches as
+//! their bytes arrive.
 
 use std::io::IoSlice;
 use std::ops::Range;
@@ -97,6 +104,7 @@ impl Reconstruction<'_> {
         }
 
         self.if_unchanged(|| {
+            // The cached descriptors and blocks can belong to the damaged files, so they are replaced.
             for (kind, _) in [(FileKind::Data, ends.data_bytes), (FileKind::Index, ends.index_bytes)]
                 .into_iter()
                 .filter(|file| file.1 > 0)
@@ -199,7 +207,8 @@ impl Reconstruction<'_> {
     }
 
     fn replace(&self, extent: &Extent, new: &dyn DiskFile) -> Result<(), ReconstructError> {
-        // A cached descriptor still reaches a file that was deleted.
+        // The first copy to try is this member's own cached descriptor, which still reaches the file if it was only
+        // deleted. The bucket is next, and then the other members.
         let cached = self.files.file(self.ends.name(), FileKind::Data).ok();
         for file in cached.iter().chain(&self.copies.bucket) {
             if self.verify(extent, &**file, drop).is_ok() {
@@ -279,7 +288,8 @@ impl Reconstruction<'_> {
         new.sync_data()?;
 
         self.if_unchanged(|| {
-            // A checkpoint must not count on the new file before its name is durable.
+            // This lock blocks the syncs of a checkpoint, which must not count on the new file before its name is
+            // durable.
             let mut has_failed_sync = files.has_failed_sync.lock();
             disk.rename(&self.temporary, &files.path(self.ends.name(), kind))?;
             disk.sync_dir(&files.dir()).inspect_err(|_| *has_failed_sync = true)

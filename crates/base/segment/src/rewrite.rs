@@ -11,6 +11,13 @@
 //!
 //! Readers see the result only after a checkpoint has *adopted* it, which means that it lists the new files. A *run* is
 //! a series of adjacent segments that become one.
+//!
+//! A *scavenge* removes deleted events, and an *erasure* the data of a person. A *checkpoint* is the periodic, durable
+//! record of the log's state, which lists the segments of each partition.
+//!
+//! The methods extend `PartitionFiles`, the files of one partition. Its `visible` segments are those that readers see,
+//! and `pending` has the appends of a running checkpoint. `rewrites` has the segments whose rewrite is `running`, and
+//! those that are `done` but not visible yet. `shared.rewritten` tells the next checkpoint which partitions have any.
 
 mod progress;
 mod repair;
@@ -160,6 +167,7 @@ impl PartitionFiles {
             if !expected.is_worth(bytes_before, thorough) {
                 return Ok(Some(unchanged));
             }
+            // The estimate of a thorough filter stops at the first removal, so only the others know the new size.
             if !thorough {
                 need = expected.bytes;
             }
@@ -184,6 +192,7 @@ impl PartitionFiles {
     pub fn note_compacted(&self, to: Offset) {
         let mut rewrites = self.rewrites.lock();
         if to > rewrites.compacted_to {
+            // `false` says that no checkpoint has adopted the new offset yet.
             rewrites.next_compacted_to = Some((to, false));
             drop(rewrites);
             self.shared.rewritten.lock().insert(self.id);
@@ -222,6 +231,8 @@ impl PartitionFiles {
         let mut rewrites = self.rewrites.lock();
         let growing = |ends: &SegmentEnds| names.contains(&ends.name());
         let growing = pending.iter().flat_map(|pending| &pending.segments).find(|ends| growing(ends));
+        // A checkpoint is appending to one of the segments. Marking it as `closing` makes later appends start a new
+        // segment, so that the next attempt succeeds even if the partition is written all the time.
         if let Some(ends) = growing {
             rewrites.closing = Some(ends.name());
         }
@@ -320,6 +331,7 @@ impl PartitionFiles {
         true
     }
 
+    /// Marks the finished rewrites as part of the checkpoint that begins. Returns whether there are any.
     pub(crate) fn adopt_rewritten(&self) -> bool {
         let mut rewrites = self.rewrites.lock();
         rewrites.mark(true);

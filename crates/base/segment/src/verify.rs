@@ -3,6 +3,12 @@
 //! by `daybook log verify`.
 //!
 //! Files are opened by name, because a cached descriptor would hide that one was deleted or replaced.
+//!
+//! `PartitionFiles` has the segments of one partition, `PartitionStore` all partitions of a log, and `StoreContext`
+//! (`shared`) their disk. `SegmentEnds` is what was recorded about a segment when it was written: its offsets, its
+//! largest timestamp, and the lengths of its data and index files. The files are checked against that. The index is
+//! sparse, and an entry has the offset and the byte position (`at`) of a batch. A `BatchCheck` verifies batches as
+//! their bytes arrive.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -61,6 +67,7 @@ impl PartitionFiles {
         };
 
         match verify() {
+            // If the segment was deleted or rewritten meanwhile, the error is not damage.
             Err(error) if self.has(ends.name()) => Err(self.report(ends, error)),
             _ => Ok(()),
         }

@@ -6,6 +6,10 @@
 //!
 //! In the store, each key begins with the number of its table, and the table `NAMES` maps the names to these numbers. A
 //! small store has only a *journal* of its commits. A large one has *runs*, which are sets of sorted files.
+//!
+//! `Tables` (`tables.rs`) is a set of named key-value tables in one directory, and `numbered` returns the one with a
+//! number. An `Entry` of a copy has a key, a value and a *section*, which says to which table it belongs. A `Version`
+//! lists the runs that make up the store, and `replace_journal` durably makes one the current state.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -57,7 +61,8 @@ impl Tables {
         let mut bytes = 0;
         while bytes <= directory.options.memtable_bytes_max {
             let Some(entry) = stored.next().transpose().map_err(commit_failed)? else {
-                // A small relation has only a journal, so that it needs no descriptor.
+                // All entries fit in the memory buffer. They are committed (durably, hence `true`) to the journal,
+                // because a store without sorted files needs no open descriptor.
                 return directory.commit(as_changes(&first).sort(), true).map_err(commit_failed);
             };
             bytes += (entry.key.user_key.len() + entry.value.len()) as u64;

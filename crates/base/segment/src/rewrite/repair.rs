@@ -2,6 +2,10 @@
 //!
 //! Lost offsets become gaps, as after compaction. If the end of a segment is lost, a batch without records takes its
 //! place, so that consumers still reach the end of the partition.
+//!
+//! `PartitionStore` has the segment files of all partitions of a log. The node is stopped, so the segment is opened by
+//! itself, from its `SegmentEnds`: its offsets, the lengths of its files, and its *generation*, which counts its
+//! rewrites and is part of its file names. A `GenerationWriter` writes the next generation.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -31,9 +35,9 @@ pub struct DamagedSegment {
 }
 
 impl PartitionStore {
-    /// Verifies a segment of a partition that has not been restored; `None` if it is intact. With `write`, the intact
-    /// batches are written durably as its next generation, which the caller must commit. The old files are unchanged.
-    /// A damaged segment is read into memory, which takes up to 2 GiB.
+    /// Verifies a segment of a partition that is not open, and returns `None` if it is intact. With `write`, the intact
+    /// batches are written durably as its next generation, which the caller must then record in place of `ends`. The
+    /// old files are unchanged. A damaged segment is read into memory, which takes up to 2 GiB.
     pub fn repair(&self, id: PartitionId, ends: SegmentEnds, write: bool) -> Result<Option<DamagedSegment>, DiskError> {
         self.paths(id, &ends).iter().try_for_each(|file| check_reachable(&*self.shared.disk, file))?;
         let files =
@@ -60,7 +64,8 @@ impl PartitionStore {
     }
 }
 
-/// Returns the lost offsets.
+/// Passes each intact batch to `keep`, and returns the lost offsets. After damage, it looks for the next batch with a
+/// correct checksum at every byte. `has_skipped` says that bytes were skipped since the last kept batch.
 fn each_intact_batch(
     bytes: &mut [u8],
     ends: SegmentEnds,

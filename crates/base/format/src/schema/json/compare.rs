@@ -41,6 +41,8 @@ struct Comparison<'g> {
 impl<'g> Comparison<'g> {
     fn accepts(&mut self, reader: NodeId, writer: NodeId) -> Verdict {
         // Addresses identify the nodes, because `not` swaps the graphs.
+        // `begin` is false for a pair that was seen before and has not failed. A recursive schema thus counts as
+        // compatible unless some other part of it is not.
         if !self.search.begin((address(&self.reader.nodes[reader]), address(&self.writer.nodes[writer])))? {
             return Ok(());
         }
@@ -83,6 +85,7 @@ impl<'g> Comparison<'g> {
             }
             (Node::Union { branches, .. }, _) => self.any(branches.iter().map(|branch| (*branch, writer))),
             (_, Node::AllOf(parts)) => self.any(parts.iter().map(|part| (reader, *part))),
+            // The reader's `not` accepts all that the writer's does if it excludes no more, so the roles are reversed.
             (Node::Not(read), Node::Not(written)) => {
                 std::mem::swap(&mut self.reader, &mut self.writer);
                 let verdict = self.accepts(*written, *read);
@@ -117,6 +120,7 @@ impl<'g> Comparison<'g> {
         let mut closest = allows_less();
         for (reader, writer) in pairs {
             let Err(problem) = self.accepts(reader, writer) else { return Ok(()) };
+            // Spends nothing, but fails if the limit of work is exceeded, so that no further pair is tried.
             self.search.spend(0)?;
 
             if problem.rule != TYPE_CHANGED || !problem.field.is_empty() {

@@ -6,6 +6,9 @@
 //! Each subschema becomes an `AllOf` node of its constraints. A keyword whose effect the check does not compute, such
 //! as `if`, becomes an `Opaque` node. It lists the subschemas that a new version must not change (`fixed`), and those
 //! that may accept more (`widening`).
+//!
+//! A `Typed` node has the keywords for one type, in which `others` is the schema of additional properties or items.
+//! `Documents` resolves a `$ref` within the schema and the schemas that it refers to.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -61,6 +64,7 @@ pub(crate) fn parse(source: &SchemaSource) -> Result<(Graph, String), String> {
     let others = source.dependencies.iter().map(|(name, schema)| Ok((name, read(&schema.text)?)));
     let others = others.collect::<Result<Vec<_>, String>>()?;
 
+    // The first two nodes are `ANYTHING` and `NOTHING`, the schemas `true` and `false`.
     let nodes = vec![Node::AllOf(Vec::new()), Node::Union { branches: Vec::new(), is_exclusive: false }];
     let mut builder = Builder { nodes, ..Builder::default() };
     builder.documents.add("", &own);
