@@ -23,6 +23,12 @@
 //! that begins the copy again, so the temporary files need not survive a crash.
 //!
 //! Invariant: while a comparison holds changes back, no record reaches its topic.
+//!
+//! A table is *captured* if a source copies it into a topic, and that topic is *complete* if it has all its rows. The
+//! `StepWriter` (`writer.rs`) writes the steps. Its `refused` topics are those whose records it omits after an error,
+//! until the capture has stopped their tables. The `destination` of a record says whether it is for the topic, for the
+//! second copy or for both, and `NewCopy` marks the beginning of that copy. A listed table has a `template`, which
+//! builds the records of its difference, only in the step that finishes its comparison.
 
 mod difference;
 mod rows;
@@ -128,7 +134,9 @@ impl Comparer {
     pub async fn filter(&mut self, writer: &mut StepWriter, step: &mut CaptureStep) -> Result<(), CaptureError> {
         self.omit_changes_of_abandoned(step);
         let finished = self.update(writer, std::mem::take(&mut step.comparisons));
-        // The events of held steps are visible at once, so a restart repeats them.
+        // Besides records, a step can have events from an *outbox* table. They cannot wait in a transaction, so they
+        // are stored before the progress is, and a restart reads them again. `may_repeat` makes the writer look for
+        // duplicates.
         step.may_repeat |= self.holds_all || !finished.is_empty();
         let changes_topics = step.topics.is_some() || !finished.is_empty();
         self.listed = step.topics.take().or(self.listed.take());
@@ -138,6 +146,8 @@ impl Comparer {
 
         if !finished.is_empty() {
             assert!(!step.is_open, "a comparison finishes between transactions");
+            // The merge reads the topic, so all changes of these tables must be in it first, including those of this
+            // step.
             if step.records.iter().any(|record| finished.contains_key(&*record.topic)) {
                 write_part(writer, step).await?;
             }
@@ -147,6 +157,7 @@ impl Comparer {
             self.finish(writer, step, &topic, table).await?;
         }
 
+        // The other tables stop waiting when no comparison holds changes any more, or when the database waits.
         self.holds_all &= !step.is_awaited && self.comparisons.keys().any(|topic| self.holds(topic));
         let is_held = self.holds_all && (writer.has_parts() || !step.records.is_empty());
         if !step.is_open && (is_held || !self.held_progress.is_empty()) {
@@ -192,7 +203,8 @@ impl Comparer {
         }
     }
 
-    /// Leaves the transaction of a step open if it `is_held`. Otherwise the step gets the progress of the earlier ones.
+    /// If the step `is_held`, this makes it an open one and keeps its progress. Otherwise the step ends the
+    /// transaction, and stores the progress of the held steps together with its own.
     fn hold_progress(&mut self, step: &mut CaptureStep, is_held: bool) {
         if !step.progress.starts_with(b"\n") {
             self.held_progress.clear();
@@ -211,7 +223,7 @@ impl Comparer {
     /// Begins and forgets comparisons as a step lists them. Returns those that it finishes, by topic.
     fn update(&mut self, writer: &StepWriter, tables: Vec<ComparedTable>) -> BTreeMap<String, ComparedTable> {
         let source = &writer.source;
-        // The events of an outbox are compared by their ids.
+        // An outbox table needs no comparison. Its rows become events, whose ids show which of them are already stored.
         let tables = tables.into_iter().filter(|table| !source.is_outbox(&table.name));
         let mut tables = BTreeMap::from_iter(tables.map(|table| (table.topic.clone(), table)));
 

@@ -8,6 +8,11 @@
 //! If the rows in the topic are out of date, the comparison *holds* the changes of its table until then.
 //!
 //! Invariant: the comparisons that hold changes back finish in the same step, so their tables switch at one LSN.
+//!
+//! `TrackedTables` (`tracked_tables.rs`) maps each table of a source to its `Phase`, such as copying, following or
+//! comparing. `apply` moves a table to its next phase, and `compared` lists those that are being compared. A *step* is
+//! one unit of the capture's output, which is stored atomically. The `replies` of a comparison answer the statements
+//! that wait for it, and one is *abandoned* if its statement has ended.
 
 use daybook_connector_api::source::{
     CaptureError, ComparisonReply, ComparisonRequest, ComparisonRequests, SourceContext,

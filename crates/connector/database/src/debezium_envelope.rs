@@ -8,6 +8,9 @@
 //! ```
 //!
 //! The sources for PostgreSQL and MySQL call this for every row, so it writes the JSON directly as bytes.
+//!
+//! A `TableEncoding` (`table.rs`) writes the key and the columns of one table. If it has a `value_schema`, that is the
+//! beginning of Kafka Connect's wrapper `{"schema":…,"payload":`, which is closed after the envelope.
 
 use std::fmt::Display;
 use std::io::Write;
@@ -114,6 +117,7 @@ impl Envelope {
             key: has_key.then_some(key),
             value: Some(value),
             columns: after.or(before).map(|_| Arc::clone(&table.upstream)),
+            // The writer later derives the schema version from `columns`.
             version: TableVersion::default(),
             omitted: after.and_then(|row| table.omitted(row)),
             fields: Some(Arc::clone(&table.event_fields)),

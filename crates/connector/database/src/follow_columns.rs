@@ -12,6 +12,12 @@
 //! The *capture* is the part of the source that reads the database, which is called *upstream*. Its *progress* is the
 //! state from which it would restart. That includes the *lineage*, which maps the names in the source's options to the
 //! present names of tables and columns.
+//!
+//! A `CapturedTable` is the definition of a SQL table that a source fills. It `is_missing` if the source no longer
+//! captures its upstream table. A *schema version* of a topic lists the names and ids that the columns had at one time.
+//! `table.follow` returns the definition with the upstream columns, or `None` if nothing changes. `note_same_table`
+//! records that two topics have rows of one table, so that erasing a person's data reaches both. `first_name` is the
+//! name of the source before any rename.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -149,6 +155,7 @@ impl<'a> ColumnFollower<'a> {
         self.update_lags(None).await
     }
 
+    /// Brings the columns, the names and the lags of the SQL tables up to date.
     async fn follow(&mut self) -> Result<(), CaptureError> {
         self.attempted.clear();
         let mut attempts = 1;
@@ -270,6 +277,7 @@ impl<'a> ColumnFollower<'a> {
             }
         }
 
+        // The altered definitions can have new lags, which a wait that began earlier must not end. This cancels it.
         if !alterations.is_empty() {
             self.catch_up = JoinSet::new();
         }
@@ -288,6 +296,7 @@ impl<'a> ColumnFollower<'a> {
             if self.alter_together(together).await? {
                 continue;
             }
+            // One changed table makes the log refuse the whole command, so the others are altered one by one.
             for alone in together.chunks(1) {
                 is_complete &= self.alter_together(alone).await?;
             }

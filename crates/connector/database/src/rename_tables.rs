@@ -6,6 +6,11 @@
 //!
 //! The source notes a pending rename in the definition: `outdated_name` is then the present SQL name, and `upstream` is
 //! the new name in the database. A schema is stored as a definition whose name ends with a period.
+//!
+//! A *source* copies the tables of a database, and calls this periodically and after their columns change. A
+//! `CatalogItem` is the stored definition of a SQL object, and `CapturedTable` is its content for such a table.
+//! `first_name` is the name of the source before any rename. An *obstacle* is the reason, as text for the warning, why
+//! a rename must wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -117,6 +122,8 @@ fn command(definitions: &SqlCatalog, renames: &[Rename<'_>]) -> ChangeDefinition
         }));
     }
 
+    // The renames run from last to first, so that each new name is free. If they form a cycle, as with `a` to `b` and
+    // `b` to `a`, the first table takes an interim name before the others move.
     let mut moves = Vec::from_iter(renames.iter().rev().map(|rename| (rename.item.name.clone(), rename.to.clone())));
     if let [(_, last_to), .., (first_name, _)] = &mut moves[..]
         && last_to == first_name
@@ -148,6 +155,8 @@ impl<'a> Rename<'a> {
         Some(format!("an access rule for {} applies to only one of the two names", differing.principal))
     }
 
+    /// Refuses a reserved name. For a move to another existing schema, it also refuses if more users could then use the
+    /// grants on the table, or if the name of one of its indexes is taken there.
     fn schema_obstacle(&self, definitions: &SqlCatalog) -> Option<String> {
         let schema = &self.table.upstream.schema;
         let is_new = is_new_schema(definitions, schema);

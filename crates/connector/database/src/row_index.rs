@@ -6,6 +6,11 @@
 //! connection at most.
 //!
 //! Invariant: it has every record that its source has emitted, also those that are not stored yet.
+//!
+//! A table is *captured* if a source copies it into a topic, as change records in Debezium's format. `Chains`
+//! (`row_index/chains.rs`) is the hash table. `first` is the position of the newest node in the bucket of a hash, each
+//! node links to the `earlier` one, and position 0 means none. A `Shape` is the type of a column. A *doubt* means that
+//! the topic may not give all rows.
 
 mod chains;
 #[cfg(test)]

@@ -2,10 +2,12 @@
 //!
 //! The options of a source can omit or mask columns. A [`TableEncoding`] has the result for one definition of a table:
 //! its topic, which columns are published, their types, and the key. The sources for PostgreSQL and MySQL build one for
-//!
-//! The *treatment* of a column is to publish, mask or omit it. It follows from the options and from the source's
-//! *lineage*, which records to which columns each option applies after renames.
 //! each description of a table, and use it to write the key and the row of every record.
+//!
+//! The *treatment* of a column is to publish, mask or omit it, in ascending order of strictness. It follows from the
+//! options and from the source's *lineage*, which records to which columns each option applies after renames. A table
+//! is *captured* if a source copies it. A `Shape` is the type of a column, and the `Dialect` converts the values of one
+//! kind of database to JSON.
 
 use std::sync::Arc;
 
@@ -115,6 +117,9 @@ impl TableEncoding {
         let mut treatments = source.treatments_with_numbers(oid, &name, &outline, &numbers);
         treatments.iter_mut().zip(least).for_each(|(treatment, least)| *treatment = (*least).max(*treatment));
 
+        // The whole table is withheld if its records would reveal a key column that must not be published, or if an
+        // outbox table needs such a column for its events. The same applies if the database allows no column, or if the
+        // lineage waits for the user to say which options apply to the table.
         let withholds_key =
             outline.iter().zip(&treatments).any(|((_, is_key), how)| *is_key && *how != Treatment::Publish);
         let mut required = outline.iter().zip(least).filter(|((column, _), _)| source.has_event_field(&name, column));
@@ -227,6 +232,7 @@ impl TableEncoding {
             out.extend_from_slice(label);
             column.write(*value, self.dialect, out);
         }
+        // Each field was written after a comma, so the first comma becomes the opening brace.
         if out.len() == before {
             out.push(b'{');
         } else {

@@ -12,6 +12,10 @@
 //! Invariant: every mutable access marks its table, or all tables.
 //!
 //! Invariant: a table gets another phase only from [`TrackedTables::apply`] or [`TrackedTables::insert`].
+//!
+//! A `Phase` (`table_phase.rs`) changes by a `TableEvent`. It has a `copy` while the table's rows are read, and a
+//! `reason` while the table is *compared*: copied a second time to correct its topic. A table is *complete* if it is
+//! running and has no rows left to read.
 
 use std::collections::btree_map::{self, Entry};
 use std::collections::{BTreeMap, BTreeSet};
@@ -114,6 +118,8 @@ impl<K: Ord + Clone, V> TrackedTables<K, V> {
     pub fn write_for_step(&self, progress: &impl Serialize, lineage: &Lineage) -> Bytes {
         let mut stored = self.stored.lock();
         let unwritten = stored.unwritten.replace(BTreeSet::new());
+        // Serializing `progress` calls `written`, which reads `only`. So the lock is released in between, and `only` is
+        // reset afterwards.
         stored.only = unwritten.filter(|_| stored.spare_bytes > 0 && stored.lineage == *lineage);
         let appends = stored.only.is_some();
         if stored.lineage != *lineage {

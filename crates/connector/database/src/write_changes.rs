@@ -4,12 +4,18 @@
 //! its position. For each step, the loop registers new columns, alters the SQL tables, diverts the rows of tables that
 //! are being copied a second time, and proposes the rest.
 //!
-//!
 //! The order matters. A record needs its schema version before a SQL table or a second copy can read it, and a SQL
 //! table must have its new columns before the records arrive. If the changes of a table are held back for a second
 //! copy, its definition must say so before the step is written, so that sinks wait.
+//!
 //! A few steps can be in flight. A separate task confirms each one when it is applied, and only then may the database
 //! discard its changes.
+//!
+//! `StepWriter` (`writer.rs`) proposes the steps to the log. Its `write` returns `None` for a part of a transaction
+//! that a later step commits. If it cannot write a record, it adds the topic to `refused`, and omits its records until
+//! the capture has stopped that table. A *schema version* lists the names and ids that a table's columns had at one
+//! time. A *second copy* repairs a topic after a change that the database has not logged. A `Mark` identifies a step
+//! when the `Keeper` confirms it to the capture.
 
 use bytes::Bytes;
 use daybook_connector_api::source::{CaptureError, SourceContext, Upstream};
@@ -79,6 +85,7 @@ impl StepWriter {
     }
 
     fn report_refusals(&mut self, changes: &mut impl Changes) {
+        // `WAIT FOR SOURCE` must know that confirmed steps may lack records.
         self.context.catch_ups.set_omitting(!self.refused.is_empty());
         for (topic, error) in self.refused.take_unreported() {
             changes.refuse(topic, error);

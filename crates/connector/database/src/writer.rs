@@ -17,6 +17,10 @@
 //!
 //! If a record cannot be written, for example because its schema is refused, the writer omits all records of that topic
 //! until the capture has stopped the table. The other tables continue. See `refused_topics`.
+//!
+//! An *outbox* is a table whose rows become events in streams instead of records. *Apply* is the step in which the log
+//! executes a committed command. A topic is *complete* if it has all rows of its table, and the log records that for
+//! readers. A *comparison* copies a table again and corrects its topic.
 
 use std::borrow::Cow;
 use std::collections::btree_map::Entry;
@@ -136,6 +140,7 @@ impl StepWriter {
             first_topics,
             ..
         } = step;
+        // A new source creates the topics of its tables with keys together. `true` says that a table has a key.
         let first_topics = Vec::from_iter(first_topics.into_iter().map(|topic| (topic, true)));
         create_table_topics(self.context.shard(), &self.source, &first_topics).await?;
 
@@ -152,6 +157,7 @@ impl StepWriter {
             appends.push(self.event(event).await?);
         }
         self.is_open = is_open;
+        // A transaction is needed for an open step, and for the step that commits the records of earlier ones.
         let producer = (is_open || self.has_parts).then(|| self.producer.clone());
         let batches = self.accepted_batches(&records, producer.as_ref()).await?;
         if !is_open {
@@ -256,6 +262,7 @@ impl StepWriter {
         producer: Option<&TransactionalProducer>,
     ) -> Result<Vec<(PartitionId, Bytes)>, CaptureError> {
         loop {
+            // The batches of a failed attempt are discarded, so the sequence numbers that they took must be given back.
             let sequences = producer.map(|_| self.sequences.clone());
             let mut current = 0;
             match self.batches(records, producer, &mut current).await {
@@ -317,6 +324,7 @@ impl StepWriter {
                     unknown.insert((self.writable_topic(&record.topic, record.is_keyed).await?, false))
                 }
             };
+            // Such a record invalidates all earlier ones of its topic, so an empty topic does not need it.
             if record.is_beginning && !*is_in_step && !self.has_records(topic) {
                 continue;
             }

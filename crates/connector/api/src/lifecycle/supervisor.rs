@@ -6,6 +6,10 @@
 //! still has the lease. Sources and sinks each implement [`Connectors`] to say what a run does.
 //!
 //! Invariant: a run starts only after the previous run of the same connector has ended on this node.
+//!
+//! A *source* copies data from another system, and a *sink* sends data to one. A *definition* is the stored form of
+//! such a SQL object in the log (`shard`), with the LSN at which it was last `altered` and the names that it `uses`.
+//! The `LeaseKeeper` takes and renews leases whenever it is polled.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -187,6 +191,8 @@ impl<C: Connectors> Supervisor<C> {
 
         runs.by_name.retain(|name, run| {
             let is_same = definitions.get(name).is_some_and(|found| found.id == run.id);
+            // Dropping `stop` cancels the run. It stays in the map until it has ended, so that its successor can wait
+            // for it.
             run.stop.take_if(|_| {
                 !is_same
                     || leases.get(&run.id) != Some(&run.lease)

@@ -8,6 +8,10 @@
 //! backup has the same sinks as the original, but a new timeline. A target passes to another timeline only if that has
 //! a higher *rank*, which is normally the time at which it began. So two clusters never take a target from each other
 //! in turns.
+//!
+//! `TargetSpec` (`sink.rs`) describes what a sink writes to one table: its `name`, its `mode`, its options, and the
+//! `active_sinks` of the cluster, which are those that are not paused. A stored owner looks like `orders_sink (appends)
+//! (timeline ID of FIRST, rank 0)`.
 
 use std::fmt;
 
@@ -54,6 +58,8 @@ impl SinkCluster {
     /// Fails unless this cluster may write to a location that the sink `name` of `owner` has.
     fn check(&self, location: &str, name: &str, owner: OwningTimeline) -> Result<(), TargetError> {
         let is_related = owner.first == self.timeline.first;
+        // The times at which timelines began are compared only among copies of one cluster. An unrelated cluster needs
+        // the option, however new it is.
         let rank = if is_related { self.timeline.rank } else { self.take_over };
         if owner.id == self.timeline.id || rank > owner.rank {
             return Ok(());

@@ -4,6 +4,10 @@
 //! one [`Target`] for each table. It passes each call to the right one, and adds the name of the table to its errors.
 //!
 //! Unless they share a transaction, each commits by itself, so a reader can see the tables at different LSNs.
+//!
+//! The runtime first *claims* a target with a rising number, the *epoch*, so that it refuses older writers. It then
+//! writes batches, and commits them with the sink's *position* in its input. A *load* sends all rows again, except the
+//! *parked* ones, which the target has refused. A *multiset* is a table without a key (`separate/multiset.rs`).
 
 mod multiset;
 

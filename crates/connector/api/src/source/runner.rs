@@ -6,6 +6,11 @@
 //!
 //! It also completes a *promotion*, which ends a copy so that clients can write to its topics. When the source has
 //! reached the end of its upstream, the runner marks the definition as promoted. The next run then releases the topics.
+//!
+//! A *source* copies data from another system, its *upstream*, into topics. The supervisor (`lifecycle/supervisor.rs`)
+//! creates a runner through `Connectors::prepare`, and cancels it when the definition or the leader changes. The
+//! `SourceContext` has the parsed definition, the status that users see, and the log (`shard`). Its proposals are
+//! *fenced*: they are refused after this Raft term.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -146,6 +151,7 @@ impl Connectors for Environment {
 }
 
 impl Runner {
+    /// Runs the source unless it is paused. If it is, or after an error that stops it, this only renews the figures.
     async fn work(&self) {
         if !self.context.source.paused && self.retry().await.is_ok() {
             return;
@@ -230,6 +236,7 @@ impl Runner {
             return Err(CaptureError::new("the connection has ended"));
         }
 
+        // `force` marks the promotion as done instead of requested. The changed definition ends this run.
         let text = source.altered(&Alteration::Promote { force: true })?.text();
         let uses = Vec::from_iter(source.connection().map(connection_name));
         let alter = AlterDefinition { kind: DefinitionKind::Source, name: source.name.clone(), text, uses };

@@ -4,6 +4,11 @@
 //! calls the trait `SourceControl`, which [`Sources`] implements. Calls that connect to the other system get a thread
 //! of their own, because client libraries can block. Sources run only on the leader, so the service also reports their
 //! status to the other members.
+//!
+//! A *source* copies data from another system, its *upstream*, into topics. The `Supervisor` runs each one, and its
+//! `api_of` returns the context of a source that runs on this member. Its `environment` has the log (`shard`) and the
+//! drivers. The *progress* is the stored state from which a source continues. A *promotion* ends the copy, so that
+//! clients can write to the topics. `Polled::NotYet` tells the statement to ask again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -147,6 +152,7 @@ impl Sources {
         let is_failing =
             environment.is_enabled && matches!(state, Some(SourceState::Retrying { .. } | SourceState::Stopped { .. }));
         let sources = self.clone();
+        // `false` says that the source is not new, so its objects in the other system may exist.
         let check = async move { sources.examine(&source, false).await.map(drop).map_err(|error| error.message) };
         Some(WorkCheck { work: Work::source(stored.id), name: stored.name.clone(), is_failing, check: Box::pin(check) })
     }

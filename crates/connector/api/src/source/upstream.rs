@@ -8,6 +8,10 @@
 //! A *step* is one numbered write of a source. The *lineage*, a part of the progress, records to which tables and
 //! columns the options apply after renames. A *promotion* ends the copy of a Kafka or KurrentDB source, so that clients
 //! can write to its topics.
+//!
+//! A *captured* table is one that a source copies from a database into a topic. The *shard* is the replicated log, and
+//! a *fenced* handle to it proposes only in one Raft term. A *schema version* of a topic lists the names and ids that
+//! the columns had at one time, so that older records stay readable after a rename.
 
 use std::sync::Arc;
 
@@ -117,7 +121,8 @@ impl SourceContext {
 
     /// The stored progress, after all steps that an earlier connection has proposed.
     pub async fn progress(&self) -> Result<StoredSource, CaptureError> {
-        // The log always refuses step 0, but only after it has applied those steps. So this proposal waits for them.
+        // Steps of an earlier connection can still be in flight. This proposes an empty step with the number 0, which
+        // the log always refuses, but only after it has applied the earlier ones.
         let _ = self
             .shard()
             .propose(AdvanceSource { source: self.source.name.clone(), ..AdvanceSource::default() })

@@ -1,16 +1,20 @@
 //! Finds the records that make the topic of a captured table equal to a new copy of that table.
 //!
-//!
 //! A *comparison* repairs the topic to which a source writes the changes of a database table. The *stored* rows are
 //! those that this topic gives, and the *copied* rows were just read from the database. The *identity* of a row is its
 //! key, or a hash of its values if the table has no key.
-//! Both sides are sorted by key, so one pass compares them. A row that only the copy has, or that differs, is written.
-//! A row that only the topic has is deleted. For example, if the topic has the keys 1 and 2, and the copy has 2 and 3,
-//! the result deletes 1 and adds 3. The result is a truncation and all rows instead if single records cannot correct
-//! the topic: it has lost records, a row is in the wrong partition, or a deletion cannot be written.
+//!
+//! Both sides are sorted by identity, so one pass compares them. A row that only the copy has, or that differs, is
+//! written. A row that only the topic has is deleted. For example, if the topic has the keys 1 and 2, and the copy has
+//! 2 and 3, the result deletes 1 and adds 3. The result is a truncation and all rows instead if single records cannot
+//! correct the topic: it has lost records, a row is in the wrong partition, or a deletion cannot be written.
 //!
 //! `comparer` calls this at the end of a comparison. For `VERIFY SOURCE` without a repair, it only counts the
 //! differences.
+//!
+//! `Rows` (`comparer/rows.rs`) holds one side in an external sort, which spills to `space`. Its `doubt` says why it may
+//! lack rows. `conversion` gives rows of older schema versions the present columns, and a row `is_outdated` if its
+//! record has other ones. A `RowTemplate` builds a change record in Debezium's format.
 
 use std::io;
 
@@ -154,7 +158,8 @@ impl Merged {
         let is_different =
             key.is_some() && stored.count > 0 && copied.count > 0 && !are_equal(&stored.json, &copied.json);
 
-        // Without a key, only a truncation lets the topic lose the older record.
+        // An equal row can be written again to give its record the present columns. Without a key, the new record would
+        // not replace the older one, so the topic must be truncated.
         let is_rewritten = stored.count > 0 && stored.is_outdated && rules.rewrites_outdated_rows();
         self.replaces |= is_rewritten && key.is_none();
 

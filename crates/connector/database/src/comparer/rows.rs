@@ -7,6 +7,11 @@
 //!
 //! A row is a JSON object, in the notation that the decoder of its format writes. A field that is absent equals null.
 //! A migration can happen during a comparison, so each change keeps its schema version until the rows are compared.
+//!
+//! The records are in Debezium's format, whose `op` is `r` (copied), `c` (inserted), `u`, `d` or `t` (truncated). An
+//! update can *omit* large values that it has not changed, and is then a *patch* of the earlier row. A *schema version*
+//! lists the names and ids that the columns had at one time, and `RowConversion` gives a row of any version the present
+//! columns. The *identity* of a row is its key, or a hash of its values if the table has no key.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -210,7 +215,9 @@ impl SortedRows<'_> {
                 continue;
             }
 
-            // If a key is in several partitions, their order is unknown. The caller must see such a row.
+            // If a key is in several partitions, the order of its changes is unknown. So a deletion removes only a row
+            // of its own partition, and a row that was written in two gets the partition -1. The caller then sees that
+            // it is in the wrong one.
             if kind == DELETE {
                 row.count = row.count.saturating_sub(u64::from(partition == row.partition));
                 continue;

@@ -5,6 +5,10 @@
 //! without harm after a failure.
 //!
 //! Targets store the hashes, so their computation must not change (docs/reference/sinks/several-tables.md).
+//!
+//! A `Target` (`sink.rs`) is the connection to one table in another system, and `Contents` reads its rows back for
+//! comparison. [`Multiset`] wraps both. It adds the two columns to each batch, and passes every other call on
+//! unchanged.
 
 use std::sync::Arc;
 use std::time::Duration;
