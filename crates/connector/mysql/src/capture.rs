@@ -61,9 +61,13 @@ pub(crate) struct Capture {
     source: DatabaseSource,
     connection: Connection,
     context: SourceContext,
+    /// The last reading of `information_schema`. It can be ahead of the binlog.
     catalog: Catalog,
+    /// The table names in which the catalog differs from the binlog, until a statement explains them.
     unexplained: UnexplainedNames,
+    /// Whether the binlog has reached the catalog, so that both have the same columns.
     column_checks: ColumnChecks,
+    /// Computes the changes that foreign keys make, which the binlog omits.
     cascades: CascadeState,
     charsets: Charsets,
     binlog: Binlog,
@@ -74,7 +78,9 @@ pub(crate) struct Capture {
     /// The position in the binlog while captured transactions are read again, to find the prepared XA transactions.
     reread: Option<GtidSet>,
     copier: Copier,
+    /// The requests of users to *compare* a table: to copy it again, and to correct or count what differs in its topic.
     comparison_inputs: ComparisonInputs,
+    /// Why single tables are not captured now, and when they are tried again.
     stopped: StoppedTables,
     progress: MySqlProgress,
     output: Output,
@@ -87,13 +93,16 @@ struct Monitor {
     status: watch::Sender<SourceStatus>,
     server_warnings: Vec<String>,
     table_warnings: BTreeMap<TableName, String>,
+    /// The warnings about masked and omitted columns.
     withholding_warnings: Vec<String>,
-    /// Whether a mask that was removed applies until the backlog is read.
+    /// Whether a mask that was removed still applies, until the binlog is read up to where it ended when this run
+    /// began.
     awaits_release: bool,
     /// The commit time of the last transaction that was read.
     committed_us: Option<i64>,
+    /// Whether a transaction was read since the last heartbeat, so that there is a new position to store.
     has_moved: bool,
-    /// Whether a table has stopped or continued since the tables were announced.
+    /// Whether the tables must be announced again, for example because one has stopped or a comparison has begun.
     has_unannounced_stop: bool,
     report_due: Instant,
     lag_due: Instant,
@@ -115,6 +124,7 @@ impl Capture {
         } else {
             context.status.send_modify(|status| status.position = Some(progress.captured.to_string()));
         }
+        // After a failover, the binlog may be read from an earlier position, and can then repeat events of the outbox.
         let (binlog, can_repeat) = failover_check::resume(&mut connection, &source, &mut progress).await?;
 
         let end = connection.binlog_end().await?;
@@ -186,6 +196,8 @@ impl Capture {
                 }
             }
 
+            // Take an event that has already arrived. Otherwise wait for one, but only until the collected records must
+            // be sent, or until a client begins to wait.
             let event = match (self.binlog.next().now_or_never(), self.output.due()) {
                 (Some(event), _) => Some(event),
                 (None, Some(due)) => timeout_at(due, self.binlog.next()).await.ok(),
@@ -213,6 +225,8 @@ impl Capture {
             if self.output.due().is_some() {
                 self.output.flush(&self.progress).await;
             }
+            // A rename is provisional at first, because it can be half of a replacement. The clients that have waited
+            // rely on the present names, so these become final.
             self.progress.lineage.confirm_names();
             self.report();
             let (last_step, stored) = self.output.last_step();

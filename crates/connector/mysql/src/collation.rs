@@ -3,6 +3,10 @@
 //! With MySQL's default collation, `'a' = 'A'` is true, and a query of the captured table should give the same answer.
 //! So the SQL type of the column names the equivalent collation of Daybook. If there is none, the source takes the
 //! nearest one, and warns. Enums get their labels in the same way.
+//!
+//! [`Catalog`] and [`CatalogColumn`] (`table_definitions.rs`) have what `information_schema` shows. `declared` is the
+//! type of a column as MySQL writes it, such as `enum('a','b')`. `COMPARED AS` is the clause of Daybook's SQL that says
+//! how a text is compared, and `UNORDERED` means that Daybook does not know the order of its values.
 
 use daybook_connector_statements::source::{DatabaseSource, TableName};
 use daybook_value::Collation;

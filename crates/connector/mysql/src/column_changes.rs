@@ -3,6 +3,11 @@
 //! The binlog has only the statement, and not the converted rows. A change from `int` to `bigint` keeps every value, so
 //! the earlier records stay right. A change from `decimal(9,2)` to `int` rounds values, so the source must copy the
 //! table again.
+//!
+//! A [`CatalogColumn`] (`table_definitions.rs`) is a column as `information_schema` shows it. `declared` is its type as
+//! MySQL writes it, such as `decimal(9,2) unsigned`, and `column_type` is the parsed form. A value is *kept* only if
+//! its text in a record stays the same, so even a larger scale of a decimal counts as a change. The *progress* is the
+//! state that the source stores for a restart.
 
 use serde::{Deserialize, Serialize};
 
@@ -69,7 +74,8 @@ impl CatalogColumn {
         use ColumnType::{Datetime, Decimal, Integer, Time, Timestamp};
 
         match (&old.column_type, &self.column_type) {
-            // The records have the largest integers as strings.
+            // Records have a `bigint unsigned` as a string and all other integers as numbers, so a change between the
+            // two changes every value.
             (Integer { bytes: 8, is_unsigned: true }, new) => *new == old.column_type,
             (Integer { .. }, Integer { bytes: 8, is_unsigned: true }) => false,
             (Integer { bytes, is_unsigned }, Integer { bytes: new_bytes, is_unsigned: is_now_unsigned }) => {

@@ -11,6 +11,10 @@
 //! server has lost, both, or the whole `Database`. The *fork* is the last position that both have in common. An
 //! *outbox* is a table whose rows become events. These may be deleted already, so a source with an outbox reads the
 //! binlog from the fork if it can. Any other source continues at the server's present position.
+//!
+//! `progress` is the state that the source has stored, and `progress.captured` is its position. To *compare* a table is
+//! to copy it again and to correct its topic. MariaDB numbers its transactions in *domains*, and a position has only
+//! the last GTID of each domain.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{DatabaseSource, SnapshotMode};
@@ -200,6 +204,8 @@ async fn find_loss(
     source: &DatabaseSource,
     MySqlProgress { captured, history, .. }: &MySqlProgress,
 ) -> Result<Option<(LostPosition, Server)>, CaptureError> {
+    // This waits briefly until the server lists all captured GTIDs. A restored server can list them for other
+    // transactions, so that alone proves nothing.
     let has_numbers = has_executed(connection, captured).await?;
     let server = Server::read(connection, captured).await?;
     let lacks_gtids = server.common != *captured;
@@ -244,6 +250,8 @@ async fn find_loss(
     Ok(Some((lost, server)))
 }
 
+/// Moves `progress` to `start`, and schedules the copies that repair the loss. `accept` fails if an operator must
+/// decide. The columns get a new numbering, because the other history can have other migrations.
 fn recover(
     source: &DatabaseSource,
     progress: &mut MySqlProgress,
@@ -270,7 +278,8 @@ fn recover(
     Ok(())
 }
 
-/// First reads the fingerprints that are missing, because a server ends the earlier of two requests with one `server_id`.
+/// Opens the binlog at the stored position. It reads the missing fingerprints before that, because they need a request
+/// for the binlog too, and a server ends the earlier of two requests with one `server_id`.
 async fn open(
     connection: &mut Connection,
     source: &DatabaseSource,

@@ -6,6 +6,10 @@
 //!
 //! [`Cascades`] is the graph of these keys. It says which keys a change can trigger, and which tables must be copied
 //! first. A table whose cascades cannot all be followed gets a warning.
+//!
+//! A key belongs to its *child* table, and refers to its *parent*. The source *follows* a key if it computes the
+//! changes that this key makes. An *obstacle* is the reason why it cannot. It also applies to every table that the
+//! further cascades of that key can reach.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,8 @@
 //!
 //! `information_schema` does not show the grants of roles. So the server is asked for a table or a column that does not
 //! exist: it says so only to a user who could select it.
+//!
+//! These are methods of [`Connection`] (`connection.rs`), a session of that user. The numbers are MySQL's error codes.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::TableName;
@@ -31,7 +33,8 @@ impl Connection {
         let table = quote_table(name);
         let mut code = self.refusal(&format!("SELECT {} FROM {table} LIMIT 0", quote(ABSENT))).await?;
         if UNKNOWN_DATABASE_OR_TABLE.contains(&code) {
-            // A grant for some columns gives the same answer, but does not allow this.
+            // The table is gone. The server also says that to a user who has a grant for only some columns, but it
+            // denies `SHOW CREATE TABLE` to that user.
             code = self.refusal(&format!("SHOW CREATE TABLE {table}")).await?;
         }
         Ok(!DENIED.contains(&code))

@@ -177,6 +177,8 @@ impl NumberedColumns {
             let mut all = table.into_iter().flat_map(|table| &table.columns);
             let new = all.find(|new| is_same_name(&new.name, &column.name) && written_type.fits(&new.declared));
 
+            // An existing column must be known to have kept its values. A new one has no earlier values, but if the
+            // binlog has it as plain bytes (such as a `uuid`), its changes cannot be decoded without its definition.
             let needs_definition = column.definition.is_some() || (new.is_none() && written_type.is_logged_as_binary());
             if needs_definition && !new.is_some_and(|new| column.keeps_values_as(new)) {
                 reason = reason.max(Some(column.reason_to_compare()));

@@ -4,6 +4,10 @@
 //! with the position after them, when they are large enough or have waited long enough. The writing task takes the
 //! steps from [`Steps`]. In the other direction, it reports which steps are stored, and which topics it could not
 //! write.
+//!
+//! The *progress* is the state from which the source continues after a restart. Steps are numbered from 1, and a `Mark`
+//! has the number of a step. The writer reports the last stored one through its `Keeper`. The *outbox* is a table whose
+//! rows become events instead of records.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -70,7 +74,7 @@ pub(crate) fn channel() -> (Output, Steps) {
 pub(crate) struct Batch {
     pub records: Vec<Record>,
     pub events: Vec<OutboxEvent>,
-    /// See [`CaptureStep::may_repeat`].
+    /// Whether the events may have been stored long ago, as those of a copy.
     pub may_repeat: bool,
     bytes: usize,
 }
@@ -114,9 +118,9 @@ pub(crate) struct Output {
     pub topics: Option<CapturedTopics>,
     /// Whether the writer must update the SQL tables before it writes the next step.
     pub has_column_change: bool,
-    /// See [`CaptureStep::first_topics`].
+    /// The topics of the tables with keys that a new source is about to copy. The writer creates them together.
     pub first_topics: Vec<String>,
-    /// See [`CaptureStep::described`].
+    /// The topics of the tables whose columns have changed, each with the new columns.
     pub described: Vec<(Arc<str>, Arc<UpstreamColumns>)>,
     /// The comparisons that the next step finishes. A *comparison* copies a table a second time, to correct its topic.
     pub finished: Vec<ComparedTable>,

@@ -106,6 +106,7 @@ impl Snapshot {
     async fn may_be_exchanged(&self, connection: &mut Connection) -> Result<bool, CaptureError> {
         let [file, offset, ..] = connection.binlog_status().await?;
         let end = FilePosition::parse(&file, &offset)?;
+        // The binlog has begun another file since the view, and only one file is searched. In doubt, the answer is yes.
         if self.end < FilePosition::parse(&file, "0")? {
             return Ok(true);
         }
@@ -139,6 +140,8 @@ impl Snapshot {
         self.visible.as_ref().map_or(is_xa, |visible| !visible.contains(gtid))
     }
 
+    /// Notes a change that the view may lack. Without a key, or with too many keys, the rows that are out of date
+    /// cannot be omitted, so the snapshot becomes unusable.
     pub fn note_change(&mut self, key: Option<&[u8]>) {
         match key {
             Some(key) if self.changed.len() < CHANGED_KEYS_MAX => {

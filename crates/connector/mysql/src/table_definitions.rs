@@ -3,6 +3,10 @@
 //! The source uses it to check its options, to copy rows, and to give its SQL tables their columns. It also says which
 //! tables cannot be captured, and why. It shows the present, so it can be newer than the part of the binlog that is
 //! being read.
+//!
+//! The source `takes` a table if it captures its rows as records. It also selects its *outbox*, a table whose rows
+//! become events. An `obstacle` is the reason why a table cannot be captured at all, such as another engine than
+//! InnoDB.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -266,7 +270,8 @@ impl CatalogTable {
     }
 }
 
-/// Whether the options include a table. `*.*` means the database of the URL, or without one all user databases.
+/// Whether the options include a table. `*.*` means the database of the URL, or without one all user databases. A
+/// renamed table stays included if the name under which it was selected (`selected_as`) matches.
 pub(crate) fn selects(source: &DatabaseSource, connection: &Connection, name: &TableName) -> bool {
     let is_in_default = |name: &TableName| match &connection.database {
         Some(database) => *database == name.schema,

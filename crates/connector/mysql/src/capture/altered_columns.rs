@@ -11,6 +11,12 @@
 //! Each function of [`NumberedColumns`] returns a `ComparisonReason` if a comparison is needed. The reasons are
 //! ordered, and the highest counts. A *misfit* is a statement or a description in the binlog that contradicts the known
 //! columns. An *outbox* is a table whose rows become events, and is never compared.
+//!
+//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
+//! `progress` is the state that is stored with the records for a restart, and has the columns of each table.
+//! `progress.compare` schedules a comparison. `catalog` is the last reading of `information_schema`, and
+//! `binlog.position` is how far the binlog is read. `cascades` computes the changes that foreign keys make, from an
+//! index of the rows of each child table. With `snapshot = 'never'`, the source starts no comparison by itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -65,6 +71,8 @@ impl Capture {
         let name = TableName { schema: self.stored_name(table.schema), table: self.stored_name(table.table) };
         let Some(mut columns) = self.columns_of(&name).cloned() else { return };
 
+        // If the statement is not understood or does not fit, the columns stay as they are until they are checked
+        // against the catalog. Its effect on the values is unknown, so the table is compared.
         let mut reason = match clauses.as_deref().ok_or(Misfit).and_then(|clauses| columns.alter(clauses)) {
             Ok(reason) => reason,
             Err(Misfit) => {
@@ -75,6 +83,7 @@ impl Capture {
 
         let is_renamed_or_dropped = |clause: &&ColumnClause| clause.old.is_some() && clause.old != clause.new;
         for clause in clauses.iter().flatten().filter(is_renamed_or_dropped) {
+            // Foreign keys are followed by the names of their columns, so one that uses either name can miss rows.
             clause.old.iter().chain(&clause.new).for_each(|column| self.doubt_cascades_by(&name, column));
             // A grant stays with the name, so the records can lose or gain the values of this column.
             if self.catalog.tables.get(&name).is_some_and(|table| table.has_only_column_grants) {
@@ -146,12 +155,14 @@ impl Capture {
         }
         let Some(table) = self.progress.tables.get_mut(name) else { return };
         table.columns = columns;
+        // The phase says whether a copy still has rows to read, and whether a comparison already holds changes back.
         let is_copied = table.phase.has_rows_to_read();
         let is_held = table.phase.holds_changes();
 
         self.mapped.clear();
         self.copier.discard_snapshot_of(name);
         self.cascades.discard_index(name);
+        // These flags make the writer update the SQL tables, and the main loop store the new state of the tables.
         self.output.has_column_change = true;
         self.monitor.has_unannounced_stop = true;
 
@@ -163,6 +174,7 @@ impl Capture {
             return;
         }
 
+        // The writer gets the new columns with the next records, unless a mask or a grant withholds the whole table.
         if let Some(RowFormat { table, .. }) = self.current_format(name).filter(|format| !format.table.is_withheld) {
             self.output.described.push((table.topic, table.upstream));
         }

@@ -20,6 +20,15 @@
 //! which changes still reach the topic. Every other reason *holds* the changes back, so only the new copy has current
 //! rows. A table `awaits_replacement` if it is stopped or its copy has not begun. The effect `MissesRows` makes the end
 //! of the transaction compare a table.
+//!
+//! Most functions are methods of [`Capture`] (`capture.rs`), the running source. `progress` is the state that is stored
+//! with the records for a restart. For each table it has the `phase` (being copied, following the binlog, being
+//! compared, or stopped), the `reason` of its comparison, and in `cascades` a fingerprint of the foreign keys that led
+//! to it at the last plan. `mapped` has the record formats by the table ids of the binlog. `copier` reads existing rows
+//! in chunks, each in its own snapshot. `output` leads to the task that writes the log.
+//!
+//! A `key: usize` is a position in `plan.keys`. `of_parent` and `of_child` return the followed keys that refer to a
+//! table and that belong to it. `tables_after` returns the tables that the further cascades of a key can change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -90,7 +99,8 @@ impl CascadeState {
     pub fn note_copied(&mut self, name: &TableName, reason: Option<ComparisonReason>, record: &Record) {
         let is_published = match reason {
             Some(ComparisonReason::Report) => false,
-            // The index has the rows of the topic, and only a key prevents that they count twice.
+            // During a repair, the index already has the rows of the topic. A copied row with a key replaces its old
+            // version there, but one without a key would be in the index twice.
             Some(ComparisonReason::Request) => record.key.is_some(),
             _ => true,
         };
@@ -123,7 +133,8 @@ impl Capture {
             cascades.discard_index(&name);
         }
 
-        // The catalog is ahead of the binlog, so the changes before now may have met other keys.
+        // If the foreign keys that lead to a table have changed, the source does not know at which position in the
+        // binlog that happened. It may have computed cascades with the wrong keys, so the table is compared.
         let known = progress.tables.iter().filter(|(name, _)| catalog.tables.contains_key(*name));
         let changed = known.filter(|(name, table)| table.cascades != cascades.plan.fingerprint(source, name));
         for name in Vec::from_iter(changed.map(|(name, _)| name.clone())) {
@@ -165,6 +176,8 @@ impl Capture {
         Vec::from_iter(as_parent.chain(as_child).copied()).into_iter().for_each(|key| self.interrupt_key(key));
     }
 
+    /// Invalidates the stored fingerprints of all tables that `key` can change. The next plan then finds them
+    /// different, and compares those tables whose cascades it can follow.
     fn interrupt_key(&mut self, key: usize) {
         let plan = &self.cascades.plan;
         for name in plan.tables_after(key).chain([&plan.keys[key].key.child]) {
@@ -175,6 +188,7 @@ impl Capture {
     /// Applies the cascades that the rows of a binlog event cause. These rows must already be in the transaction.
     pub(super) async fn cascade(&mut self, open: &mut Transaction, rows: &Rows<'_>) -> Result<(), CaptureError> {
         let mut pending = self.logged_firings(rows)?;
+        // `pending` is a stack, and the first logged row must fire first.
         pending.reverse();
 
         while let Some(firing) = pending.pop() {
@@ -240,6 +254,8 @@ impl Capture {
             && self.cascades.plan.intermediates(name).any(|other| other == name)
     }
 
+    /// The firings of the rows in a binlog event. There are none if the event lacks columns, or if its session had
+    /// `foreign_key_checks = 0`, with which InnoDB applies no cascades.
     fn logged_firings(&self, rows: &Rows<'_>) -> Result<Vec<Firing>, CaptureError> {
         let plan = &self.cascades.plan;
         let mut firings = Vec::new();
@@ -325,6 +341,7 @@ impl Capture {
         let Some(table) = self.progress.tables.get(name) else { return Ok(()) };
         let reason = self.progress.tables.reason(name);
         let is_held = reason.is_some_and(ComparisonReason::holds_changes);
+        // During a report or a repair, the topic still gets all changes, so it has all rows.
         let has_all_rows = table.phase.is_complete() || (reason.is_some() && !is_held);
         let is_missed = firing.depth > DEPTH_MAX || changes.effects.contains(&(name.clone(), Effect::MissesRows));
         let will_be_copied = table.phase.is_stopped() || (table.awaits_replacement() && !has_all_rows);
@@ -353,6 +370,7 @@ impl Capture {
     /// Reads the topic, with all records that were emitted before the batch of the open transaction. The table gets no
     /// index if its topic may lack rows.
     async fn load_index(&mut self, name: &TableName) -> Result<(), CaptureError> {
+        // The topic must have all earlier records. So send those that are waiting, and wait until the log has them.
         if self.output.due().is_some() {
             self.output.flush(&self.progress).await;
         }

@@ -9,6 +9,12 @@
 //! A *report* is a comparison for `VERIFY SOURCE`, which only counts the differences. `announce_tables` passes the new
 //! state of the tables to the writer, which computes the difference. It builds those records from a *template*, which
 //! has everything except the row.
+//!
+//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
+//! `progress` is the state that is stored with the records for a restart. Its `tables` know which tables are being
+//! copied or compared. `comparison_inputs` receives the requests of users, `catalog` has the present definitions of the
+//! tables, and `copier` has the snapshot from which the next chunk is read. `output` leads to the *writer*, the task
+//! that writes the log.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::TableName;
@@ -35,6 +41,7 @@ impl Capture {
         let finished = self.progress.tables.finished_comparisons();
         for name in &finished {
             let Some(table) = self.catalog.tables.get(name) else {
+                // The catalog no longer has the table, so its comparison ends without a difference.
                 self.progress.tables.apply(name, TableEvent::Compared);
                 continue;
             };

@@ -22,6 +22,13 @@
 //! A copy begins with a truncation record, which invalidates the earlier records. Until then, its table
 //! `awaits_replacement`. A *comparison* is a second copy, which goes to temporary files (`Destination::Copy`) and then
 //! corrects the topic. The *outbox* is a table whose rows become events.
+//!
+//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
+//! `progress` is the state that is stored with the records for a restart. `progress.captured` is the set of the
+//! captured transactions. `progress.tables` has the position of each copy, which `move_copy` changes, and a `reason`
+//! for each table that is being compared. `catalog` has the present definitions of the tables. `output.ready` collects
+//! records, and `output.flush` passes them with the progress to the task that writes the log. `cascades` computes the
+//! changes that foreign keys make, for which it needs the copied rows too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -108,6 +115,8 @@ impl Capture {
 
         let copier = &mut self.copier;
         let awaited = copier.snapshot.as_ref().map_or(copier.starts_at, |snapshot| snapshot.end);
+        // The query of a chunk uses the column names of the catalog. So no chunk begins until the binlog has reached
+        // the catalog, and the columns of both are confirmed to be the same.
         let awaits_catalog = copier.snapshot.is_none() && !self.column_checks.are_confirmed();
         if self.binlog.position < awaited || awaits_catalog || Instant::now() < copier.paused_until {
             return Ok(false);
@@ -117,7 +126,8 @@ impl Capture {
             Some(connection) => connection,
             None => self.connection.another(&self.source).await?,
         };
-        // Changes that a snapshot has noted must follow the beginning of its copy.
+        // A chunk omits the keys that have changed, and relies on the records of those changes. If the copy must begin
+        // again, its truncation record would invalidate those records, so the snapshot cannot be used.
         let has_restarted = |snapshot: &Snapshot| {
             let table = self.progress.tables.get(&snapshot.table.name);
             table.is_some_and(|table| table.columns.has_key() && table.awaits_replacement())
@@ -171,6 +181,8 @@ impl Capture {
 
         let mut connection = self.connection.another(&self.source).await?;
         let mut snapshot = self.open_snapshot(&mut connection, &table).await?;
+        // The snapshot gets the present position as its end, so that it is read at once. The binlog up to its real end
+        // can then repeat rows of the copy, which `outbox_end` records.
         self.copier.outbox_end = Some(std::mem::replace(&mut snapshot.end, self.binlog.position));
         self.copier.connection = Some(connection);
         self.copier.snapshot = Some(snapshot);
@@ -200,6 +212,8 @@ impl Capture {
         };
 
         let has_key = progress.columns.has_key();
+        // A table with a key begins before its snapshot opens, because its changes must be published from then on. A
+        // table without a key begins only in `copy_chunk`, when it has a snapshot that no change has made unusable.
         let begins = !has_key || progress.awaits_replacement();
         if begins {
             let beginning = PendingCopy { has_begun: has_key, ..PendingCopy::default() };
@@ -209,6 +223,8 @@ impl Capture {
             self.invalidate_records(&table).await?;
         }
 
+        // If a column has a name that is masked or omitted in any table, a rename could make the query read values that
+        // must not be published. The definition is then noted, and checked again before the rows are read.
         let is_at_risk = table.columns.iter().any(|column| self.source.lineage.withholds_name(&column.name));
         let definition = if is_at_risk { Some(definition(connection, &table.name).await?) } else { None };
 
@@ -233,6 +249,8 @@ impl Capture {
         table: &Arc<CatalogTable>,
     ) -> Result<Snapshot, CaptureError> {
         for _ in 0..VISIBILITY_ATTEMPTS_MAX {
+            // In MariaDB, the position of a snapshot does not show whether it sees an XA commit, so that is checked
+            // first.
             if connection.flavor == Flavor::MySql || self.prepared.are_commits_visible(connection).await? {
                 let snapshot = Snapshot::open(connection, Arc::clone(table)).await?;
                 if snapshot.includes(&self.progress.captured, self.binlog.position.max(self.copier.starts_at)) {
@@ -245,6 +263,7 @@ impl Capture {
             .remedy("Check whether commits are waiting for a replica."))
     }
 
+    /// Locks the table on the main connection. If that fails, it pauses the copy, warns the user, and returns `false`.
     async fn lock(&mut self, name: &TableName) -> bool {
         let table = quote_table(name);
         let account = self.connection.account.clone();
@@ -274,6 +293,7 @@ impl Capture {
             self.invalidate_records(table).await?;
         }
 
+        // The outbox needs one snapshot (see `begin_outbox`). So does a table whose cascades lead back to itself.
         let is_single = is_outbox(&self.source, &table.name) || self.needs_single_chunk(&table.name);
         let rows_max = if is_single { u32::MAX } else { self.source.snapshot_chunk_rows };
         let (rows, after) = self.copy_rows(connection, snapshot, chunk_query(table, &copy.after, rows_max)).await?;
@@ -286,6 +306,7 @@ impl Capture {
 
         let next = PendingCopy { has_begun: true, after, rows: copy.rows + rows, is_read: !has_more };
         self.progress.tables.move_copy(&table.name, |copy| *copy = next);
+        // `check` says whether the list of the complete tables should be stored in the log now.
         if !has_more && self.progress.tables.check() {
             self.announce_tables().await;
             return Ok(());

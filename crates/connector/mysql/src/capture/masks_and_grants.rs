@@ -11,6 +11,12 @@
 //! The *treatment* of a column is to publish, mask or omit it. A table *waits* if the lineage needs a decision of the
 //! user. The *backlog* is the binlog up to where it ended when this run began. A removed mask applies until that is
 //! read.
+//!
+//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
+//! `progress` is the state that is stored with the records for a restart, and owns the lineage. `source` has the
+//! options and a copy of that lineage. `catalog` is the last reading of `information_schema`, and `mapped` caches the
+//! record formats of the tables in the binlog. Setting `monitor.catalog_due` makes the main loop read the catalog
+//! again, and `monitor.has_unannounced_stop` makes it store the state of the tables.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{NameChange, SnapshotMode, TableName, Treatment};
@@ -73,7 +79,10 @@ impl Capture {
         self.monitor.awaits_release = self.progress.lineage.awaits_release(&self.source);
         self.monitor.withholding_warnings = self.source.withholding_warnings(&facts);
 
-        // The catalog can be ahead of the lineage. Without a copy, only the keys in the binlog matter.
+        // Find the tables that cannot be published with the columns that the catalog shows, for example because a
+        // column of the key is masked. A copy would read those columns. With `snapshot = 'never'` there is no copy, and
+        // the binlog may not have reached them, so only the tables that wait are checked. The 0 is the id of the table,
+        // which the MySQL source does not use.
         let may_copy = self.source.snapshot == SnapshotMode::Initial;
         let checked =
             facts.iter().filter(|table| table.is_selected && (may_copy || self.source.lineage.waits(0, &table.name)));
@@ -83,7 +92,8 @@ impl Capture {
         withheld.chain(denied.map(|table| (table.name.clone(), self.denied_key(&table.name)))).collect()
     }
 
-    /// Omits the logged columns that the user may not select.
+    /// For each column in the binlog, `Omit` if the user may not select it, and otherwise `Publish`. The catalog lists
+    /// only the columns that the user may select.
     pub(super) async fn granted_treatments(
         &mut self,
         name: &TableName,

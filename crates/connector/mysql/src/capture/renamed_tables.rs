@@ -8,6 +8,11 @@
 //! The *lineage* is the source's stored record of renames, and decides which topic each name has. A table is
 //! *departing* if it does not keep its topic. For example, `RENAME TABLE orders TO old, new TO orders` replaces
 //! `orders`: the table `new` takes over that topic, and is copied into it (`Effect::ReplacesRows`).
+//!
+//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
+//! `progress` is the state that is stored with the records for a restart. It has the lineage, and in `tables` an entry
+//! for each captured table, by its name at the position in the binlog. `unexplained` is the [`UnexplainedNames`] of
+//! this file. `selects` says whether the options of the source include a name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,6 +51,7 @@ impl Capture {
         let (mut moves, mut appeared) = net_changes(changes, progress.tables.keys());
         let mut given = appeared.clone();
         given.extend(moves.values().flatten().cloned());
+        // A table that is renamed from a name which the source does not select counts as a new one.
         appeared.extend(moves.extract_if(.., |from, _| !selects(source, connection, from)).filter_map(|(_, to)| to));
 
         // CREATE OR REPLACE drops a table without saying so.
@@ -64,10 +70,13 @@ impl Capture {
             BTreeMap::from_iter(given.iter().chain(&departing).map(|name| (name.clone(), Effect::ReplacesRows)));
         let mut renamed = Vec::new();
         for (from, to) in moves.iter().filter(|(from, _)| !departing.contains(*from)) {
+            // The snapshot of its copy and the index of its rows for foreign keys have the old name, and are made
+            // again.
             self.copier.discard_snapshot_of(from);
             self.cascades.discard_index(from);
             renamed.extend(to.clone().zip(progress.tables.remove(from)));
         }
+        // All renamed tables were removed before any is inserted, because a statement can exchange two names.
         for (to, table) in renamed {
             effects.insert(to.clone(), Effect::KeepsRows);
             progress.tables.insert(to, table);
@@ -76,6 +85,7 @@ impl Capture {
         unexplained.ends.retain(|name, _| !given.contains(name) && !moves.contains_key(name));
         unexplained.given.extend(given);
 
+        // `source` needs the new lineage before it is asked which names it selects.
         self.take_lineage();
         effects.retain(|name, _| departing.contains(name) || selects(&self.source, &self.connection, name));
         effects.into_iter().collect()
@@ -101,6 +111,8 @@ impl Capture {
 
         let present_end = self.connection.binlog_end().await?;
         for name in differing {
+            // A name keeps the end that the binlog had when the difference was first found. If the binlog reaches that
+            // end without explaining the name, the catalog is accepted.
             let end = ends.get(&name).copied().unwrap_or(present_end);
             if self.binlog.position < end {
                 catalog.tables.remove(&name);

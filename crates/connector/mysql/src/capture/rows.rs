@@ -7,6 +7,13 @@
 //! If rows cannot be converted, the transaction gets an `Effect` for their table, which makes the source copy that
 //! table again. While a table is being copied, its changes are also noted in the open snapshot, so that older copied
 //! rows do not overwrite them. `cascades.note` keeps the index current with which the source follows foreign keys.
+//!
+//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
+//! `mapped` has the descriptions by the ids that the binlog gives to tables. `progress` is the state that is stored
+//! with the records for a restart. For each table it has the known columns, each with a permanent *number*, and the
+//! state of its copy. A table with a `reason` is being *compared*: it is copied a second time to correct its topic, and
+//! `Destination::Both` sends a change to that copy too. `output` leads to the task that writes the log. The *treatment*
+//! of a column is to publish, mask or omit it.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{DatabaseSource, TableName, Treatment};
@@ -34,6 +41,7 @@ pub(super) struct MappedTable {
 }
 
 impl Capture {
+    /// Processes the description of a table. The table gets no format if it is not captured or is stopped.
     pub(super) async fn map_table(
         &mut self,
         id: u64,
@@ -47,6 +55,7 @@ impl Capture {
         // If this fails, the id must not name the table that had it before.
         self.mapped.remove(&id);
         let map = TableMap::parse(definition)?;
+        // A rename is provisional at first, because it can be half of a replacement. A write makes it final.
         self.progress.lineage.confirm_name(&map.name);
         self.mapped.insert(id, MappedTable { definition: definition.to_vec(), name: map.name.clone(), format: None });
         if self.progress.tables.is_running(&map.name)
@@ -59,9 +68,11 @@ impl Capture {
             }
             let granted = self.granted_treatments(&map.name, &columns).await?;
             let format = self.logged_format(&map.name, columns, granted);
+            // A mask or a missing grant keeps the whole table from being published.
             if format.table.is_withheld {
                 return self.omit_withheld(&format.table);
             }
+            // Other columns mean that the source has missed a migration. Each such description causes one comparison.
             if !self.has_known_columns(&format) && self.column_checks.note_misfit(&map.name, definition) {
                 changes.effects.insert((map.name.clone(), Effect::ChangesValues));
             }
@@ -71,7 +82,9 @@ impl Capture {
         Ok(())
     }
 
-    /// The binlog also has hidden columns, and those that the user may not select. They need no numbers.
+    /// Whether the description has exactly the columns and the key that the source knows. The binlog also has hidden
+    /// columns, and those that the user may not select. These are not in the records (`is_taken`) and have the number
+    /// 0, so they are ignored.
     fn has_known_columns(&self, RowFormat { table, .. }: &RowFormat) -> bool {
         let logged = table.columns.iter().filter(|column| column.is_taken || column.number != 0);
         let logged = Vec::from_iter(logged.map(|column| (column.name.as_str(), column.is_key)));
@@ -119,6 +132,7 @@ impl Capture {
         }
 
         let Transaction { changes, gtid, provenance, .. } = open;
+        // Up to `outbox_end`, a row of the outbox can already be stored as an event, for example by its copy.
         let may_repeat = self.copier.outbox_end.is_some_and(|end| self.binlog.position <= end);
         let mut snapshot = self.copier.snapshot_of(name).filter(|snapshot| snapshot.may_lack(gtid, changes.is_xa));
         // A first copy that has not begun will include this change, so it needs no record. A snapshot that may lack the
@@ -127,6 +141,7 @@ impl Capture {
             snapshot.into_iter().for_each(|snapshot| snapshot.is_unusable = true);
             return Ok(());
         }
+        // A session can override the settings of the binlog, and log rows without all values or column names.
         let Some(format) = format.as_ref().filter(|_| rows.is_full) else {
             changes.effects.insert((name.clone(), Effect::WritesRows));
             return Ok(());

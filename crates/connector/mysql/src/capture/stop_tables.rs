@@ -8,6 +8,11 @@
 //! If no copy could replace the changes that a table misses, as with `snapshot = 'never'`, the whole source stops
 //! instead. A *refusal* reports that the writer could not store the records of a topic. Setting `has_unannounced_stop`
 //! makes the main loop store the new state of the tables.
+//!
+//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
+//! Its field `stopped` has the *causes*: the obstacles, and the failures with the time of their next attempt.
+//! `progress` is the state that is stored with the records for a restart, and has the `phase` of each table, which says
+//! what the source really does with it. The *writer* is the task that writes the log.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::TableName;
@@ -73,6 +78,8 @@ impl Capture {
         self.stopped.forget_recovered(&self.source, |name| tables.phase(name).is_none_or(Phase::has_caught_up));
     }
 
+    /// Makes the phase of a table agree with its causes. A running copy loses its snapshot. If the table stops, its
+    /// foreign keys can no longer be followed, so the tables that they change are noted as missing changes.
     fn stop_or_continue(&mut self, name: &TableName) {
         let phase = self.progress.tables.phase(name);
         let Some(event) = phase.and_then(|phase| self.stopped.event_for(&self.source, name, phase)) else { return };

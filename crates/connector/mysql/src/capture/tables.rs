@@ -5,9 +5,27 @@
 //! binlog lacks some of its changes. This file also *announces* in the log which topics have all their rows, and
 //! reports the state of each table.
 //!
-//! An [`Effect`] is what a transaction has done to a table without logging the rows, such as `ALTER TABLE`. A table
-//! `awaits_replacement` if it is stopped or its copy has not begun, so that copy will include the effect. The *outbox*
-//! is a table whose rows become events. It is copied again instead of being compared.
+//! An [`Effect`] is what a transaction has done to a table without logging the rows, such as `ALTER TABLE`. The
+//! *outbox* is a table whose rows become events. It is copied again instead of being compared. With `snapshot =
+//! 'never'`, the source starts no copy by itself (`may_copy`).
+//!
+//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
+//! This file uses these parts of it:
+//!
+//! - `catalog` is the last reading of `information_schema`. It can be ahead of the position in the binlog.
+//! - `progress` is the state that is stored with the records for a restart. It has an entry for each captured table,
+//!   and `progress.compare` schedules a comparison. Its *lineage* records to which tables and columns the options apply
+//!   after renames.
+//! - `stopped` has the reasons for which single tables are not captured now. An *obstacle* is such a reason that the
+//!   catalog shows, such as a missing grant. Other failures are retried after a pause.
+//! - `unexplained` has the table names in which the catalog differs from the binlog, probably because of a statement
+//!   that the source has not read yet.
+//! - `mapped` caches the record formats of the tables that the binlog has described.
+//! - `cascades` computes the changes that foreign keys make, which the binlog omits.
+//! - `copier` reads the existing rows in chunks, each in its own snapshot.
+//! - `output` leads to the task that writes the log. Its `has_column_change` makes that task update the SQL tables.
+//! - `monitor` has the status and the timers. Its `has_unannounced_stop` makes the main loop call `announce_tables`.
+//!   Despite its name, it is also set when a comparison begins.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{
@@ -33,8 +51,12 @@ impl Capture {
         let mut is_relevant = false;
         for (name, effect) in &effects {
             self.copier.discard_snapshot_of(name);
+            // This is true for `KeepsRows`, `ChangesValues` and `ReplacesRows`, the effects that alter a definition.
             needs_catalog |= *effect <= Effect::ReplacesRows;
             let Some(table) = self.progress.tables.get(name) else { continue };
+            // A table `awaits_replacement` if it is stopped or its copy has not begun, so that copy will include the
+            // effect. A comparison that a user has requested does not count, because it lets changes reach the old rows
+            // in the topic. All others hold the changes back until they end (`holds_changes`).
             let will_be_copied = table.awaits_replacement()
                 && self.progress.tables.reason(name).is_none_or(ComparisonReason::holds_changes);
 
@@ -94,6 +116,8 @@ impl Capture {
         catalog.check_captured(source)?;
         self.monitor.server_warnings = server_settings::check(connection, &catalog).await?;
 
+        // An unknown table can be a known one under a later name, so it is ignored until the binlog explains it. Then
+        // the lineage is updated, which shows the tables that masks or grants keep from being published.
         self.postpone_unknown_tables(&mut catalog).await?;
         let obstacles = self.observe_tables(&catalog);
         self.output.source = Some(self.source.clone());
@@ -110,6 +134,9 @@ impl Capture {
         });
 
         for (name, found) in &catalog.tables {
+            // `copied_again` has one entry for each `ALTER SOURCE … COPY TABLE`, and `table.asked` counts those that
+            // are already handled. `table.options` is the fingerprint of the options with which the records were
+            // written.
             let asked = source.copied_again.iter().filter(|again| *again == name).count();
             let options = options_fingerprint(source, found, progress.tables.get(name));
             if progress.tables.get(name).is_some_and(|table| table.asked == asked && table.options == options) {
@@ -146,6 +173,7 @@ impl Capture {
 
             progress.compare(name, reason);
             self.monitor.has_unannounced_stop = true;
+            // A topic without records has nothing to compare with, so the comparison becomes a plain first copy.
             let has_new_topic = is_new || reason == ComparisonReason::Options;
             if has_new_topic && !comparison_inputs.has_records(&source.topic_of(name)) {
                 progress.tables.apply(name, TableEvent::NoRecords);
@@ -161,6 +189,8 @@ impl Capture {
         self.monitor.catalog_due = Instant::now() + if has_obstacles { OBSTACLE_INTERVAL } else { CATALOG_INTERVAL };
         self.catalog = catalog;
         self.mapped.clear();
+        // The rest works on the new catalog. The cascades are planned last, because a foreign key can be followed only
+        // between tables that are not stopped.
         let may_be_replaced = effects.iter().any(|(_, effect)| *effect == Effect::ReplacesRows);
         self.define_columns(has_other_columns || may_be_replaced).await?;
         self.apply_stops();
@@ -188,6 +218,7 @@ impl Capture {
         // the log would then block that copy.
         if !self.progress.tables.hold_changes() {
             self.output.stored().await;
+            // The copied rows are stored now, so the earlier failures of the tables that have caught up are over.
             self.forget_recovered();
         }
         self.report();
@@ -224,10 +255,13 @@ impl Capture {
     }
 }
 
+/// A hash of the options and grants that determine the records of a table: its topic, its masked and omitted columns,
+/// and the conversion of zero dates. If it changes, the earlier records are out of date.
 fn options_fingerprint(source: &DatabaseSource, table: &CatalogTable, known: Option<&TableProgress>) -> u32 {
     let columns = Vec::from_iter(table.columns.iter().map(|column| (column.name.as_str(), column.is_key)));
     // The lineage has the names of the position in the binlog, and the catalog can be ahead of that.
     let logged = known.map(|known| known.columns.outline());
+    // The first argument is the id of the table. The MySQL source knows tables only by name, and always passes 0.
     let mut summary = source.treatment_summary(0, &table.name, logged.as_ref().unwrap_or(&columns));
 
     // A column that is granted later looks like a new one, but has values.

@@ -12,6 +12,12 @@
 //! The events of an XA transaction are *held* from its `XA PREPARE` until a later transaction commits it. They are only
 //! in memory, so after a restart the source *rereads* the binlog from the oldest prepared one, and skips the rest of
 //! what it has captured.
+//!
+//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
+//! Its field `open` is the open transaction, and `prepared` has the held events of the XA transactions. `reread` is the
+//! position in the binlog during a rereading, and `None` afterwards. `progress` is the state that is stored with the
+//! records for a restart. Its `history` has a digest of the last transaction, by which the next connection notices a
+//! restored server. `output` leads to the task that writes the log, and `mapped` caches the descriptions of tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,7 +79,8 @@ impl Capture {
                     offset: header.log_pos().saturating_sub(header.event_size()),
                 };
 
-                // MariaDB's numbers can go back, unless it has `gtid_strict_mode`.
+                // Without `gtid_strict_mode`, a new transaction of MariaDB can have a lower number than a captured one.
+                // So for MariaDB, a GTID proves a repetition only during a rereading.
                 let can_repeat = self.reread.is_some() || self.connection.flavor == Flavor::MySql;
                 let is_reread = can_repeat && self.progress.captured.contains(&gtid);
                 let held = is_xa.then(HeldEvents::default);
@@ -86,6 +93,7 @@ impl Capture {
                 self.roll_back(&mut open.changes, None);
                 self.publish(open.changes).await?;
             }
+            // The server could not log some changes, and does not say in which tables.
             (Content::Incident, None) => self.apply_effects(self.all_tables_written()).await?,
             (Content::WithoutGtid, _) => {
                 return Err(CaptureError::lost(
@@ -125,6 +133,7 @@ impl Capture {
             }
             (_, Statement::EndPrepared { xid, commits }, held) => {
                 let prepared = self.prepared.end(&xid).or(held.take());
+                // The source has not seen the first phase, so any table can have changed.
                 if commits && prepared.is_none() {
                     open.changes.effects.extend(self.all_tables_written());
                 }
@@ -143,6 +152,7 @@ impl Capture {
         Ok(ends || !open.has_begun)
     }
 
+    /// Applies one event to the open transaction. An error in the rows of a table stops only that table, if possible.
     async fn change(
         &mut self,
         open: &mut Transaction,
@@ -192,6 +202,7 @@ impl Capture {
                 let statement = self.statement(&content).await?;
                 self.change(&mut open, content, statement).await?;
             }
+            // Its events did not fit into memory, so its tables are copied again.
             if held.is_too_large {
                 self.affect(&mut open, Effect::WritesRows, held.tables.into_iter().collect());
             }
@@ -228,7 +239,9 @@ impl Capture {
         Ok(())
     }
 
-    /// Records that were already sent cannot be removed, so their tables are copied again.
+    /// Removes the records after `savepoint`, or all of them. Records that were already sent cannot be removed, so
+    /// their tables are copied again. The snapshot of a copy and the indexes for foreign keys have already noted the
+    /// removed changes, and are discarded.
     fn roll_back(&mut self, changes: &mut TransactionChanges, savepoint: Option<String>) {
         let kept = match savepoint {
             Some(name) => changes.savepoints.get(&name).copied(),
@@ -246,6 +259,7 @@ impl Capture {
         }
     }
 
+    /// Notes `effect` for those of the named tables that the source selects. A truncation also becomes a record.
     fn affect(&mut self, open: &mut Transaction, effect: Effect, names: Vec<TableName>) {
         for TableName { schema, table } in names {
             let name = TableName { schema: self.stored_name(schema), table: self.stored_name(table) };

@@ -3,6 +3,11 @@
 //! The source uses the result to follow each column through a migration, without copying the table again. For
 //! `ADD stock int DEFAULT 0`, it also needs the value that the existing rows get. That must come from the statement,
 //! because the default can be dropped before the source reads the catalog.
+//!
+//! [`Tokens`] is a cursor over the tokens of a statement. Its methods take a list of alternative keywords, separated by
+//! spaces: `eat("TABLE TABLES")` consumes the next token if it is either word, `eat_all` repeats that, `has` looks for
+//! one in the rest, and `skip_past` moves behind one. `clauses` splits the rest at the commas outside parentheses.
+//! MariaDB allows the prefix `SET STATEMENT … FOR`, which is skipped.
 
 use daybook_connector_statements::source::TableName;
 

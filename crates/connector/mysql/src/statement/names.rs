@@ -3,6 +3,11 @@
 //!
 //! MySQL identifies tables and columns only by their names. The source follows these changes, so that a renamed table
 //! keeps its topic, and a renamed column keeps its mask.
+//!
+//! [`Tokens`] is a cursor over the tokens of a statement. Its methods take a list of alternative keywords, separated by
+//! spaces: `eat("TABLE TABLES")` consumes the next token if it is either word, `eat_all` repeats that, `has` looks for
+//! one in the rest, and `skip_past` moves behind one. `clauses` splits the rest at the commas outside parentheses.
+//! MariaDB allows the prefix `SET STATEMENT … FOR`, which is skipped.
 
 use daybook_connector_statements::source::{GeneratedColumn, NameChange, TableName};
 
