@@ -3,6 +3,10 @@
 //!
 //! It has one owner and sends one request at a time per broker, which suits commands and setup. For high throughput,
 //! get a dedicated [`Wire`] from [`Cluster::open_leader`].
+//!
+//! A [`Wire`] is one connection to one broker. `back_off` pauses before a retry, and returns `false` when the time for
+//! retries is over. An error `may_pass` if a retry can succeed. `refresh(Some(&[]), false)` asks for the brokers only,
+//! without any topic.
 
 use std::collections::{BTreeMap, HashMap};
 

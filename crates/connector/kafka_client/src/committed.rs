@@ -3,6 +3,10 @@
 //! With `read_committed`, a broker omits open transactions, but still returns aborted batches, together with a list of
 //! them. The client must skip those itself. The Kafka source uses this to copy records, and the Kafka sink to read its
 //! position. A fetch can also carry leader epochs, with which the broker reports that its log was truncated.
+//!
+//! [`Wire`] (`connection.rs`) is one connection to one broker, on which responses arrive in the order of the requests.
+//! [`Cluster`] (`cluster.rs`) finds the leader of a partition, and owns such connections. `Retry::back_off` pauses, and
+//! returns `false` when the time for retries is over. A *marker* is the control batch that ends a transaction.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -185,6 +189,9 @@ impl CommittedBatches {
         self.bytes
     }
 
+    /// Whether the batch has records that were not aborted. Call it for each batch, in order. A transactional batch is
+    /// aborted if an aborted transaction of its producer has begun at or before it. The next marker of that producer
+    /// ends this transaction, and removes it from `aborted`.
     fn has_committed_records(&mut self, header: &BatchHeader) -> bool {
         let Some(aborted) = self.aborted.get_mut(&header.producer_id.0) else { return !header.is_control() };
         let later = aborted.partition_point(|first| *first > header.last_offset().0);

@@ -2,6 +2,9 @@
 //!
 //! The command line uses them, and so do the connectors that copy or check the configs of another cluster. Each value
 //! comes with its origin, which tells a value that was set on the topic from a default of the broker.
+//!
+//! These are methods of [`Cluster`] (`cluster.rs`), which caches the brokers, leaders and coordinators of a cluster.
+//! `call_any` sends a request to whichever broker answers.
 
 use std::collections::BTreeMap;
 
@@ -128,6 +131,7 @@ impl Cluster {
     }
 
     async fn alter_configs(&mut self, kind: Resource, name: &str, changes: &[ConfigChange]) -> Result<(), ClientError> {
+        // In Kafka's protocol, the operation 0 is SET, and 1 is DELETE.
         let change = |change: &ConfigChange| match change {
             ConfigChange::Set { name, value } => {
                 AlterableConfig::default().with_name(text(name)).with_config_operation(0).with_value(Some(text(value)))

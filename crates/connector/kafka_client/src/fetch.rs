@@ -2,6 +2,10 @@
 //!
 //! Sending and decoding are separate calls, so that a caller can have several requests in flight. The returned batches
 //! are slices of the response, and are neither copied nor decoded.
+//!
+//! [`Wire`] (`connection.rs`) is one connection to one broker, on which responses arrive in the order of the requests.
+//! An `Answer` is a response that is not decoded yet. `version_up_to` chooses the newest version of a request that both
+//! sides support, up to a limit.
 
 use crate::connection::messages::fetch_request::{FetchPartition, FetchTopic};
 use crate::connection::messages::{FetchRequest, FetchResponse, TopicName};

@@ -3,6 +3,10 @@
 //!
 //! Kafka has two group protocols, the classic one and that of KIP-848, each with its own request for a description.
 //! This file returns both in one form.
+//!
+//! These are methods of [`Cluster`] (`cluster.rs`), which caches the brokers, leaders and coordinators of a cluster.
+//! `call_node` sends a request to one broker, and `forget_coordinator` makes the next attempt look the coordinator up
+//! again. `Retry::back_off` pauses, and returns `false` when the time for retries is over.
 
 use crate::connection::messages::{
     ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest,
@@ -51,6 +55,8 @@ pub struct GroupDescription {
 impl Cluster {
     /// The groups of all brokers, by name.
     pub async fn list_groups(&mut self) -> Result<Vec<GroupListing>, ClientError> {
+        // Read the current brokers, without asking for any topic. Each broker lists only the groups that it
+        // coordinates.
         self.refresh(Some(&[]), false).await?;
         let nodes: Vec<_> = self.view().brokers.iter().map(|broker| broker.node).collect();
         let mut groups = Vec::new();

@@ -2,6 +2,8 @@
 //!
 //! This file converts a Metadata response to these types, which the client caches to route its requests. It also asks a
 //! Daybook server for the addresses of its other listeners.
+//!
+//! That request is a method of [`Wire`] (`connection.rs`), one connection to one broker.
 
 use crate::connection::Wire;
 use crate::connection::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};

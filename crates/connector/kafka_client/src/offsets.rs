@@ -2,6 +2,10 @@
 //!
 //! They find the start or the end of a partition, or the first offset at a time, by asking its leader. They also read
 //! and commit the offsets of a consumer group, at its coordinator.
+//!
+//! These are methods of [`Cluster`] (`cluster.rs`), which caches the brokers, leaders and coordinators of a cluster.
+//! `call_node` sends a request to one broker. `forget_topic` and `forget_coordinator` make the next attempt look the
+//! broker up again. `Retry::back_off` pauses, and returns `false` when the time for retries is over.
 
 use std::collections::BTreeMap;
 
@@ -145,6 +149,7 @@ impl Cluster {
             let coordinator = self.coordinator(group).await?;
             let version = self.wire_to(coordinator).await?.version_of::<OffsetFetchRequest>()?;
             let group_id = GroupId(text(group));
+            // From version 8 on, the request and the response list several groups. `None` asks for all topics.
             let request = if version >= 8 {
                 let of_group = OffsetFetchRequestGroup::default().with_group_id(group_id).with_topics(None);
                 OffsetFetchRequest::default().with_groups(vec![of_group])
@@ -193,6 +198,7 @@ impl Cluster {
         group: &str,
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<(), ClientError> {
+        // An empty member id with the generation -1 is Kafka's form for a commit from outside the group.
         self.commit_offsets_as(group, "", -1, offsets).await
     }
 

@@ -2,6 +2,11 @@
 //!
 //! The message library would copy every batch into the request. So this file encodes the request by hand, and sends the
 //! batches from their own buffers, in one vectored write.
+//!
+//! [`Wire`] (`connection.rs`) is one connection to one broker, on which responses arrive in the order of the requests.
+//! `begin_frame` writes the header of a request. `send_frame` sends it with the `inserts`, which are the batches, each
+//! with the position in the frame at which it belongs. `renew_session` signs in again if the SASL session is about to
+//! expire.
 
 use crate::connection::messages::{ProduceRequest, ProduceResponse};
 use bytes::{BufMut, BytesMut};

@@ -1,5 +1,9 @@
 //! The calls of the Kafka client that create and delete topics, add partitions, and *trim* a partition, which deletes
 //! its records before an offset. The command line and the Kafka sink use them.
+//!
+//! These are methods of [`Cluster`] (`cluster.rs`), which caches the brokers, leaders and coordinators of a cluster.
+//! `call_any` sends a request to whichever broker answers, and `call_node` to a given one. `forget_topic` removes the
+//! cached metadata of a topic that has changed.
 
 use crate::connection::messages::create_partitions_request::CreatePartitionsTopic;
 use crate::connection::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};

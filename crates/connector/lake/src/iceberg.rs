@@ -9,6 +9,11 @@
 //! The temporary file is the *spool*. A *claim* makes the commits of older writers fail. A *load* sends all rows again,
 //! and its commit replaces the earlier files. A row that Iceberg cannot store is *refused*, and the runtime retries it
 //! later.
+//!
+//! The *runtime* reads the input of the sink, and calls the methods of `BlockingTarget`. In `table`, `files` are the
+//! live files of the current snapshot, `state` is what the sink stores in the table for itself, such as its position,
+//! and `refresh` reads the commits of other programs. `index.replace` records where the new rows of some keys are, and
+//! returns where their old rows were. `index.follow` updates the index from the files of the table.
 
 mod catalog;
 mod create_and_alter_table;
@@ -171,6 +176,7 @@ impl BlockingTarget for Iceberg {
         schema::refuse_nulls(&rows, &self.table.schema, &batch.deletes, &mut refusals);
 
         let mut partitions = partition::split(&self.partitioning, &rows, &batch.deletes, &mut refusals)?;
+        // An appended row must not overtake a refused row with its key, so it is refused too.
         columns::keep_order(&batch.order_keys, &mut refusals);
         partitions.values_mut().for_each(|indexes| indexes.retain(|row| !refusals.contains_key(row)));
 

@@ -2,6 +2,11 @@
 //!
 //! A broker refuses a whole batch if one record is too large or invalid. So a refused batch is halved until that record
 //! is alone. Its row is reported to the runtime, which sets it aside for a retry, and the other records are written.
+//!
+//! [`Kafka`] (`sink.rs`) is the sink's connection to one topic. Its `session` is the transactional producer, and
+//! `written` remembers which offsets the sink has written. `order_keys` has a hash of the key of each appended row
+//! whose order matters. After a row is refused, `refusals.admits` refuses the later rows with its key too, so that they
+//! cannot overtake it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -63,6 +68,7 @@ impl Kafka {
             queues.retain(|_, queue| !queue.records.is_empty());
         }
 
+        // Sending a whole table (a *load*) can take longer than the broker allows for one transaction.
         session.commit_long_load().await?;
         Ok(refusals.into_rows())
     }
@@ -90,7 +96,8 @@ impl Queue {
         self.batch_records *= 2;
     }
 
-    /// The appends of one key have the same partition, so only this queue can have those that must wait.
+    /// Refuses the first record, and the later ones with its key. All records of a key have the same partition, so no
+    /// other queue has any.
     fn refuse_first(&mut self, reason: String, refusals: &mut BatchRefusals<'_>) {
         let Some((row, _)) = self.records.pop_front() else { return };
         refusals.refuse(row, reason);

@@ -6,6 +6,10 @@
 //! A *step* is one write of the source to the log. A group is *split* if it has commits in both clusters, and is
 //! further ahead in the other one. A partition is *verified* once a fetch has shown that the upstream partition
 //! continues the local one.
+//!
+//! These are methods of [`Mirror`] (`mirror.rs`), one run of the source. *Upstream* is the other cluster.
+//! `context.shard()` reads the local topics and offsets, and a local offset `is_mirrored` if the source has copied it.
+//! `writer.write` stores a step and waits until it is applied. `observed` collects what the status of the source shows.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -44,11 +48,13 @@ impl Mirror<'_> {
             let error = self.copy_groups(&mut cluster).await.err();
             self.observed.lock().groups_error = error;
 
+            // The pause is at least as long as the pass, so that many groups do not keep the other cluster busy.
             tokio::time::sleep(started.elapsed().max(PAUSE_MIN)).await;
         }
     }
 
-    /// Returns the groups that have upstream members and records left to read.
+    /// Copies the offsets of all selected groups once. Returns the groups that have upstream members and records left
+    /// to read.
     pub async fn copy_groups(&self, cluster: &mut Cluster) -> Result<Vec<String>, CaptureError> {
         let mut step = AdvanceMirror::default();
         let mut offsets = 0;
@@ -109,6 +115,7 @@ impl Mirror<'_> {
             }
 
             found.has_unread_records |= offset < ends.end_offset;
+            // A copied offset is stored as at most the local end of its partition, so it is compared in that form.
             let is_current = current.is_some_and(|current| {
                 let is_recent = current.committed_at.0 > renewed_before_ms;
                 is_recent && current.offset == offset.min(ends.end_offset) && current.metadata == metadata

@@ -6,6 +6,10 @@
 //!
 //! A partition is *verified* if its last fetch has shown that the upstream partition continues the local one.
 //! *Upstream* is the other cluster.
+//!
+//! These are methods of [`Mirror`] (`mirror.rs`), one run of the source. Its fetchers keep copying records while this
+//! file waits. `copy_topics`, `copy_groups` and `copy_schemas` each bring that part up to date once, and `copy_groups`
+//! returns the groups that still read upstream. `observed` collects what the status shows.
 
 use std::time::Duration;
 
@@ -29,6 +33,8 @@ impl Mirror<'_> {
         Ok(())
     }
 
+    /// Makes one attempt, and returns why the promotion must still wait. `None` if everything is copied. The upstream
+    /// ends are read first and last, so that they prove that no record has arrived during the other checks.
     async fn obstacle(&self, cluster: &mut Cluster) -> Result<Option<String>, CaptureError> {
         let before = self.ends(cluster).await?;
         sleep(QUIET_TIME).await;

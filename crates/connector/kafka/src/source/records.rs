@@ -10,6 +10,12 @@
 //! A *step* is one write to the log. `Origins` is what the source stores about each upstream topic, such as its leader
 //! epochs. `caught_up` is a time at which the copy had all stable records. A missing offset can have been a tombstone
 //! only if that time is longer ago than `delete.retention.ms`.
+//!
+//! These are methods of [`Mirror`] (`mirror.rs`), one run of the source. *Upstream* is the other cluster, and the
+//! `Layout` lists its partitions by their leaders. `context.shard()` reads the local partitions. `writer.submit`
+//! proposes a step together with a change of the origins, and does not wait for it. `observed` collects what the status
+//! shows. Notifying `outdated` makes the source read the upstream metadata again, and restart the fetchers if the
+//! layout has changed.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -93,6 +99,7 @@ impl Mirror<'_> {
             let has_error = fetched.is_empty() || fetched.iter().any(|(_, row)| row.code != KafkaCode::NONE);
 
             let step = self.append_fetched(&mut cursors, fetched, sent).await?;
+            // If there is nothing to write, wait for all earlier steps, so that their errors are noticed.
             let allowed = if step.is_some() { STEPS_IN_FLIGHT_MAX } else { 0 };
             in_flight.extend(step);
             while in_flight.len() > allowed
@@ -268,6 +275,7 @@ impl Mirror<'_> {
     async fn skip_to_start(&self, cursor: &mut Cursor<'_>) -> Result<Option<MirrorAppend>, CaptureError> {
         let upstream = TopicPartition::new(cursor.of.topic.as_str(), cursor.of.local.index);
         let held = self.options.connect().await?.offset_range(&upstream).await.map_err(kafka_failed)?;
+        // If the copy has a later leader epoch than the upstream partition, that partition has lost its history.
         let is_newer = cursor.of.leader_epoch != NO_EPOCH && cursor.epoch > cursor.of.leader_epoch;
         if cursor.offset > held.end || is_newer {
             return Err(cursor.truncated(held.end.min(cursor.offset)));
@@ -282,7 +290,8 @@ impl Mirror<'_> {
             held.start.0 - 1
         ))?;
 
-        // The first remaining batch can begin before the start, so the local partition is extended together with it.
+        // The first remaining batch can begin before the upstream start. So the local partition is not extended now,
+        // but with that batch, unless no batch remains.
         cursor.offset = held.start;
         cursor.epoch = NO_EPOCH;
         Ok(held.is_empty().then(|| cursor.append()))

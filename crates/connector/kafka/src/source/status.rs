@@ -3,6 +3,10 @@
 //! The fetchers note here what the other cluster has answered for each partition. A task regularly compares that with
 //! the ends of the local partitions. It reports whether the source is still copying, how far it is behind, and any
 //! warnings.
+//!
+//! That task is a method of [`Mirror`] (`mirror.rs`), one run of the source, whose field `observed` holds the
+//! [`Observations`]. *Upstream* is the other cluster, and the `Layout` lists its partitions by their leaders. The
+//! status has the form of a database source, so each topic appears as a table, and offsets count as rows.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -27,6 +31,7 @@ pub(crate) struct Observations {
     pub split_groups: Vec<String>,
     pub groups_error: Option<CaptureError>,
     pub last_loss: Option<String>,
+    /// Why a requested *promotion*, which ends the copy so that clients can write here, still waits.
     pub obstacle: Option<String>,
 }
 
@@ -116,6 +121,8 @@ impl Mirror<'_> {
             behind_records = behind_records.zip(behind).map(|(sum, behind)| sum.saturating_add(behind));
 
             let copied = offsets(local.start_offset, local.end_offset);
+            // Before its first fetch, a partition counts as having one record left, so that its topic is shown as
+            // copying.
             let left = observed.first_end.map_or(1, |end| offsets(local.end_offset, end));
             let rows = topics.entry(observed.topic.as_str()).or_insert(CopyingRows { copied: 0, of_about: 0 });
             rows.copied = rows.copied.saturating_add(copied);

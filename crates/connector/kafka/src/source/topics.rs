@@ -6,6 +6,11 @@
 //!
 //! *Upstream* is the other cluster. An *origin* is what the source stores about one upstream topic: its id and the
 //! configs that it last saw. A *step* is one write of the source to the log.
+//!
+//! These are methods of [`Mirror`] (`mirror.rs`), one run of the source. `context.shard()` reads the local catalog and
+//! partitions. `cluster` is the client for the other cluster, and its lock keeps two calls from creating the same
+//! topic. `writer.submit` proposes a step together with a change of the origins. `observed` collects what the status
+//! shows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -82,6 +87,8 @@ impl Mirror<'_> {
         Ok(layout)
     }
 
+    /// Creates or extends the local copies of `topics` in one step. A config is copied only if it differs from the
+    /// value that the source last saw upstream, so a local change of it stays until then.
     async fn copy_definitions(&self, cluster: &mut Cluster, topics: &[TopicView]) -> Result<(), CaptureError> {
         let mut all_configs = upstream_configs(cluster, topics).await?;
         let origins = self.writer.origins().await;

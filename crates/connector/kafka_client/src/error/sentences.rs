@@ -2,6 +2,9 @@
 //!
 //! A name such as `TOPIC_AUTHORIZATION_FAILED` says little to a user. The command line and the status of sources and
 //! sinks show these sentences instead of the name, or before it.
+//!
+//! [`ClientError`] (`error.rs`) is the error of every call of the Kafka client. Some variants have a code that a broker
+//! has returned, and name what it concerns. The others, such as a lost connection, keep their usual text.
 
 use super::{ClientError, KafkaCode};
 
