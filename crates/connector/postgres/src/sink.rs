@@ -9,6 +9,11 @@
 //!
 //! A connection first *claims* the tables, so that older writers can no longer commit. A *load* sends all rows of a
 //! table, and can commit in parts. A *flush* writes the delayed rows, and precedes each commit.
+//!
+//! The *runtime* reads the input of the sink, and calls these methods. A `table: usize` is the index of a table in the
+//! sink, and its `parents` are the tables to which it refers by foreign keys. A row that the target rejects is
+//! *refused*, and the runtime retries it later. With *upserts* a table has one row for each key, whereas *appends* only
+//! add rows.
 
 mod catalog;
 mod connection;

@@ -6,6 +6,11 @@
 //!
 //! They wait in a temporary table of the target. At the flush, the input satisfies the constraints, so one statement
 //! can write them all. If that fails, some rows really violate a constraint, and smaller statements find them.
+//!
+//! Each delayed row has an *ordinal*, its number in the order of arrival. A *refused* row is returned to the runtime
+//! for a later retry, and `batches` keeps the original rows for that. `copies` is how many rows with the key the table
+//! must have, and is 0 for a delete. A *load* sends all rows of a table, and then deletes the *stale* rows, whose keys
+//! the input no longer has.
 
 mod batches;
 mod statements;
@@ -160,6 +165,8 @@ impl<'a> Flush<'a> {
     /// Writes all rows of `tables` that have these ordinals, or none.
     async fn write(&mut self, tables: &[&PreparedTable], ordinals: Range<i64>) -> Attempt<()> {
         if let Err(error) = self.attempt(&statements::write(tables, &ordinals, false)).await? {
+            // Rows that exchange unique values conflict if they are updated one by one. The second form (`true`) first
+            // frees those values, by deleting the old rows or by giving them unused values.
             let may_exchange = is_duplicate(&error) && ordinals.end - ordinals.start > 1;
             if !may_exchange || self.attempt(&statements::write(tables, &ordinals, true)).await?.is_err() {
                 return Ok(Err(error));

@@ -9,6 +9,10 @@
 //! A sink of *upserts* keeps one row for each key, whereas a sink that *appends* never sends a row again. The comment
 //! also stores a permanent id for each column, by which a rename differs from a new column. An empty position in the
 //! table `daybook_sinks` makes the sink load the table.
+//!
+//! A column has up to three types: `own_type` is that of its values in Daybook, `wanted_type` is the one that the sink
+//! would choose for the table, and `stored.column_type` is the one that the table has. Its `older_value` is the value
+//! that it has in the rows from before it was added. A *multiset* is an input without a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -242,6 +246,8 @@ impl Migration<'_> {
         Ok(fitting > 0)
     }
 
+    /// Adds the constraint of the key. If the old rows prevent that, it returns false, and creates a plain index
+    /// instead, so that the load can still find rows by their keys.
     async fn add_key(&self, oid: u32) -> Result<bool, TargetError> {
         let Some(constraint) = self.key_constraint() else { return Ok(true) };
         let index = TableName { schema: self.name.schema.clone(), table: format!("daybook_key_{oid}") };

@@ -3,6 +3,9 @@
 //! The parameters are one array of texts for each column, which needs neither a staging table nor state in the session.
 //! If a row causes an error, the rows are halved until it is alone. That row is *refused*, so the runtime sets it
 //! aside, and the others are written.
+//!
+//! An *append* is a row that is only added, and a *multiset* is an input without a key, which can have a row several
+//! times. `connection.attempt` runs a statement inside a savepoint, and returns an inner error if a row has caused it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -170,6 +170,7 @@ impl Session {
 
     async fn check(&self, tables: &[PreparedTable]) -> Result<(), TargetError> {
         let Transaction { epoch, positions, .. } = &self.transaction;
+        // The last argument is the locking clause. This check takes no lock.
         positions::check(&self.connection, &Vec::from_iter(tables), *epoch, positions, "").await
     }
 }

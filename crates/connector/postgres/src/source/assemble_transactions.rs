@@ -17,6 +17,11 @@
 //!
 //! [`Assembly`] also holds the state of the captured tables. Its methods for migrations, masks, inheritance, generated
 //! columns and second copies are in the submodules.
+//!
+//! A table is copied in *pieces*, which are ranges of keys that each have their own snapshot. A change is *left* to the
+//! copy if the snapshot of its piece has seen it or will see it. A *comparison* is a second copy, which corrects the
+//! topic of the table. The *outbox* is a table whose new rows become events. A value is `Absent` if the stream has
+//! omitted it, because it is large and unchanged.
 
 mod children;
 mod columns;
@@ -77,7 +82,7 @@ pub(crate) struct Assembly {
     /// files are checked before the next step.
     unchecked: BTreeSet<u32>,
     pub comparison_inputs: ComparisonInputs,
-    /// See [`CaptureStep::is_awaited`].
+    /// Whether commits in the database can wait for this source as their synchronous standby.
     is_awaited: bool,
     pub stopped: StoppedTables,
     withholding: Withholding,
@@ -262,7 +267,10 @@ impl Assembly {
             Message::Change { lsn, change } => (lsn, change),
         };
         let described = if let M::Relation { relation_id, .. } = *change { Some(relation_id) } else { None };
+        // The history remembers the last transaction, so that the next connection can notice a restored database.
         let end = self.progress.history.note(&change);
+        // A change of a table with `INHERITS` also goes to its parents. For a parent itself, nothing remains to do.
+        // Below, the `key_type` `'O'` means that the message declares its old row as whole.
         let is_taken = self.take_for_parents(&mut change, lsn)?;
         match *change {
             _ if is_taken => {}
@@ -310,7 +318,8 @@ impl Assembly {
         if self.has_whole() && self.is_catalog_current() {
             return self.flush();
         }
-        // Otherwise they must wait for the check of the catalog, which follows this transaction.
+        // If the catalog must be checked first, the complete transactions join the open step. They then stay invisible
+        // until that check, which follows this transaction.
         self.is_partly_out = true;
         let mut part = std::mem::take(&mut self.whole);
         part.append(std::mem::take(&mut self.part));
@@ -323,6 +332,7 @@ impl Assembly {
             for (oid, fingerprint) in transaction.fingerprints {
                 self.progress.tables.entry(oid).or_default().described = fingerprint;
             }
+            // The copy of a truncated table begins again, with a snapshot that sees the truncation.
             for oid in transaction.truncated {
                 if let Some(Copying { key, after, .. }) = self.progress.tables.copy(&oid).cloned() {
                     self.progress.tables.move_copy(&oid, |copying| *copying = Copying::new(key, after));
@@ -436,6 +446,8 @@ impl Assembly {
         if keys.all(|(_, (old, new))| old == new) {
             return self.change(&table, Operation::Update, is_whole.then_some(&old), Some(&new), lsn);
         }
+        // The key has changed. The new key has no earlier record with the absent values, so they are read from the
+        // table.
         self.gone(&table, &old, lsn)?;
         let omitted = self.read_back(&table, &new)?;
         for (value, read) in new.iter_mut().filter(|value| **value == Value::Absent).zip(&omitted) {

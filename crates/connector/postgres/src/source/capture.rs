@@ -13,6 +13,10 @@
 //! The `assembly` turns the messages of the `feed` into steps, and has the state of all tables. The `copier` reads
 //! existing rows. `kept` reports which steps are stored. To *compare* a table is to copy it again, and to correct the
 //! rows that differ in its topic.
+//!
+//! `assembly.copied` without records and with `false` makes a step that only stores the progress. *Whole* transactions
+//! are those whose commit was read, and the assembly `is_between` if no transaction is open. An *obstacle* is a reason
+//! to stop one table while the others continue. A *refusal* reports that the caller could not write to a topic.
 
 mod idle_checks;
 mod wait_for_source;
@@ -165,6 +169,7 @@ impl Changes for Capture {
                 self.prepare().await?;
                 continue;
             }
+            // A table without a key is copied in one piece, and no change may come in between.
             if self.copier.is_midway() {
                 self.copy().await?;
                 continue;
@@ -284,6 +289,7 @@ impl Capture {
         }
         self.look_at_tables()?;
         let connection = &mut self.assembly.connection;
+        // The stored intent shows that such a slot is this source's own, from an attempt that has read nothing.
         if slot::look(connection, &self.source.slot)?.0.is_some() {
             slot::drop(connection, &self.source.slot)?;
         }
@@ -414,9 +420,12 @@ impl Capture {
             let is_past_first_copy = assembly.progress.tables.phase(oid).is_some_and(Phase::is_past_first_copy);
             let known =
                 assembly.progress.tables.get_mut(oid).filter(|known| known.filter == filter && !known.has_other_topic);
+            // `copied_again` has one entry for each `ALTER SOURCE … COPY TABLE`, and `known.asked` counts those that
+            // are handled. `entry` is the oid of the table's entry in the publication. A new one means that the table
+            // was unpublished for a while, and can have missed changes.
             let asked = self.source.copied_again.iter().filter(|name| **name == table.name).count() as u32;
             match known {
-                // The change stream may have described the table before this check.
+                // The known entry is 0 if the change stream has described the table before any check has found it.
                 Some(known) if known.entry == entry || known.entry == 0 => {
                     known.entry = entry;
                     known.name = Some(table.name.clone());

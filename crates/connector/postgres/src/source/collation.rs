@@ -3,6 +3,10 @@
 //! Most databases sort text by a locale such as `en_US`, and not by bytes. The SQL table of the source gets the same
 //! collation, so that `ORDER BY name` returns the same order. If Daybook does not implement a collation, the source
 //! warns.
+//!
+//! [`CatalogColumn`] (`catalog.rs`) is a column as the catalog shows it. Its `locale` is the result of
+//! [`LOCALE_OF_ATTRIBUTE`]. It `is_nondeterministic` if its collation takes different texts as equal, and then gets no
+//! collation here. In the query, the oid 0 means no collation, and 100 the default of the database.
 
 use daybook_connector_statements::source::{DatabaseSource, KnownDifference};
 use daybook_value::Locale;

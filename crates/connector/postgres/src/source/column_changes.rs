@@ -4,6 +4,11 @@
 //! `ALTER TABLE` can change every row, but the change stream contains none of them. Records are read by the numbers of
 //! their columns, so they remain right if a column is renamed or dropped, or added with one value for all rows. After
 //! `ALTER price TYPE int USING price * 100` they are wrong, and only a new file and an altered column show that.
+//!
+//! [`CatalogTable`] (`catalog.rs`) is a table as the catalog of PostgreSQL shows it. Its `read_at` is the end of the
+//! WAL at that reading. A *file* is the `relfilenode` of a table, a partition or a child, and changes when that is
+//! rewritten or truncated. `altered_by` is the `xmin` of a row in the catalog, so it changes with each statement that
+//! alters the table or the column.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -95,7 +95,9 @@ impl Request {
         Ok(attempt.map(|(_, seen)| WholeTable { connection, rows_max: self.rows_max, is_first: true, seen }))
     }
 
-    /// Runs a query of the table in a new transaction, which stays open if the attempt succeeds.
+    /// Runs a query of the table in a new transaction, which stays open if the attempt succeeds. The query uses names
+    /// from an earlier reading of the catalog. So its result or its error counts only if `has_same_names` confirms that
+    /// these still mean the same table and columns.
     fn attempt(&self, connection: &mut Connection, sql: &str) -> Result<Attempt<(PgResult, Seen)>, CaptureError> {
         match locks::check_free(connection, &self.table.member_oids(), Access::Read) {
             Err(error) if locks::is_timeout(&error) => return Ok(Attempt::Locked(error)),
@@ -235,7 +237,7 @@ pub(crate) fn omitted_values(
         let row = connection.rows(&query)?.pop().unwrap_or_default();
         Ok(has_same_names(connection, present)?.then_some(row))
     });
-    // If the cause lasts, the comparison reports it.
+    // If only this statement has failed, the caller copies the table again. That copy reports the error if it lasts.
     read.or_else(|error| if error.is_about_statement() { Ok(None) } else { Err(error) })
 }
 
@@ -248,6 +250,7 @@ pub(crate) fn piece_of(
     last_keys: &[Vec<String>],
 ) -> Result<Option<usize>, CaptureError> {
     let columns = table.key();
+    // The oids 20, 21 and 23 are those of `bigint`, `smallint` and `integer`.
     if let [column] = &columns[..]
         && let (20 | 21 | 23, [key]) = (column.type_oid, key)
         && let Ok(key) = key.parse::<i64>()

@@ -8,6 +8,11 @@
 //! [`Assembly`] has the state of all tables, and builds the steps. A *piece* is a range of keys that was read with one
 //! snapshot. In a *comparison*, a table is copied a second time to correct its topic, and its rows go to temporary
 //! files (`Destination::Copy`). An *outbox* is a table whose rows become events.
+//!
+//! A change of a row that is not copied yet is skipped. `assembly.must_see` lists the transactions of such changes,
+//! which the next snapshot must see, and `assembly.saw` clears that list. `copied_upto` records a piece in the
+//! progress, and `copied` makes a step. The records of an *open* step stay invisible until a later step ends it.
+//! `copy_failed` stops the table, or only its comparison if that merely counts differences.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -260,6 +265,7 @@ impl Copier {
                 continue;
             }
             bytes = 0;
+            // A table without a key cannot be continued in the middle, so all its steps except the last are open.
             let is_open = is_whole && !(is_end && rows.is_last);
             if !is_open {
                 let last =

@@ -203,7 +203,9 @@ impl History {
         self.last.map_or(self.since.is_some_and(|since| since <= lsn), |last| last.lsn < lsn)
     }
 
-    /// Whether `found` can be the last transaction between the slot's position and that of the source.
+    /// Whether `found` can be the last transaction between the slot's position and that of the source. A slot that is
+    /// before the position at which the source began is an older copy of it. If nothing was found, the last captured
+    /// transaction must be before the position of the slot.
     fn agrees(&self, confirmed_lsn: u64, found: Option<Fingerprint>) -> bool {
         match found {
             _ if self.since.is_some_and(|since| confirmed_lsn < since) => false,
@@ -268,6 +270,8 @@ fn find_loss(
     let may_catch_up = queries.is_standby && (server_lsn < progress.lsn || history.timeline != 0);
     let lost = |loss, cause: String| Ok(Some(LostPosition { cause, loss, may_catch_up }));
 
+    // The *fork* is where the server has left the source's timeline. It does no harm if everything that the source has
+    // captured or copied is before it.
     let fork = end_of_timeline(replication, history.timeline, server.timeline)?;
     let lsn = fork.map_or(progress.lsn, |fork| fork.min(progress.lsn));
     let is_before = |fork: u64| (fork >= progress.lsn || history.ends_before(fork)) && copied_upto(progress) <= fork;

@@ -11,6 +11,10 @@
 //!
 //! - The source publishes all inputs of a generated column that it captures. Such a column therefore reveals nothing.
 //! - The query runs no code of the application, because the user of the source has rights that the application lacks.
+//!
+//! [`CatalogTable`] (`catalog.rs`) is a table as the catalog of PostgreSQL shows it. Its `columns` are those that the
+//! source reads, and `generated` describes all generated columns, captured or not. The *treatment* of a column is to
+//! publish, mask or omit it. The *outbox* is a table whose rows become events.
 
 use std::collections::BTreeMap;
 

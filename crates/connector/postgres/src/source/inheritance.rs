@@ -4,6 +4,11 @@
 //! therefore also publishes the children, and treats the parent and its descendants as one *family*.
 //!
 //! A key is unique only within one table, so the key of a parent also has PostgreSQL's system column `tableoid`.
+//!
+//! [`CatalogTable`] (`catalog.rs`) is a table as the catalog of PostgreSQL shows it. The maps of tables are by oid. An
+//! *entry* is the oid by which a publication includes a table, and changes if the table is removed and added again. An
+//! *obstacle* is a reason for which a table cannot be captured now. The *outbox* is a table of which only new rows
+//! count, because they become events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -126,6 +131,9 @@ impl Family {
                 }
             };
 
+            // The fingerprint covers each way in which a child can gain or lose rows unseen: it joins or leaves, is
+            // published again, gets a new file, or gains or loses a problem. With `skip = 'truncate'`, a new file must
+            // not count.
             let entry = entries.get(oid).copied();
             let file = (!source.skip.truncate).then_some(*file);
             let [entry, file] = [entry, file].map(Option::unwrap_or_default);

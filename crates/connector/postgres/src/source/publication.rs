@@ -9,6 +9,10 @@
 //!
 //! An *obstacle* is a reason for which one table cannot be captured now, and stops only that table. The *outbox* is a
 //! table whose new rows become events, so it too is published for inserts only.
+//!
+//! `progress` is the state that the source has stored, including the row filter with which each table was published.
+//! `locks::check_free` fails with a timeout if another session has a conflicting lock on a table, and
+//! `locks::LIMIT_WAIT` bounds the wait of a statement for a lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

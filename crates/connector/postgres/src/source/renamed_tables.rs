@@ -9,6 +9,11 @@
 //! The *lineage* is the source's stored record of renames, and decides which topic each name has. A table *departs* if
 //! it is dropped or must leave its topic. For example, after `orders` is renamed to `orders_old` and `orders_new` to
 //! `orders`, both depart, and the new table takes over the topic of `orders`.
+//!
+//! These are methods of [`PostgresProgress`] (`progress.rs`), the state that the source stores for a restart. Its
+//! `tables` have, by oid, the name that each captured table had at the last check. `has_other_topic` makes the next
+//! check begin a table again. `departed` lists the latest tables that have departed, with their names until then.
+//! `catalog` has the present names of all tables, by oid.
 
 use std::collections::BTreeSet;
 
@@ -30,6 +35,8 @@ impl PostgresProgress {
         let unknown = catalog.iter().filter(|(oid, table)| table.can_be_captured && !self.tables.contains_key(*oid));
         let appeared = BTreeSet::from_iter(unknown.map(|(_, table)| table.facts.name.clone()));
 
+        // `moves` maps each old name to the new one, or to `None` for a dropped table. `appeared` has the names of the
+        // tables that are not captured yet. The lineage returns the old names of the tables that depart.
         let departing = self.lineage.move_tables(source, &moves, &appeared);
         let changed = named.filter(|(_, name)| moves.contains_key(*name) || departing.contains(*name));
         for (oid, name) in Vec::from_iter(changed.map(|(oid, name)| (oid, name.clone()))) {

@@ -5,6 +5,12 @@
 //!
 //! PostgreSQL accepts any table in a publication. It checks the replica identity only when the application changes a row,
 //! for the partition of that row, and then refuses the application's statement.
+//!
+//! [`CatalogTable`] (`catalog.rs`) is a table as the catalog of PostgreSQL shows it. Its `leaves` are the partitions
+//! that can hold rows. `key()` returns the columns of the index that is its identity, or else those of its primary key.
+//! Under `REPLICA IDENTITY FULL`, a unique index can replace that. The result is empty if the table `has_unusable_key`,
+//! which is deferrable or has a generated column. `allows_full_identity` is false for a table with generated columns
+//! from PostgreSQL 18 on, which refuses its updates under that identity.
 
 use daybook_connector_statements::source::DatabaseSource;
 

@@ -7,6 +7,10 @@
 //! A source `takes` a table if its options select it, and `names` it if they do so without a pattern. The *progress* is
 //! the state that a running source has stored. Its *lineage* records which tables the source skips, and to which tables
 //! and columns the options apply after renames.
+//!
+//! The *outbox* is a table whose rows become events. An *obstacle* keeps one table from being captured. An *omission*
+//! is something of a table that the source does not capture, such as its updates. The *extent* of an array column has
+//! the number of dimensions that its captured values have had.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -52,6 +56,7 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
         tables.values().try_for_each(|table| generated_columns::check_options(source, table))?;
         return Err(error.into());
     }
+    // The running source can set replica identities itself. This changes only `tables`, as if it had done that.
     let unaltered = set_replica_identity::assume(connection, source, &PostgresProgress::default(), &mut tables)?;
     let mut warnings: Vec<String> = if source.owns_publication {
         tables.retain(|_, table| source.takes(&table.name) || publication::is_outbox(source, table));

@@ -3,12 +3,17 @@
 //! A table stops if the catalog shows an *obstacle*, such as a missing grant, or if reading or writing it fails. Its
 //! changes are then omitted. When it continues, it is copied again, and its topic gets the difference.
 //!
-//!
-//! A table `has_begun` if its changes were captured until now. If no copy could replace the changes that it misses, as
-//! with `snapshot = 'never'`, the whole source stops instead. A *refusal* reports that the writer could not store the
-//! records of a topic.
 //! For a cause that the catalog shows, add an obstacle in `look_at_tables`. For any other, call
 //! [`Assembly::stop_table`].
+//!
+//! A table `has_begun` if its changes were captured until now. If no copy could replace the changes that it misses, as
+//! with `snapshot = 'never'`, the whole source stops instead. A *refusal* reports that the task that writes the log
+//! could not store the records of a topic.
+//!
+//! These are methods of [`Assembly`] (`assemble_transactions.rs`), which turns the change stream into records, and
+//! writes each table to a topic of its own. Its `tables` are the captured tables, by oid. `stopped` has the *causes*:
+//! the obstacles, and the failures with the time of their next attempt. `progress.tables` is stored for a restart, and
+//! has the `phase` of each table, which says what the source really does with it.
 
 use std::collections::BTreeSet;
 
@@ -85,6 +90,7 @@ impl Assembly {
         stopped.forget_recovered(source, |name| !behind.contains(name));
     }
 
+    /// Makes the phase of a table agree with its causes.
     fn stop_or_continue(&mut self, oid: u32) {
         if let Some((table, phase)) = self.tables.get(&oid).zip(self.progress.tables.phase(&oid))
             && let Some(event) = self.stopped.event_for(&self.source, &table.name, phase)

@@ -3,6 +3,9 @@
 //! The source must not publish a masked column after it was renamed, or a column that its user may not select. The
 //! change stream checks neither. These facts update the *lineage*, which records to which tables and columns each
 //! option of the source applies now. They also show which tables belong to an extension or a sink, and are skipped.
+//!
+//! The source `takes` a table if its options select it for capture. `progress` is the state that the source stores for
+//! a restart, and owns the lineage. The skipped tables of a sink are those that a sink of this same cluster writes.
 
 use std::collections::BTreeMap;
 

@@ -5,6 +5,11 @@
 //! index is replaced or dropped, the source treats that like the same change of a primary key.
 //!
 //! Invariant: such a key has no masked or omitted column, because the records publish every column of their key.
+//!
+//! [`CatalogTable`] (`catalog.rs`) is a table as the catalog of PostgreSQL shows it. Its `unique_columns` are the
+//! numbers of the columns of that index, and they count as the key only once `allows_unique_key` is set. The
+//! *treatment* of a column is to publish, mask or omit it. It depends on the *lineage* of the source, which makes masks
+//! follow renamed columns.
 
 use daybook_connector_statements::source::{DatabaseSource, Treatment};
 

@@ -179,11 +179,13 @@ impl Types {
 
     /// For each label of an enum, a number that sorts like `enumsortorder`.
     pub fn label_ranks(&self, column: &CatalogColumn) -> BTreeMap<String, u32> {
+        // This maps a float to an integer with the same order.
         let rank = |order: f32| if order < 0.0 { !order.to_bits() } else { order.to_bits() | (1 << 31) };
         self.labels(column).iter().map(|(label, _, order)| (label.clone(), rank(*order))).collect()
     }
 
-    /// Whether `value` belongs to an enum, and can be a label that its table does not have yet. Each is reported once.
+    /// Whether the SQL tables must be updated, because `value` can be a label that their enum lacks. That is so for
+    /// each unknown label once, and for the first label after the types were read again.
     pub fn notice_label(&mut self, oid: u32, value: &[u8]) -> bool {
         if oid < FIRST_USER_OID {
             return false;

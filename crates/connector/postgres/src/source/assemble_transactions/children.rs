@@ -5,8 +5,15 @@
 //! A parent and its descendants are a *family*, and a *route* maps the columns of one member to those of the parent. If
 //! the members change, the parent is copied again and compared with its topic.
 //!
-//! [`Assembly`] turns the messages of the change stream into records. To *describe* a table is to process a `Relation`
-//! message, which lists its columns. A parent gets such descriptions from the routes of its members.
+//! These are methods of [`Assembly`] (`assemble_transactions.rs`), which turns the change stream into records, and
+//! writes each table to a topic of its own. Its `tables` are the captured tables as the catalog last showed them, by
+//! oid. Its `progress` is the state that is stored for a restart. Setting `is_catalog_stale` makes the main loop read
+//! the catalog before the next transactions become visible. `open` is the open transaction.
+//!
+//! To *describe* a table is to process a `Relation` message, which lists its columns, and `described` has the results.
+//! A parent gets such descriptions from the routes of its members. A key is unique only within one member, so a parent
+//! with a key also has the column `tableoid`, the oid of the member. In a message, the `key_type` `'O'` means that the
+//! old row has all columns, and not only the key.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -76,7 +83,8 @@ impl Assembly {
         differing.map(|table| (self.source.topic_of(&table.name), KnownDifference::Children)).collect()
     }
 
-    /// Applies a message to the parents that it concerns. Returns `true` if its own table is one of them.
+    /// Applies a message to the parents that it concerns. Returns `true` if its own table is one of them. The message
+    /// is then fully handled, because a parent is also a member of its own family.
     pub(super) fn take_for_parents(
         &mut self,
         message: &mut LogicalReplicationMessage,
@@ -102,7 +110,8 @@ impl Assembly {
             return Ok(false);
         }
 
-        // The next change would otherwise count the table that was described last as a new partition of the parent.
+        // A change that directly follows the description of another table counts as one of a partition with that oid. A
+        // member is not a partition, so forget which table was described last.
         self.last_described = None;
         let routes = self.routes(oid)?;
         self.compare_parents_without_route(oid, &routes);
@@ -216,8 +225,8 @@ impl Children {
         self.streamed.get(&oid).filter(|_| !self.is_parent(oid))
     }
 
-    /// Stores the new description of a table. Its parents are described again with its next change, because their
-    /// grants can have changed too.
+    /// Stores the new description of a table. Its parents get an empty shape, so that they are described again with its
+    /// next change, because their grants can have changed too.
     fn note(&mut self, oid: u32, relation: Relation) {
         self.streamed.insert(oid, relation);
         self.routes.remove(&oid);

@@ -9,6 +9,10 @@
 //! These are methods of [`Assembly`], which turns the change stream into *steps*, the atomic writes of the source. Its
 //! `tables` come from the catalog, and `progress.tables` is what it stores about each table for a restart. Setting
 //! `has_column_change` makes the writer update the SQL tables.
+//!
+//! `open` is the open transaction, and `part` has its records. `described` has the last description of each table in
+//! the stream. `reported` is the list of tables that the log last got. The *outbox* is a table whose rows become
+//! events.
 
 use std::sync::Arc;
 
@@ -31,6 +35,7 @@ impl Assembly {
 
     /// Returns each topic, and whether it has all rows of its table, if the next step must announce a change of that.
     pub(super) fn take_topics(&mut self) -> Option<CapturedTopics> {
+        // While more copies follow, `check` can postpone the announcement, because each one lists all tables.
         if !self.progress.tables.check() || !self.has_unreported_tables() {
             return None;
         }
@@ -62,6 +67,7 @@ impl Assembly {
     fn note_identity(&mut self, oid: u32, identity: Identity) {
         let root = self.last_described.and_then(|root| self.tables.get(&root)).filter(|root| root.is_partitioned);
         if let Some(root) = root.filter(|_| identity != Identity::Full && !self.tables.contains_key(&oid)) {
+            // The end is unknown until the catalog shows that all partitions log whole rows.
             self.key_only_until.insert(root.oid, u64::MAX);
         }
     }
@@ -124,6 +130,8 @@ impl Assembly {
         lsn: u64,
     ) -> Result<(), CaptureError> {
         self.note_identity(oid, identity);
+        // Masks and grants must be current before the columns are examined. A rename of the table is provisional at
+        // first, because it can be half of a replacement, and a write under the new name makes it final.
         self.observe_if_changed(oid)?;
         self.progress.lineage.confirm_name(&name);
         let Some(name) = self.captured_name(oid, name) else {
@@ -132,9 +140,13 @@ impl Assembly {
         };
         let is_outbox = self.source.is_outbox(&name);
         self.types.learn(&mut self.connection, columns.iter().map(|column| column.type_id))?;
+        // Each streamed column gets its permanent number from the catalog. The table stops if a mask or a grant keeps
+        // its changes from being published.
         let streamed = Arc::new(self.numbered_table(oid, Relation { name, identity, columns: columns.to_vec() })?);
         self.stop_if_withheld(&streamed)?;
 
+        // The stream omits generated columns, but the records have them. A description is published only if it differs
+        // from the last published one, whose fingerprint enters the progress at the commit.
         let table = self.with_generated_columns(&streamed)?;
         let fingerprint = table.fingerprint();
         if !is_outbox && self.progress.tables.get(&oid).is_some_and(|known| known.described != fingerprint) {

@@ -10,6 +10,16 @@
 //!
 //! A *step* is one atomic write of the source. A *report* is a comparison that only counts the differences. A
 //! comparison *holds* the changes of its table back from the topic if the rows there are out of date.
+//!
+//! These are methods of [`Assembly`] (`assemble_transactions.rs`), which turns the change stream into records, and
+//! writes each table to a topic of its own. Its `tables` are the captured tables as the catalog last showed them, by
+//! oid. Its `progress` is the state that is stored for a restart. `progress.tables` has the phase of each table, and
+//! the `reason` of its comparison. `comparison_inputs` receives the requests of users. `unchecked` has the changed
+//! tables with partitions or children, whose files must be checked before the next step.
+//!
+//! A change of a row that is not copied yet is skipped, so the next snapshot of that table must see its transaction.
+//! `saw` clears the list of these transactions, which is also done when a copy ends. `fence` returns a transaction id
+//! above those of all transactions that have written.
 
 use std::collections::BTreeMap;
 
@@ -98,6 +108,8 @@ impl Assembly {
             return Ok(None);
         }
 
+        // An empty step that is not a part of an open transaction. The writer builds the records of each difference
+        // from its `template`, which has everything except the row.
         let mut step = self.copied(Vec::new(), Vec::new(), false);
         step.comparisons.extend(finished);
         Ok(Some(step))
@@ -123,6 +135,7 @@ impl Assembly {
         if self.tables.get(&table.oid).is_some_and(|known| known.is_partitioned || !known.children.is_empty()) {
             self.unchecked.insert(table.oid);
         }
+        // `is_ours` is true if the table is running, and has no copy that includes this change.
         let is_missing_in_copy = self.is_ours(table, row)?;
         Ok(match self.progress.tables.reason(&table.oid) {
             None => is_missing_in_copy.then_some(Destination::Topic),

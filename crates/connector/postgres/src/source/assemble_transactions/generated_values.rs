@@ -10,6 +10,12 @@
 //! changed either, and is omitted too. If it omits only some, the source reads those from the table.
 //!
 //! Invariant: no step has an unfinished record.
+//!
+//! These are methods of [`Assembly`] (`assemble_transactions.rs`), which turns the change stream into records, and
+//! writes each table to a topic of its own. Its field `generated` is the [`GeneratedValues`] of this file, and `part`
+//! gathers the records of the open transaction. `read_back` queries the table for the values that are `Absent` from a
+//! row. `progress.compare` schedules a *comparison*, which copies a table again and corrects its topic. The *treatment*
+//! of a column is to publish, mask or omit it, and a column `is_taken` unless it is omitted.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -246,6 +252,8 @@ impl Assembly {
         Ok(true)
     }
 
+    /// The cells of the row after a change. If a generated column must be computed, and some of its inputs are absent,
+    /// these are read from the table first.
     fn cells_of_new_row(&mut self, layout: &Layout, row: &[Value<'_>]) -> Result<Vec<Cell>, CaptureError> {
         let is_absent = |at: &usize| row.get(*at) == Some(&Value::Absent);
         let changed =
@@ -256,6 +264,7 @@ impl Assembly {
         }
 
         let mut inputs = row.to_vec();
+        // `read_back` reads every absent value, so hide those that no expression needs.
         for at in (0..row.len()).filter(|at| is_absent(at) && !needed.contains(at)) {
             inputs[at] = Value::Null;
         }

@@ -11,6 +11,14 @@
 //! The *treatment* of a column is to publish, mask or omit it, and a value that is not published is *withheld*. A
 //! *description* is a `Relation` message of the stream, which lists the columns of a table. To *compare* a table is to
 //! copy it again, and to correct its topic.
+//!
+//! These are methods of [`Assembly`] (`assemble_transactions.rs`), which turns the change stream into records, and
+//! writes each table to a topic of its own. Its `tables` are the captured tables as the catalog last showed them, by
+//! oid. Its `progress` is the state that is stored for a restart. It owns the lineage. `source` has the options and a
+//! copy of that lineage, and `withholding` has the names and grants of all tables. `described` has the last description
+//! of each table, with its treatments. An *obstacle* is a reason to stop one table while the others continue. Setting
+//! `is_catalog_stale` makes the main loop read the catalog before the next transactions become visible. Setting
+//! `has_column_change` makes the writer update the SQL tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -60,6 +68,8 @@ impl Assembly {
         }
         let has_caught_up = self.withholding.release_lsn.is_some_and(|lsn| self.progress.lsn >= lsn);
 
+        // Each part needs the lineage that the one before has updated. First skip the tables of extensions and sinks,
+        // then follow the renamed tables, which decides what the options select, and then follow the masks.
         let tables = table_facts::read(&mut self.connection, &self.source, None)?;
         table_facts::skip_tables(&tables, &self.source, &mut self.progress);
         self.progress.follow_names(&self.source.with_lineage(self.progress.lineage.clone()), &tables);
@@ -68,6 +78,7 @@ impl Assembly {
         let facts = table_facts::for_source(&tables, &source, &self.progress);
         self.progress.lineage.observe(&source, &facts, has_caught_up);
 
+        // Keep only the newest of the dropped tables. The loop adds the existing ones again.
         let limited = &mut self.progress.limited;
         limited.retain(|oid| !tables.contains_key(oid));
         limited.drain(..limited.len().saturating_sub(DROPPED_LIMITED_MAX));
@@ -159,6 +170,8 @@ impl Assembly {
         let names = Vec::from_iter(columns.iter().map(|column| column.name.as_str()));
         let treatments = match self.withholding.tables.get(&oid) {
             Some(table) => {
+                // The source adds `tableoid` to a table with children. It has no position in the table, and is always
+                // published.
                 let own = Vec::from_iter(names.iter().copied().filter(|name| *name != TABLE_OID));
                 let mut by_position =
                     self.source.lineage.treatments_by_position(&table.as_published(), &own, &table.denied);
@@ -168,6 +181,8 @@ impl Assembly {
                 let granted = |(treatment, name)| if table.may_select(name) { treatment } else { Treatment::Omit };
                 by_position.into_iter().zip(names.iter().copied()).map(granted).collect()
             }
+            // The table was dropped. An empty list withholds only what the options say. If its grants are unknown,
+            // everything is omitted.
             None if self.was_granted(oid) => Vec::new(),
             None => vec![Treatment::Omit; names.len()],
         };
@@ -196,6 +211,7 @@ impl Assembly {
             && !self.progress.limited.contains(&oid)
     }
 
+    /// Applies the present names, masks and grants to the stored descriptions, because the stream does not repeat them.
     fn treat_described_again(&mut self) {
         for table in Vec::from_iter(self.described.values().flatten().cloned()) {
             let columns = table.columns.iter().map(definition_of);

@@ -15,6 +15,12 @@
 //! a restart. That has the *known* columns of each table, with WAL positions such as `altered_before`: the known
 //! definition holds for all transactions that commit after that position. The *treatment* of a column is to publish,
 //! mask or omit it.
+//!
+//! `tables` has the captured tables as the catalog last showed them, `open` is the open transaction, and `described`
+//! has the last description of each table. `withholding` has the grants of all tables, and `children` the tables that
+//! use `INHERITS`. Setting `is_catalog_stale` makes the main loop read the catalog before the next transactions become
+//! visible. Setting `has_column_change` makes the writer update the SQL tables with the next *step*, which is one
+//! atomic write of the source.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -60,6 +66,7 @@ impl Assembly {
             self.follow_treatments(table);
             self.follow_generated_columns(table)?;
             let Some(progress) = self.progress.tables.get_mut(&table.oid) else { continue };
+            // A partition that has had changes was dropped before any check saw it, so the topic still has its rows.
             if std::mem::take(&mut progress.unchecked_partitions).iter().any(|oid| !table.partitions.contains_key(oid))
             {
                 self.compare_altered(table.oid, &table.name, ComparisonReason::Partitions);
@@ -121,6 +128,8 @@ impl Assembly {
             // Without a reading, the name is the best guess for a table that cannot be compared.
             let by_name = || known?.number_of(&streamed.name);
             let number = numbers.as_ref().map(|numbers| numbers[position]).or_else(by_name);
+            // `key_field` is the name of a key column in the keys of records, which a rename does not change. If the
+            // stream does not mark the key, the known key counts.
             let key_field = known.and_then(|known| known.key.get(&number?));
             let is_key =
                 if marks_key(relation.identity) { streamed.is_key() && !has_unusable_key } else { key_field.is_some() };
@@ -163,7 +172,8 @@ impl Assembly {
             self.describe(oid, name, identity, &columns, lsn)?;
         }
 
-        // A table can also be withheld only because its columns are not known.
+        // `self.table` returns `None` for a table that a mask keeps from being published. That can be a mistake while
+        // its columns are in doubt, so this reads the description directly.
         let table = self.described.get(&oid).cloned().flatten();
         let Some(table) =
             table.filter(|_| self.migrations.doubts.contains_key(&oid) && self.progress.tables.is_running(&oid))
@@ -175,6 +185,7 @@ impl Assembly {
         if !is_left {
             return Ok(self.table(oid));
         }
+        // The change is skipped, so the next snapshot of the copy must see this transaction.
         self.must_be_seen(oid, xid);
         Ok(None)
     }
@@ -220,6 +231,7 @@ impl Assembly {
         Ok(Some(table))
     }
 
+    /// The column number of each streamed column, or `None` if no reading can be chosen.
     fn numbers(&mut self, present: &CatalogTable, relation: &Relation, commit_lsn: u64) -> Option<Vec<u32>> {
         let oid = present.oid;
         let known = self.progress.known(oid)?;
@@ -251,6 +263,7 @@ impl Assembly {
         reading.map(|reading| reading.numbers)
     }
 
+    /// Updates the known definition of a table from the catalog, and compares the table if its records can be wrong.
     fn follow_table(&mut self, table: &CatalogTable) {
         let before = self.progress.known(table.oid);
         let (next, reason) = match before {
@@ -273,7 +286,8 @@ impl Assembly {
         self.has_column_change = true;
         self.migrations.altered.extend(has_other_columns.then_some(table.oid));
 
-        // The pieces of a copy need one order of the key, and all rows of a second copy need the same columns.
+        // A running copy must begin again in two cases. Its *pieces*, the ranges of keys that it has read, need one
+        // order of the key. And all rows of a comparison need the same columns.
         let running = progress.phase.reason();
         let copying = progress.phase.copy().filter(|copying| !copying.pieces.is_empty());
         let has_other_order = copying.is_some_and(|copying| has_new_key_index || copying.key != table.key_numbers());

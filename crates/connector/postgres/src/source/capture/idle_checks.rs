@@ -7,6 +7,11 @@
 //! work, a check would find nothing.
 //!
 //! A check also reads a few things that need no transaction, such as settings. Therefore not all checks are skipped.
+//!
+//! These are methods of [`Capture`] (`capture.rs`), the main loop. Its `assembly` has the state of all tables, and
+//! numbers the *steps*, the atomic writes of the source: `assembly.last` is the newest one, and `kept` the newest that
+//! is stored. `copier` reads existing rows. To *compare* a table is to copy it again and to correct its topic. An
+//! *obstacle* is a reason in the catalog for which a table is stopped, such as a missing grant.
 
 use super::Capture;
 use crate::source::CaptureError;

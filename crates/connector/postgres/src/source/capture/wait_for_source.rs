@@ -7,6 +7,10 @@
 //!
 //! A *step* is one atomic write of the source, and `kept` reports which steps are stored. `upkeep` is the check of the
 //! catalog, which applies new and altered tables.
+//!
+//! These are methods of [`Capture`] (`capture.rs`), the main loop. `assembly.progress.lsn` is the WAL position up to
+//! which it has read, and `flush` turns the transactions that it has read into a step. [`Rounds`] has the waiting
+//! clients. Its `finish` answers them as soon as the given step is stored.
 
 use std::time::Duration;
 
@@ -102,6 +106,7 @@ impl Capture {
         let began = Instant::now();
         let wal_end = self.assembly.connection.wal_end()?;
 
+        // The catalog cannot have changed if the WAL has not grown.
         if std::mem::replace(&mut self.clients.wal_end, wal_end) != wal_end {
             let version = self.assembly.connection.value(CATALOG_VERSION)?;
             if version != self.clients.catalog_version {
