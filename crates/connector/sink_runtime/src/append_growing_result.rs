@@ -16,6 +16,10 @@
 //! it in the target, whereas `writer.save` stores the sink's *progress* in the log. A *parked* row is one that the
 //! target has refused, and that waits for a retry. A *switch* replaces the view, after a change of its query or an
 //! *erasure* (the removal of a person's data). No batch may begin while a switch is pending.
+//!
+//! `writer.append` writes rows, and its last argument says whether they are retries. `end_round` commits if that is
+//! due. `when_readable` repeats a read until the view has reached the LSN that it needs. A *step* is one atomic update
+//! of the view.
 
 use std::convert::Infallible;
 use std::time::Duration;

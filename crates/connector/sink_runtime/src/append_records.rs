@@ -9,6 +9,10 @@
 //! A *cut* is the end offset of each partition at one LSN. The sink's *position* has the next offset of each partition,
 //! and the LSN of the last cut that it has fully sent. The target stores the position, and the log stores the sink's
 //! `progress`. An *erasure* removes chosen records from the topic, usually those of one person.
+//!
+//! `writer` (`writer.rs`) passes the rows to the target. `writer.append` writes them, and its last argument says
+//! whether they are retries. `end_round` commits if that is due, and `save` stores the progress. `read_requests` takes
+//! the retries and skips that users have requested. `take_follow_ups` returns the erasures that the sink must confirm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -106,6 +110,7 @@ impl Appends {
         let mut origins = Vec::new();
         let mut bytes = 0;
         let mut passed = 0;
+        // `passed` counts the partitions in a row that had nothing to read.
         while passed < ends.len() && bytes < ROUND_BYTES && origins.len() < rows_max {
             let index = self.next_partition % ends.len();
             let (partition, end) = ends[index];

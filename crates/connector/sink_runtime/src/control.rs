@@ -116,6 +116,7 @@ impl Sinks {
         };
         let member = holder.filter(may_run);
 
+        // A member without the input cannot compute the lag, so it takes what the other members have reported.
         let reported = || {
             self.shard()
                 .member_reports()
@@ -365,6 +366,7 @@ impl SinkControl for Sinks {
             if stored.flush_requested < lsn && started.elapsed() >= FLUSH_DELAY {
                 let _ = log.update(SinkChange::Flush).await;
             }
+            // The pause grows with the wait. Only a new entry of the log can change the stored position.
             sleep((started.elapsed() / 16).clamp(WAIT_INTERVAL, FLUSH_DELAY)).await;
             let _ = timeout(FLUSH_DELAY, self.shard().wait_applied(applied.next())).await;
         }

@@ -4,6 +4,11 @@
 //! filters them, each event then causes another one, and the disk fills up. The same is true for sinks into topics.
 //! So each sink of a cycle needs the option `allow_cycle`. A *changelog*, the topic to which a view writes its changes,
 //! is treated as a sink here, but can be a part of a cycle without that option.
+//!
+//! These are methods of [`Environment`] (`runner.rs`), which has what all sinks of a node share. Its `views` has the
+//! SQL definitions and plans queries, and `shard` reads the topics. `plan(sink).topics` are the topics that a sink
+//! reads. `written_topic` is the topic that it writes, and is `None` for a target outside this cluster. A *category* is
+//! a topic with streams of events.
 
 use std::collections::BTreeSet;
 
@@ -29,6 +34,7 @@ impl Environment {
             return Ok(());
         }
 
+        // A writer is in a cycle with `sink` if the output of each reaches the other.
         let is_fed_by_sink =
             |writer: &SinkDefinition| self.upstream_of(writer, &writers).iter().any(|found| found.name == sink.name);
         let upstream = self.upstream_of(sink, &writers);

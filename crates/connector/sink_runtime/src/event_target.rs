@@ -17,6 +17,10 @@
 //! Invariants:
 //! - Apply accepts no event whose cause was erased by its key. See `causes`.
 //! - The topic records from which topics it is derived before it gets their events.
+//!
+//! *Apply* is the code that executes the commands of the log on every member. A `DerivedFrom` lists the topics from
+//! which data was computed, each with the LSN up to which erasures are already reflected in that data. An *epoch*
+//! numbers the connections of a sink.
 
 mod causes;
 mod rows;

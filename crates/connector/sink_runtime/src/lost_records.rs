@@ -8,6 +8,12 @@
 //! *scavenge*, which removes the records of deleted events, is recorded like a compaction if it passes the sink.
 //!
 //! A new sink begins with the records that remain. What was removed before its creation is therefore not a loss.
+//!
+//! [`DeliveryProgress`] (`progress.rs`) is how far the sink has recorded itself to be, and its `committed.offsets` has
+//! the next offset of each partition. [`StoredSink`] is all that the log has about the sink. Its `needed` names the
+//! topic whose records the sink *holds*, which keeps retention from removing them. `topic_history` has the LSNs at
+//! which records of a topic were last `trimmed` and `compacted`. `reloads` counts the statements `ALTER SINK … RELOAD`,
+//! after which the sink reads its topic again.
 
 use daybook_connector_api::sink::Origin;
 use daybook_handle::{ShardClient, StoredSink};

@@ -7,12 +7,15 @@
 //! An upsert is parked as its key and a record as its offset, so a retry reads the row again, whatever its size and its
 //! columns are by then. A row that is sent again stays in the log until that write is committed.
 //!
-//!
 //! A sink either sends *upserts*, which replace the row of a key, or *appends*. An append is identified by its
 //! `Origin`: the partition and offset of its record, and its *ordinal* among the rows of that record. Appends with the
 //! same key must stay in order, so later ones are parked behind a refused one.
+//!
 //! A refused row is sent again without a request, after pauses that double. All pauses end at multiples of their length, so
 //! rows that the target accepts only together are also sent together.
+//!
+//! A *growing result* is a view whose new rows are appended. The *position* is what the target stores with each commit.
+//! It names the parked appends, so that they survive a restore of the log.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};

@@ -22,6 +22,10 @@
 //!   `log.of_view` is set, and its state is shown with the view.
 //! - A *load* sends all rows of a table. A *captured* table is one that a source copies from a database.
 //! - `Fault::Incomplete` is not an error. It starts the next attempt without a report.
+//!
+//! `stopped` has the tables that the next connection omits. A *consistent* sink omits none, so that its target always
+//! shows all tables at one LSN. The *supervisor* starts and ends the runners of a node as definitions and leases
+//! change.
 
 mod after_restore;
 mod planning;
@@ -504,6 +508,8 @@ impl Runner {
     /// Takes a new epoch from the log, which is higher than the epoch `fenced_by` that the target has reported. Only a
     /// member that still holds the lease can do that.
     async fn next_epoch(&self, fenced_by: Epoch) -> Result<Epoch, Fault> {
+        // Epochs that come from the clock end at half of the range. One this high is not real, and following it would
+        // use up the rest.
         if fenced_by.0 >= EPOCH_MAX / 4 * 3 {
             return Err(
                 TargetError::invalid("the epoch in the target is damaged; delete the sink's position there").into()

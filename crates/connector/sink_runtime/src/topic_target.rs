@@ -12,6 +12,9 @@
 //!
 //! A *load* writes all rows again. It first reads the topic back through [`Contents`], so that it can omit the equal
 //! rows, and write tombstones for the keys that the input no longer has.
+//!
+//! An *epoch* numbers the connections of a sink. An *erasure* removes a person's data, also from the topics that are
+//! *derived* from the erased one. So `NoteDerivation` records the inputs of the topic before it gets their rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

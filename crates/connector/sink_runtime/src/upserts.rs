@@ -22,6 +22,11 @@
 //! The *basis* of a table is a hash of the input from which the rows in the target were computed. If it changes, the
 //! table needs a load, unless a replaced view provides the difference to its predecessor. A *parked* row is one that
 //! the target has refused. A connection *omits* the tables that have failed repeatedly, and these are then *behind*.
+//!
+//! `writer` (`writer.rs`) passes rows to the target. `writer.commit` commits them there together with
+//! `writer.position`, and `writer.save` stores `writer.progress` in the log. An *erasure* removes a person's data from
+//! Daybook, and each sink must confirm that its target has followed. `Fault::Incomplete` is not an error, and only
+//! makes the sink connect again.
 
 mod changes;
 mod check_target;
@@ -109,6 +114,7 @@ pub(crate) async fn run(
     scratch: PathBuf,
     requests: &mut mpsc::Receiver<VerifyRequest>,
 ) -> Result<Infallible, Fault> {
+    // If a view has replaced an earlier input, wait until the difference between the two is computed.
     for view in &views {
         when_readable(&view.view, || view.check_handover()).await?;
     }

@@ -8,6 +8,12 @@
 //! A *captured* table is one that a source copies from a database. A *load* sends all rows of the input, and deletes
 //! the other rows of the target. The log sets `restored_ends` in the state of a sink if a restore has lost entries
 //! since the sink last stored its progress.
+//!
+//! These are methods of [`Runner`] (`runner.rs`), which connects one sink to its target. `sink` is the definition, in
+//! which `reloads` counts the statements `ALTER SINK … RELOAD`. The *basis* of a table in the log has that count as of
+//! its last load. `log` reads the stored state of the sink, and `report` shows a state to users. A *plan* says how one
+//! table is read, and from which `topics`. `Fault::Incomplete` starts the next attempt without a report. A *promotion*
+//! makes a standby the primary, and can lose the latest entries as a restore does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -65,6 +71,7 @@ impl Runner {
         }
 
         let progress: DeliveryProgress = from_json(&self.log.stored().progress)?;
+        // The clock topic has only the passing of time, so it has no writes to lose.
         let is_recovered = |topic: &TopicId| *topic == CLOCK_TOPIC || captured(&self.log.shard, *topic).is_some();
         let has_lost_writes = |table: &usize| {
             let is_ahead = connection.tables[*table].found.as_ref().is_some_and(|found| progress.is_behind(found));

@@ -4,6 +4,12 @@
 //! grows. A *spec* describes the target of that table, with its columns, its key and its options. This file also
 //! resolves the secrets, finds the kind of target, and checks that the sink's connection allows each target.
 //! `CREATE SINK` uses the same code to check a definition.
+//!
+//! These are methods of [`Environment`] (`runner.rs`), which has what all sinks of a node share. Its `views` has the
+//! SQL definitions and plans queries, and `shard` reads the topics. `kinds` lists the kinds of external targets, such
+//! as PostgreSQL. `policy` says what the server allows connectors to use, and `scratch` is the directory for their
+//! local files. A *connection* here is the object of `CREATE CONNECTION`, with an address, secrets and the allowed
+//! targets. A *changelog* is a topic to which a materialized view writes its changes, and runs as a sink.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -125,6 +131,7 @@ impl Environment {
         }
 
         let options = TargetOptions(options.values().clone());
+        // Targets remember which cluster writes to them. With this option, a user lets this cluster replace another.
         let take_over = options.parsed(TAKE_OVER_OPTION).map_err(Fault::from)?.unwrap_or(0);
         let cluster = SinkCluster::new(&self.shard.timelines(), take_over);
         let active_sinks = self.active_sinks();

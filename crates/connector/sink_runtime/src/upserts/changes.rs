@@ -24,6 +24,13 @@
 //! - `writer.position.lsn`: all tables are sent up to there, so the next commit stores this LSN.
 //! - `writer.progress.sent`: the target can have rows up to there, also from an earlier connection. The writer
 //!   *announces* this LSN in the log before it sends such rows.
+//!
+//! These are methods of [`Upserts`] (`upserts.rs`), one connection of a sink that keeps the tables of a target equal to
+//! views. A `table: usize` is an index into its `tables`, each of which has the `view` that it reads. `order` lists
+//! them so that each follows those to which it has foreign keys. `writer` (`writer.rs`) passes rows to the target.
+//! `writer.commit` commits them there together with `writer.position`, and `writer.save` stores `writer.progress` in
+//! the log. `when_readable` repeats a read until the view has reached the LSN that it needs. A sink that `skips_load`
+//! sends only changes, so it cannot repair a gap.
 
 use std::collections::HashMap;
 
@@ -86,7 +93,8 @@ impl Upserts {
                 return Ok(CommonLsn { lsn, is_changed });
             }
 
-            // A table that is behind skips LSNs. It can still be asked to stop at one that it has not begun to read.
+            // A view that is behind takes large steps, and one has passed `lsn` without stopping there. So try again
+            // with the newest LSN of the log, which that view may not have begun to read.
             tokio::time::sleep(VIEW_INTERVAL).await;
             lsn = lsn.max(self.shard.applied());
         }
@@ -172,9 +180,9 @@ impl Upserts {
     async fn changed_keys(&mut self, table: usize, after: Lsn, lsn: Lsn) -> Result<Vec<ChangedKeys>, Fault> {
         // `next_basis` is set if the view was replaced, and its changes include the difference to the earlier view.
         let basis = self.tables[table].next_basis.or(self.writer.tables.get(self.id(table)).basis);
-        // In the first round, the target can have uncommitted rows of an earlier connection: from any LSN up to the
-        // first value, and from the second. If a step has skipped such an LSN, it can lack keys to correct, which is a
-        // gap.
+        // In the first round, the target can have uncommitted rows of an earlier connection. `sent_earlier` says that
+        // these are from an LSN up to its first value, or exactly from its second. If a step has skipped such an LSN,
+        // it can lack keys to correct, which is a gap. Later rounds pass `after`, which adds no condition.
         let sent = self.sent_earlier.unwrap_or([after; 2]);
         let view = &mut self.tables[table].view;
         let steps = when_readable(&view.view.clone(), || view.changed_keys(after, lsn, sent)).await?;

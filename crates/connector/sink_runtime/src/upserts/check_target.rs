@@ -19,6 +19,13 @@
 //! A *load* sends all rows of a table again. A row that the target refuses is *parked* for a retry, until a user
 //! removes it with `ALTER SINK … SKIP`. `reloads` counts the statements `ALTER SINK … RELOAD`, each of which resets the
 //! count of losses.
+//!
+//! These are methods of [`Upserts`] (`upserts.rs`), one connection of a sink that keeps the tables of a target equal to
+//! views. A `table: usize` is an index into its `tables`, each of which has the `view` that it reads. `sent_up_to` is
+//! the LSN up to which the changes of a table are sent, and `unloaded` has the tables whose load has not ended.
+//! `writer` passes rows to the target, and `writer.checks` times the checks. A *round* sends the latest changes. The
+//! *omitted* tables are those that this connection leaves out, because they keep failing. An *erasure* removes a
+//! person's data.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -182,6 +189,7 @@ impl Upserts {
         let mut later_keys = LaterKeys::default();
         while !keys.is_empty() {
             let Ok(found) = self.tables[table].view.rows(lsn, &keys, &mut later_keys) else { break };
+            // A lookup can answer for only the first keys. `check_rows` finds the rows that no target may get.
             keys.drain(..found.counts.len());
             let Ok(CheckedRows { batch, refused }) = self.check_rows(table, found, lsn) else { break };
 

@@ -22,6 +22,14 @@
 //! `sent_up_to` is the LSN up to which the changes of a table are sent, and `catch_up` performs step 3. The *basis* of
 //! a table is a hash of the input from which its rows are computed. A table `can_wait` if the sink has never committed
 //! it, so that the other tables may continue without it.
+//!
+//! These are methods of [`Upserts`] (`upserts.rs`), one connection of a sink that keeps the tables of a target equal to
+//! views. A `table: usize` is an index into its `tables`, each of which has the `view` that it reads. `unloaded` has
+//! the tables whose load has not ended. `writer` (`writer.rs`) passes rows to the target. `writer.commit` commits them
+//! there together with `writer.position`, and `writer.save` stores `writer.progress` in the log. `writer.tables` has
+//! the stored state of each table. `when_readable` repeats a read until the view has reached the LSN that it needs.
+//! Each write has a higher *version* than all earlier ones. A *captured* table is one that a source copies from a
+//! database, and is *complete* when that copy has ended.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Instant;
@@ -170,6 +178,7 @@ impl Upserts {
         }
 
         self.end_load(table).await?;
+        // The comparison could not commit, so its time does not count toward the next part.
         if compares {
             *part_began = Instant::now();
         }
@@ -185,6 +194,7 @@ impl Upserts {
         let began_empty = old_rows.as_ref().is_some_and(TargetRows::was_empty);
 
         self.tables[table].view.restart();
+        // The empty cursor begins at the first key.
         let scan = self.scan(table, &[]).await?;
         self.tables[table].sent_up_to = Some(scan.lsn);
 
@@ -224,10 +234,13 @@ impl Upserts {
         self.unloaded.remove(&table);
         self.catch_up().await?;
         self.store_basis(table, LoadState::Complete);
+        // Make the commit store a position for this table, even if it has got no row.
         self.writer.note_written(table, 0);
         self.writer.commit().await
     }
 
+    /// Scans the input from `cursor` on. The LSN of the scan is not before that of any row which the target can already
+    /// have (`progress.sent`).
     async fn scan(&self, table: usize, cursor: &[u8]) -> Result<ResumableRows, Fault> {
         let view = &self.tables[table].view;
         let Self { writer, shard, .. } = self;

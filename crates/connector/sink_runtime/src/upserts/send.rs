@@ -7,6 +7,16 @@
 //! A *step* has the keys that have changed up to one LSN, each with the number of rows that it has gained. A lookup
 //! returns for each key its *count*, which is the number of rows that have it. *Old rows* are those that the target had
 //! before a load. The load deletes those whose keys it does not meet, which are called *stale*.
+//!
+//! These are methods of [`Upserts`] (`upserts.rs`), one connection of a sink that keeps the tables of a target equal to
+//! views. A `table: usize` is an index into its `tables`, each of which has the `view` that it reads. `sent_up_to` is
+//! the LSN up to which the changes of a table are sent, `load` is its running load, and `unloaded` has the tables whose
+//! load has not ended. `note_sent` keeps the scan of a load from sending a key again. `when_readable` repeats a read
+//! until the view has reached the LSN that it needs. `later_keys` is a cache for the lookups of one LSN.
+//!
+//! `writer.write` sends the chosen rows of a batch, and parks the refused ones. `is_new` tells the target that it
+//! cannot have a key yet. If the input has no key of its own, `keys.counts_rows()` is true, and the target gets the
+//! count of each row. With `writes_all`, a load also sends the rows that the target has.
 
 use std::collections::BTreeMap;
 
@@ -164,6 +174,7 @@ impl Upserts {
         }
 
         self.compare_with_old_rows(table, &batch).await?;
+        // A step with two passes parks its rows only once, in the second.
         refused.retain(|_, _| pass != Pass::Deletes);
         chosen.retain(|row| !refused.contains_key(row));
         self.writer.write(table, &batch, &chosen, refused).await

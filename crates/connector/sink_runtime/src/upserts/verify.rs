@@ -6,6 +6,16 @@
 //!
 //! A *load* sends all rows of a table again, and deletes the other rows of the target. A *round* sends the latest
 //! changes. `losses` counts how often a table's target has lost rows, and a repair resets these counts.
+//!
+//! These are methods of [`Upserts`] (`upserts.rs`), one connection of a sink that keeps the tables of a target equal to
+//! views. A `table: usize` is an index into its `tables`, each of which has the `view` that it reads. `sent_up_to` is
+//! the LSN up to which the changes of a table are sent. `unloaded` has the tables whose load has not ended, and
+//! `omitted` those that this connection leaves out because they keep failing. `when_readable` repeats a read until the
+//! view has reached the LSN that it needs. `check_rows` finds the rows that no target may get. These are *parked*,
+//! which sets them aside for a retry.
+//!
+//! [`TargetRows`] has the rows that were read from the target. `take` removes the one with the key of an expected row,
+//! and says whether the two are equal. The rows that remain at the end are extra.
 
 use arrow::array::RecordBatch;
 use daybook_connector_api::sink::{Contents, TargetError};
@@ -96,6 +106,7 @@ impl Upserts {
         let mut different_tables = Vec::new();
         for table in 0..self.tables.len() {
             let earlier = differences(&found);
+            // The comparison of a table can take long, so the sink catches up before each one.
             self.round().await?;
             self.compare(table, &mut found).await?;
             different_tables.extend((differences(&found) > earlier).then_some(table));
@@ -113,6 +124,7 @@ impl Upserts {
     }
 
     async fn compare(&mut self, table: usize, found: &mut Verification) -> Result<(), Fault> {
+        // An `unchecked` view returns placeholders for values that do not fit, instead of failing the read.
         let view = self.tables[table].view.view.clone().unchecked();
         let lsn = self.tables[table].sent_up_to.ok_or(Fault::Incomplete)?;
         let snapshot = when_readable(&view, || view.scan(lsn)).await?;
@@ -140,6 +152,8 @@ impl Upserts {
         for rows in snapshot {
             let rows = rows?;
             comparing.found.rows += rows.num_rows() as u64;
+            // The scanned rows are used directly, unless rows can share a key or are too large for one batch. Then each
+            // key is looked up instead.
             if let Some(rows) = self.tables[table].view.scanned(&rows) {
                 self.compare_rows(&mut comparing, rows).await?;
                 continue;

@@ -5,6 +5,12 @@
 //! the sink could look for them. So it only notices that all of them are gone, or a loss that the target reports. It
 //! does not send them again, because the user may have removed them on purpose. Instead it *parks* one entry that says
 //! what is missing. That entry is listed with the refused rows until a user skips it.
+//!
+//! [`TargetWriter`] (`writer.rs`) passes the rows of one connection to the target. Its `checks` is the
+//! [`CheckSchedule`], `uncommitted` has the writes since the last commit, and `progress` is what the log stores about
+//! the sink. `progress.has_appended` says that the target must have some rows. `announce` stores in the log that the
+//! target may get rows of an LSN. A sink that appends has only the table 0, and `note_written` with 0 rows makes the
+//! next commit include a table.
 
 use std::time::Duration;
 

@@ -19,6 +19,12 @@
 //! `progress.is_behind(found)` means that the target has a commit which the log has never announced. `restored_ends` is
 //! set if a restore has lost entries since the progress was stored. A *parked* row is one that the target has refused,
 //! and an *omitted* table is one that this connection leaves out because it keeps failing.
+//!
+//! These are methods of [`TargetWriter`] (`writer.rs`), which passes the rows of one connection to the target. Its
+//! `position` is how far the input is sent, and `save` stores its `progress` in the log. `connection.tables[…].found`
+//! is the position that the target had when the connection began. If the target cannot store one (`stores_position`),
+//! only the log counts. For upserts, `tables` has what the log knows about each table. Each commit has a higher
+//! *version* than all earlier ones. A sink that `skips_load` sends only the changes after its creation.
 
 use std::collections::BTreeSet;
 
@@ -54,6 +60,8 @@ impl TargetWriter {
         });
         let mut lost_rows = Vec::new();
         let mut position = SinkPosition::default();
+        // With the same topic and no new `RELOAD`, the sink continues. Otherwise it begins at the start of the topic,
+        // or at its own creation if it is new and skips its load.
         if progress.basis == basis {
             let generation = progress.generation;
             let known = progress.committed.as_ref().map(|committed| committed.offsets.clone()).unwrap_or_default();
@@ -77,6 +85,7 @@ impl TargetWriter {
         progress.committed = Some(position.clone());
         progress.has_appended &= !position.offsets.is_empty();
 
+        // No earlier connection can have sent the records after the last announced LSN.
         writer.first_unsent = ends_at(&writer.connection, topic, writer.progress.sent);
         writer.position = position;
         writer.settle_parked(found.map(|found| found.version).unwrap_or_default());
@@ -105,6 +114,7 @@ impl TargetWriter {
             let found = table.found.as_ref().filter(|found| !writer.progress.is_behind(found));
             let has_its_commits = !delivery.stores_position || found.is_some_and(|found| known.continue_at(found));
 
+            // The target has all changes of this table up to this LSN.
             let reached = known.reached(writer.position.lsn);
 
             // If a migration has changed no row, the DDL of the target has done all that a load would do.
@@ -227,6 +237,8 @@ impl TargetWriter {
     }
 
     /// Removes the parked rows that the target's last commit has delivered, and the appends that will be read again.
+    /// `progress.delivering` lists the rows that were sent again, with the version of the commit that includes them.
+    /// The notice of an emptied target ends if the sink begins from the start.
     pub(super) fn settle_parked(&mut self, committed: WriteVersion) {
         let (_, delivered) =
             self.progress.delivering.take().filter(|(version, _)| *version <= committed).unwrap_or_default();

@@ -10,6 +10,12 @@
 //! A position has the LSN of a mark, the number of the next row as its only offset, and a `version` that increases with
 //! each commit. `known` is the position in the log, and `found` is that in the target. The *generation* is part of the
 //! id of each row. It changes when the log has lost entries, because the same numbers can then mean other rows.
+//!
+//! These are methods of [`TargetWriter`] (`writer.rs`), which passes the rows of one connection to the target. `commit`
+//! stores its `position` in the target, and `save` stores its `progress` in the log. `progress.batch` is the last
+//! batch, and `progress.is_behind` means that the target has a commit which the log does not know. `restored_ends` is
+//! set if a restore has lost entries. A *parked* row is one that the target has refused. A sink that `skips_load` wants
+//! only the rows after its creation.
 
 use daybook_command::SinkChange;
 use daybook_connector_api::sink::{Origin, SinkPosition};
@@ -44,6 +50,7 @@ impl TargetWriter {
         };
 
         let known_rows = writer.next_row();
+        // No earlier connection can have sent the rows after the last batch in the log.
         writer.first_unsent = vec![writer.progress.batch.map_or(known_rows, |batch| batch.next().max(known_rows)).0];
         let mut notices = Vec::from_iter(writer.follow_target(&found, stored.restored_ends.and(stored.mark)));
         if has_lost_entries && found.parked.latest.iter().any(|row| row.origin.offset >= known_rows) {
@@ -56,6 +63,7 @@ impl TargetWriter {
         progress.epoch = connection.epoch;
         progress.note_sent(position.lsn);
         progress.committed = Some(position.clone());
+        // A member that computes the view again needs the offsets that its input had at this mark.
         if progress.inputs.iter().all(|input| input.lsn != position.lsn) {
             progress.inputs.extend(input.input_at(position.lsn));
         }
@@ -64,7 +72,8 @@ impl TargetWriter {
         if !notices.is_empty() {
             writer.park_notice(notices.join("; "))?;
         }
-        // Otherwise the next connection would find the same difference.
+        // Commit the new position, even without rows (`note_written` for the only table). Otherwise the next connection
+        // would find the same difference.
         if !notices.is_empty() || has_lost_entries {
             writer.note_written(0, 0);
             writer.commit().await?;
